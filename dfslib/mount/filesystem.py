@@ -12,6 +12,8 @@ import enum
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple, NewType, Protocol
 
+from msgspec import Struct
+
 from dfslib.errors import DfsError
 from dfslib.model import Attr, InodeId
 
@@ -27,7 +29,7 @@ ReadDone = Callable[[Buffer | DfsError | None], None]
 KERNEL_PID: Final = -1
 
 
-class Caller(NamedTuple):
+class Caller(Struct, frozen=True, gc=False):
     """Who asks. `pid`: of the thread, 0 where it is in a PID namespace that cannot be seen from here, KERNEL_PID where
     the kernel itself writes what programs wrote into memory."""
 

@@ -24,7 +24,9 @@ BUFFER_BYTES: Final = REQUEST_MAX + (64 << 10)
 """For one request; the kernel insists on room for its longest."""
 
 
-class Op(enum.IntEnum):
+class Op:
+    """Plain numbers, as those of `Valid`: each request is compared with several, and an enum takes longer for that."""
+
     LOOKUP = 1
     FORGET = 2
     GETATTR = 3
@@ -173,7 +175,7 @@ WRITE_KILL_SUIDGID: Final = 4
 LOCK_FLOCK: Final = 1
 
 
-class Valid(enum.IntFlag):
+class Valid:
     """Which fields of a SETATTR mean something."""
 
     MODE = 1 << 0

@@ -11,6 +11,7 @@ import stat
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from dfslib.model import Attr, FileType, InodeId
@@ -48,7 +49,7 @@ class Malformed(Exception):
     """Not a request of this protocol."""
 
 
-class Request(NamedTuple):
+class Request(Struct, frozen=True, gc=False):
     """`data`: what follows the header; WRITE's bytes apart, in `payload`."""
 
     op: int
@@ -59,11 +60,13 @@ class Request(NamedTuple):
     payload: Buffer = b""
 
 
-class Answer(NamedTuple):
-    """`nodes`: the inodes that the kernel counts one reference more to, if it takes the answer."""
+class Answer(Struct, frozen=True, gc=False):
+    """`nodes`: the inodes that the kernel counts one reference more to, if it takes the answer. `error`: an errno
+    in place of an answer."""
 
     pieces: Sequence[Buffer] = ()
     nodes: Sequence[InodeId] = ()
+    error: int = 0
 
 
 class Owners(NamedTuple):
@@ -74,6 +77,9 @@ class Owners(NamedTuple):
 
 
 _EMPTY: Final = Answer()
+_NOT_FOUND: Final = Answer(error=errno.ENOENT)
+_UNKNOWN: Final = Answer(error=errno.ENOSYS)
+"""The kernel does not ask again, or does without."""
 _GIVES_UP: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 
 
@@ -119,47 +125,25 @@ class Requests:
             Op.LSEEK: self._lseek,
             Op.COPY_FILE_RANGE: self._copy_file_range,
         }
+        self._finders: dict[int, Callable[[Request], Answer | None]] = {
+            Op.LOOKUP: self._find_name,
+            Op.GETATTR: self._find_attr,
+            Op.OPEN: self._find_open,
+            Op.FLUSH: self._find_flushed,
+            Op.RELEASE: self._find_released,
+            Op.OPENDIR: self._find_directory,
+            Op.READDIR: self._find_entries,
+            Op.READDIRPLUS: self._find_entries,
+            Op.RELEASEDIR: self._releasedir,
+            Op.GETXATTR: self._find_xattr,
+        }
 
     def at_once(self, request: Request) -> Answer | None:
         """The answer, where the file system knows it without asking anybody; `handle` gives all others. Raises
-        Errno, DfsError, Malformed, struct.error."""
-        if request.op == Op.RELEASEDIR:
-            handle, *_ = fuse.RELEASE_IN.unpack_from(request.data)
-            self._fs.releasedir(Handle(handle))
-            return _EMPTY
-        if request.op not in self._handlers:
-            raise Errno(errno.ENOSYS)  # the kernel does not ask again, or does without
-        if request.op == Op.LOOKUP:
-            (name,) = _names(request.data, 1)
-            attr = self._fs.find_name(request.caller, request.node, name)
-            if attr is not None:
-                return self._entry(attr)
-            if self._fs.is_missing(request.caller, request.node, name):
-                raise Errno(errno.ENOENT)
-            return None
-        if request.op == Op.GETATTR:
-            attr = self._fs.find_attr(request.node)
-            return None if attr is None else self._attr(attr)
-        if request.op == Op.OPEN:
-            flags, _ = fuse.TWO.unpack_from(request.data)
-            opened = self._fs.find_open(request.caller, request.node, flags)
-            return None if opened is None else Answer([_opened(opened)])
-        if request.op == Op.FLUSH:
-            handle, _, _, owner = fuse.FLUSH_IN.unpack_from(request.data)
-            return _EMPTY if self._fs.has_flushed(Handle(handle), LockOwner(owner)) else None
-        if request.op == Op.RELEASE:
-            handle, *_ = fuse.RELEASE_IN.unpack_from(request.data)
-            return _EMPTY if self._fs.begin_release(Handle(handle)) else None
-        if request.op == Op.OPENDIR:
-            opened = self._fs.find_directory(request.caller, request.node)
-            return None if opened is None else Answer([_opened(opened)])
-        if request.op == Op.READDIR or request.op == Op.READDIRPLUS:
-            handle, cookie, size, *_ = fuse.READ_IN.unpack_from(request.data)
-            entries = self._fs.find_entries(Handle(handle), cookie)
-            return None if entries is None else self._listed(request.op, entries, size)
-        if request.op == Op.GETXATTR:
-            require_possible(*_names(request.data[fuse.TWO.size :], 1))
-        return None
+        DfsError, Malformed, struct.error."""
+        if (find := self._finders.get(request.op)) is not None:
+            return find(request)
+        return None if request.op in self._handlers else _UNKNOWN
 
     def is_refused(self, request: Request) -> bool:
         """Whether a mount that may do nothing refuses it, too. Raises struct.error."""
@@ -167,8 +151,48 @@ class Requests:
             return not fuse.WRITE_IN.unpack_from(request.data)[3] & fuse.WRITE_CACHE
         return request.op not in _GIVES_UP
 
-    async def handle(self, request: Request) -> Answer:
-        return await self._handlers[request.op](request)
+    def handle(self, request: Request) -> Awaitable[Answer]:
+        return self._handlers[request.op](request)
+
+    # ------------------------------------------------------------------------------------------ what is known
+
+    def _find_name(self, request: Request) -> Answer | None:
+        (name,) = _names(request.data, 1)
+        if (attr := self._fs.find_name(request.caller, request.node, name)) is not None:
+            return self._entry(attr)
+        return _NOT_FOUND if self._fs.is_missing(request.caller, request.node, name) else None
+
+    def _find_attr(self, request: Request) -> Answer | None:
+        attr = self._fs.find_attr(request.node)
+        return None if attr is None else self._attr(attr)
+
+    def _find_open(self, request: Request) -> Answer | None:
+        flags, _ = fuse.TWO.unpack_from(request.data)
+        opened = self._fs.find_open(request.caller, request.node, flags)
+        return None if opened is None else Answer([_opened(opened)])
+
+    def _find_flushed(self, request: Request) -> Answer | None:
+        handle, _, _, owner = fuse.FLUSH_IN.unpack_from(request.data)
+        return _EMPTY if self._fs.has_flushed(handle, owner) else None
+
+    def _find_released(self, request: Request) -> Answer | None:
+        return _EMPTY if self._fs.begin_release(fuse.RELEASE_IN.unpack_from(request.data)[0]) else None
+
+    def _find_directory(self, request: Request) -> Answer | None:
+        opened = self._fs.find_directory(request.caller, request.node)
+        return None if opened is None else Answer([_opened(opened)])
+
+    def _find_entries(self, request: Request) -> Answer | None:
+        handle, cookie, size, *_ = fuse.READ_IN.unpack_from(request.data)
+        entries = self._fs.find_entries(handle, cookie)
+        return None if entries is None else self._listed(request.op, entries, size)
+
+    def _releasedir(self, request: Request) -> Answer:
+        self._fs.releasedir(fuse.RELEASE_IN.unpack_from(request.data)[0])
+        return _EMPTY
+
+    def _find_xattr(self, request: Request) -> None:
+        require_possible(*_names(request.data[fuse.TWO.size :], 1))
 
     # ------------------------------------------------------------------------------------------------ answers
 
@@ -282,7 +306,7 @@ class Requests:
         handle, offset, size, flags, _, open_flags, _ = fuse.WRITE_IN.unpack_from(request.data)
         if size != len(request.payload):
             raise Malformed(f"a write of {size} bytes carries {len(request.payload)}")
-        caller = request.caller._replace(pid=KERNEL_PID) if flags & fuse.WRITE_CACHE else request.caller
+        caller = replace(request.caller, pid=KERNEL_PID) if flags & fuse.WRITE_CACHE else request.caller
         written = await self._fs.write(
             caller,
             Handle(handle),

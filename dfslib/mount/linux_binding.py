@@ -1,7 +1,7 @@
 """The default binding on Linux: the kernel's FUSE protocol over `/dev/fuse`, on the event loop, without libfuse.
 
-Requests are read as long as there are any, each becomes a task, answers go out in whatever order they come. The
-process that serves a mount must never touch it itself: its event loop would wait for its own answer.
+Requests are read as long as there are any, those that have to wait become tasks, and answers go out in whatever order
+they come. The process that serves a mount must never touch it itself: its event loop would wait for its own answer.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import os
 import signal
 import struct
 import threading
-from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -28,6 +27,7 @@ from dfslib.mount.fuse_notify import KernelBackings, KernelNotifier
 from dfslib.mount.fuse_protocol import Init, Op
 from dfslib.mount.fuse_requests import Answer, Errno, Malformed, Owners, Request, Requests
 from dfslib.mount.guard import Guard, open_abort
+from dfslib.runtime.eager_tasks import EagerTasks
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.fuse")
@@ -45,6 +45,8 @@ _KILLED_CHECK_S: Final = 1.0
 at so often: programs that are sent signals all the time (timers, children) do not expect EINTR from close(2)."""
 _TO_THE_END: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 """Not interrupted: they give up what a program held, its locks among it, above all when it is killed."""
+_SPECIAL: Final = frozenset({Op.INIT, Op.INTERRUPT, Op.DESTROY})
+"""The file system has no part in these."""
 _SIGKILL_BIT: Final = 1 << (signal.SIGKILL - 1)
 _STOP_S: Final = 30.0
 _TAKEN_OFF_S: Final = 2.0
@@ -64,9 +66,10 @@ class LinuxBinding:
         self._mountpoint = mountpoint
         self._options = options
         self._requests = Requests(filesystem, owners)
+        self._tasks = EagerTasks()
         self._device = -1
         self._minor = 0
-        self._references: Counter[InodeId] = Counter()
+        self._references: dict[InodeId, int] = {}
         """How often the kernel was given each inode, less what it forgot."""
         self._running: dict[int, asyncio.Task[None]] = {}
         self._brought: set[int] = set()
@@ -76,7 +79,7 @@ class LinuxBinding:
         task are only here."""
         self._quiet = asyncio.Event()
         """Set when the last of them is answered."""
-        self._buffer = bytearray(fuse.BUFFER_BYTES)
+        self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
         self._expects_long = False
         self._ended = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -135,6 +138,7 @@ class LinuxBinding:
             for task in late:
                 task.cancel()
             await asyncio.gather(*late, return_exceptions=True)
+        await self._tasks.close()
         if self._notifier is not None:
             self._notifier.close()
         # the number stays taken: a thread that reads late would write to whatever has it next
@@ -171,9 +175,9 @@ class LinuxBinding:
                 return memoryview(long)
             message = memoryview(long)
         else:
-            message = memoryview(self._buffer)[: os.readv(self._device, [self._buffer])]
+            message = self._buffer[: os.readv(self._device, [self._buffer])]
         self._expects_long = len(message) >= _LONG
-        return memoryview(bytes(message))
+        return memoryview(message.tobytes())
 
     def take(self, message: memoryview) -> None:
         """Begin what a message of the kernel asks for. Never raises: what cannot be understood is answered."""
@@ -187,7 +191,8 @@ class LinuxBinding:
         try:
             if length != len(message) or end < _HEAD:
                 raise Malformed(f"{len(message)} bytes that say {length}")
-            if self._take_special(op, unique, message[_HEAD:end]):
+            if op in _SPECIAL:
+                self._take_special(op, unique, message[_HEAD:end])
                 return
             if op == Op.WRITE:
                 request = Request(op, unique, node, caller, message[_HEAD:_WRITE_HEAD], message[_WRITE_HEAD:end])
@@ -206,9 +211,6 @@ class LinuxBinding:
                 if (answer := self._requests.at_once(request)) is not None:
                     self._answer(unique, answer)
                     return
-        except Errno as error:
-            self._reply_error(unique, error.code)
-            return
         except DfsError as error:
             self._reply_error(unique, error.errno)
             return
@@ -216,17 +218,24 @@ class LinuxBinding:
             log.error(event("malformed request", operation=op, reason=error))  # noqa: TRY400
             self._reply_error(unique, errno.EIO)
             return
-        self._waits[unique] = op, pid
-        if op == Op.WRITE and not self._requests.is_refused(request):
-            self._brought.add(unique)
-        self._begin(request)
-        if refusal is not None and op == Op.FLUSH:
-            self._refuse(unique, refusal)
+        if refusal is not None and op == Op.FLUSH:  # it is done all the same, and the kernel takes no second answer
+            self._reply_error(unique, refusal.errno)
+            self._begin(request)
+            self._is_over(unique)
+        else:
+            self._begin(request)
 
     def _begin(self, request: Request) -> None:
-        task = asyncio.create_task(self._serve(request))
-        task.add_done_callback(partial(self._end, request.unique))
-        self._running[request.unique] = task
+        unique = request.unique
+        self._waits[unique] = request.op, request.caller.pid
+        task = self._tasks.start(self._serve(request))
+        if task is None:
+            self._is_over(unique)
+            return
+        task.add_done_callback(partial(self._end, unique))
+        self._running[unique] = task
+        if request.op == Op.WRITE and not self._requests.is_refused(request):
+            self._brought.add(unique)
 
     def _begin_read(self, request: Request) -> bool:
         """Whether it is answered, or going to be, without a task. Raises struct.error."""
@@ -239,7 +248,7 @@ class LinuxBinding:
         if request.unique not in self._waits:
             return  # it was interrupted
         if found is None:
-            self._begin(request)
+            asyncio.get_running_loop().call_soon(self._read_again, request)  # whoever tells this is in mid-step
         elif isinstance(found, DfsError):
             self._is_over(request.unique)
             self._reply_error(request.unique, found.errno)
@@ -250,17 +259,17 @@ class LinuxBinding:
             elif self._loop is not None:
                 self._loop.call_soon_threadsafe(self._is_over, request.unique)
 
-    def _take_special(self, op: int, unique: int, data: memoryview) -> bool:
-        """Whether it was one that the file system has no part in."""
+    def _read_again(self, request: Request) -> None:
+        if request.unique in self._waits:
+            self._begin(request)
+
+    def _take_special(self, op: int, unique: int, data: memoryview) -> None:
         if op == Op.INIT:
             self._init(unique, data)
         elif op == Op.INTERRUPT:
             self._interrupt(*fuse.NODE.unpack_from(data))
-        elif op == Op.DESTROY:
-            self._reply(unique, ())
         else:
-            return False
-        return True
+            self._reply(unique, ())
 
     def _forget(self, request: Request) -> None:
         """Has no answer."""
@@ -278,7 +287,7 @@ class LinuxBinding:
             self._drop(InodeId(ino), count)
 
     def _drop(self, ino: InodeId, count: int) -> None:
-        left = self._references[ino] - count
+        left = self._references.get(ino, 0) - count
         if left > 0:
             self._references[ino] = left
         elif ino in self._references:
@@ -350,8 +359,11 @@ class LinuxBinding:
             self._quiet.set()
 
     def _answer(self, unique: int, answer: Answer) -> None:
+        if answer.error:
+            self._reply_error(unique, answer.error)
+            return
         for ino in answer.nodes:
-            self._references[ino] += 1
+            self._references[ino] = self._references.get(ino, 0) + 1
         if not self._reply(unique, answer.pieces):
             for ino in answer.nodes:  # the kernel did not take it, and will not forget them
                 self._drop(ino, 1)

@@ -142,12 +142,13 @@ class OpenFiles:
     async def _ask_for_open(self, operation: wire.Open | wire.Create) -> tuple[wire.Attributes, int]:
         """The answer, and the mark from before it. If the caller goes away meanwhile, it is closed again."""
         mark = self._invalidations.now()
-        asking = asyncio.ensure_future(self._session.call(operation))
-        try:
-            answer = await asyncio.shield(asking)
-        except asyncio.CancelledError:
-            self._tasks.spawn(self._close_unused(asking), "close unused")
-            raise
+        if (answer := self._session.at_once(operation)) is None:
+            asking = asyncio.ensure_future(self._session.call(operation))
+            try:
+                answer = await asyncio.shield(asking)
+            except asyncio.CancelledError:
+                self._tasks.spawn(self._close_unused(asking), "close unused")
+                raise
         assert isinstance(answer, wire.Attributes)
         try:
             await self._until_clean(answer.attr.ino)

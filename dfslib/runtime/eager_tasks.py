@@ -1,0 +1,84 @@
+"""Coroutines that begin at once, and become tasks only when they have to wait.
+
+A task costs two more turns of the event loop, which is more than most requests to a mount take themselves. Python 3.12
+has `eager_start` for this; 3.11 has the hooks that it takes (the documentation's "Extending asyncio").
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Generator
+from typing import Any
+
+_Work = Coroutine[Any, Any, None]
+
+
+class _Spare(_Work):
+    """What a task runs that is made before its work is known. The work finds it as the current task, as
+    `asyncio.timeout` demands, and is handed to it at its first wait."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._handed: asyncio.Future[None] = loop.create_future()
+        self._work: _Work | None = None
+        self._awaited: asyncio.Future[Any] | None = None
+        """What the work waits for, until the task knows of it."""
+        self.task = loop.create_task(self)
+
+    def hand(self, work: _Work, awaited: asyncio.Future[Any] | None) -> None:
+        self._work, self._awaited = work, awaited
+        if awaited is not None:
+            awaited._asyncio_future_blocking = False  # as a task leaves it, for others who wait for the same
+        self._handed.set_result(None)
+
+    def send(self, value: Any) -> Any:
+        if self._work is None:
+            return next(iter(self._handed))
+        awaited, self._awaited = self._awaited, None
+        if awaited is not None and not awaited.done():
+            return next(iter(awaited))
+        return self._work.send(value)
+
+    def throw(self, error: Any, *_: Any) -> Any:  # type: ignore[override]  # tasks throw instances
+        if self._work is None:
+            raise error
+        if self._awaited is not None and self._awaited.cancel():  # as `Task.cancel` would have
+            return self.send(None)
+        self._awaited = None
+        return self._work.throw(error)
+
+    def close(self) -> None:
+        if self._work is not None:
+            self._work.close()
+
+    def __await__(self) -> Generator[Any, None, None]:
+        raise TypeError("only its task runs it")
+
+
+class EagerTasks:
+    """To be made and closed in the event loop. The work must not set context variables: its first step runs in the
+    caller's context."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._spare = _Spare(self._loop)
+
+    def start(self, work: _Work) -> asyncio.Task[None] | None:
+        """Run it until it waits, and give the task that goes on with it, which the caller owns. None where it has ended
+        before; then this raises what it has raised. Within another task it makes an ordinary one."""
+        loop, spare = self._loop, self._spare
+        if asyncio.current_task(loop) is not None:
+            return loop.create_task(work)
+        asyncio._enter_task(loop, spare.task)
+        try:
+            awaited = work.send(None)
+        except StopIteration:
+            return None
+        finally:
+            asyncio._leave_task(loop, spare.task)
+        spare.hand(work, awaited)
+        self._spare = _Spare(loop)
+        return spare.task
+
+    async def close(self) -> None:
+        self._spare.task.cancel()
+        await asyncio.wait([self._spare.task])
