@@ -21,7 +21,7 @@ from dfslib.mount.given_keys import GivenKeys, NotGiven
 from dfslib.mount.own_contents import OwnContents
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import Call, Session
-from dfslib.mount.untold_steps import UntoldSteps
+from dfslib.mount.untold_steps import UNTOLD_MAX, UntoldSteps
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
@@ -43,7 +43,7 @@ class Completing:
     def __init__(self, session: Session, clock: Clock, tasks: Tasks, forget: Callable[[InodeId], object]) -> None:
         self._session = session
         self._clock = clock
-        self._given = GivenKeys()
+        self._given = GivenKeys(UNTOLD_MAX)
         self._contents = OwnContents()
         self._steps = UntoldSteps(session, tasks)
         self._directories = OwnDirectories(session, clock, tasks, self._given, self._steps, forget)

@@ -3,6 +3,7 @@ rules of the namespace run on it as they do there."""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
@@ -33,11 +34,14 @@ class GivenKeys:
 
     number: Final = 0
 
-    def __init__(self) -> None:
+    def __init__(self, untold_max: int) -> None:
+        """`untold_max`: of so many steps the namenode may not know yet."""
         self._names: dict[InodeId, dict[bytes, bytes]] = {}
         """Of each directory that is given, with their values."""
         self._missing: dict[InodeId, set[bytes]] = {}
         """Of those directories of which not all names are known: some that are not there."""
+        self._removed_lately: deque[tuple[InodeId, bytes]] = deque(maxlen=untold_max)
+        """These are not forgotten: the namenode may take them to be there still."""
         self._attrs: dict[InodeId, bytes] = {}
         """Of these directories, and of what is in them."""
         self._own: set[InodeId] = set()
@@ -94,7 +98,7 @@ class GivenKeys:
     def _is_missing(self, directory: InodeId, name: bytes) -> None:
         if (missing := self._missing.get(directory)) is not None:
             if len(missing) >= _MISSING_MAX:
-                missing.clear()
+                missing.intersection_update(one for parent, one in self._removed_lately if parent == directory)
             missing.add(name)
 
     def give(self, directory: Attr, entries: Sequence[Entry], *, whole: bool) -> None:
@@ -248,6 +252,7 @@ class GivenKeys:
                     self._names[directory][name] = value
                 else:
                     self._names[directory].pop(name, None)
+                    self._removed_lately.append((directory, name))
                     self._is_missing(directory, name)
 
     def get(self, key: bytes) -> bytes | None:

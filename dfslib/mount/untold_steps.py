@@ -19,7 +19,7 @@ from dfslib.wire.features import DELEGATION
 
 log = logging.getLogger("dfs.delegation")
 
-_UNTOLD_MAX: Final = 1024
+UNTOLD_MAX: Final = 1024
 """Behind so many programs wait."""
 _UNTOLD_BYTES_MAX: Final = 8 << 20
 _TOLD_BYTES_MAX: Final = 1 << 20
@@ -76,7 +76,7 @@ class UntoldSteps:
     @property
     def has_room(self) -> bool:
         """Whether more is to be completed: not behind what the namenode does not take."""
-        return self._delay is None and len(self._steps) < _UNTOLD_MAX and self._bytes < _UNTOLD_BYTES_MAX
+        return self._delay is None and len(self._steps) < UNTOLD_MAX and self._bytes < _UNTOLD_BYTES_MAX
 
     def concern(self, ino: InodeId) -> bool:
         """Whether the namenode does not know yet what was done to it."""

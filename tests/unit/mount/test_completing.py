@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import DfsError, Exists, IsADirectory, NotADirectory, NotEmpty, NotFound, Stale
 from dfslib.model import ROOT, InodeId
-from dfslib.mount import own_directories
+from dfslib.mount import given_keys, own_directories, untold_steps
 from dfslib.mount.filesystem import AttrUpdate
 from dfslib.mount.given_keys import NotGiven
 from dfslib.mount.vfs import VFS
@@ -100,6 +100,27 @@ def test_a_large_directory_is_given_without_its_names(monkeypatch: pytest.Monkey
             assert await read(other, (await other.lookup(PROGRAM, directory, b"old%d" % number)).ino) == b"new"
 
     with_mounts(2, run, completes=True)
+
+
+def test_names_that_were_removed_from_a_large_directory_stay_away(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also where more are missing than are remembered, and the namenode has not been told."""
+    monkeypatch.setattr(delegated, "_NAMES_MAX", 0)
+    monkeypatch.setattr(given_keys, "_MISSING_MAX", 2)
+    monkeypatch.setattr(untold_steps, "_REST_S", 3600.0)
+
+    async def run(namenode: InProcess, one: VFS) -> None:
+        directory = await own_directory(one)
+        names = [b"%d" % number for number in range(10)]
+        for name in names:
+            await make(one, directory, name, b"")
+        await one._completing.told()
+        for name in names:
+            await one.unlink(PROGRAM, directory, name)
+        for name in names:
+            with pytest.raises(NotFound):
+                await one.lookup(PROGRAM, directory, name)
+
+    with_mounts(1, run, completes=True)
 
 
 def test_what_a_mount_has_closed_another_one_sees_at_once() -> None:

@@ -132,7 +132,7 @@ def test_a_file_is_cut_and_written_by_two_programs_at_once() -> None:
 
 
 def test_a_name_is_made_once_by_programs_of_which_one_waits_for_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(untold_steps, "_UNTOLD_MAX", 8)
+    monkeypatch.setattr(untold_steps, "UNTOLD_MAX", 8)
 
     async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)

@@ -137,7 +137,7 @@ def test_mounts_are_as_one_local_disk_through_breaks(seed: int, count: int, monk
 @pytest.mark.parametrize("count", [1, 2])
 def test_programs_are_not_in_each_others_way(seed: int, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Many things at once; in every other trial they wait for room."""
-    monkeypatch.setattr(untold_steps, "_UNTOLD_MAX", 12 if seed % 2 else 1024)
+    monkeypatch.setattr(untold_steps, "UNTOLD_MAX", 12 if seed % 2 else 1024)
 
     async def run(namenode: InProcess, *mounts: VFS) -> None:
         groups = []
