@@ -11,7 +11,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Container, Sequence
 from contextlib import asynccontextmanager, suppress
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -51,13 +51,29 @@ class Completing:
         """Changes that the namenode was told of afterwards."""
         self.give_back: Final = self._directories.give_back
         self.connected: Final = self._directories.connected
+        self._completers: dict[type, Callable[[Any], wire.Result]] = {
+            wire.Lookup: self._look,
+            wire.ReadDirectory: self._list,
+            wire.GetAttr: self._get_attributes,
+            wire.SetAttr: self._set_attributes,
+            wire.Open: self._open,
+            wire.Write: self._write_bytes,
+            wire.Link: self._link,
+            wire.Create: self._create,
+            wire.Unlink: self._take_name,
+            wire.Rmdir: self._take_name,
+            wire.Rename: self._take_name,
+        }
+        """Each raises NotGiven where it is for the namenode."""
 
     # What the session's calls pass through.
 
     async def call(self, operation: wire.Operation, ask: Call, limit_s: float | None) -> wire.Result:
         """See session.Completing."""
-        if (answer := self.at_once(operation)) is not None:
-            return answer
+        if isinstance(operation, _Naming) and not self._session.has_leave and self._given.has_names(operation.parent):
+            await ask(wire.Forget([]))  # any answer renews the lease, and this one waits for no disk
+            if (answer := self.at_once(operation)) is not None:
+                return answer
         if isinstance(operation, wire.Forget):  # what is this mount's, and still there, is known here
             operation = wire.Forget(self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
@@ -241,29 +257,17 @@ class Completing:
         """See session.Completing."""
         if isinstance(operation, wire.Close):
             return self._close(operation)
-        if not self._given.size or not self._session.has_leave or not self._steps.has_room:
+        complete = self._completers.get(type(operation))
+        if complete is None or not self._session.has_leave or not self._steps.has_room:
             return None
         try:
-            if isinstance(operation, wire.Lookup):
-                return self._look(operation)
-            if isinstance(operation, wire.ReadDirectory):
-                self._directories.require_quiet([operation.ino])
-                return wire.Entries(*self._given.list(operation.ino, operation.after, operation.limit))
-            if isinstance(operation, wire.GetAttr):
-                return wire.Attributes(self._given.attr(operation.ino))
-            if isinstance(operation, wire.SetAttr):
-                return self._set_attributes(operation)
-            if isinstance(operation, wire.Open):
-                return self._open(operation)
-            if isinstance(operation, wire.Write):
-                return self._write_bytes(operation)
-            if isinstance(operation, wire.Link):
-                return self._link(operation)
-            if isinstance(operation, wire.Create | wire.Unlink | wire.Rmdir | wire.Rename):
-                return self._change_names(operation)
+            return complete(operation)
         except NotGiven:
-            pass
-        return None
+            return None
+
+    def is_missing(self, parent: InodeId, name: bytes) -> bool:
+        """See session.Completing."""
+        return self._given.lacks(parent, name) and self._directories.is_quiet(parent) and self._session.has_leave
 
     def _close(self, request: wire.Close) -> wire.Result | None:
         """Behind what was done to the file."""
@@ -277,6 +281,13 @@ class Completing:
         if (ino := self._given.find(request.parent, request.name)) is None:
             raise NotFound
         return wire.Attributes(self._given.attr(ino))
+
+    def _list(self, request: wire.ReadDirectory) -> wire.Result:
+        self._directories.require_quiet([request.ino])
+        return wire.Entries(*self._given.list(request.ino, request.after, request.limit))
+
+    def _get_attributes(self, request: wire.GetAttr) -> wire.Result:
+        return wire.Attributes(self._given.attr(request.ino))
 
     def _set_attributes(self, request: wire.SetAttr) -> wire.Result:
         self._directories.require_quiet([request.ino])
@@ -335,24 +346,25 @@ class Completing:
 
     def _now_ns(self, directories: Sequence[InodeId]) -> int:
         """Not before they were changed last."""
-        return max([self._clock.wall_ns(), *(self._given.attr(one).mtime_ns for one in directories)])
+        now_ns = self._clock.wall_ns()
+        for one in directories:
+            now_ns = max(now_ns, self._given.attr(one).mtime_ns)
+        return now_ns
 
-    def _change_names(self, request: wire.Create | wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
+    def _take_name(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
         directories = _directories(request)
         self._directories.require_quiet(directories)
-        now_ns = self._now_ns(directories)
-        ino = self._given.find(request.parent, request.name)
-        if not isinstance(request, wire.Create):
-            if ino is None:
-                raise NotFound
-            replaced = (
-                self._given.find(request.new_parent, request.new_name) if isinstance(request, wire.Rename) else None
-            )
-            self._run(request, ino, now_ns, replaced or wire.NOTHING)
-            return wire.Done([self._given.attr(one) for one in directories])
-        if ino is not None and not request.exclusive:
+        if (ino := self._given.find(request.parent, request.name)) is None:
+            raise NotFound
+        replaced = self._given.find(request.new_parent, request.new_name) if isinstance(request, wire.Rename) else None
+        self._run(request, ino, self._now_ns(directories), replaced or wire.NOTHING)
+        return wire.Done(list(map(self._given.attr, directories)))
+
+    def _create(self, request: wire.Create) -> wire.Result:
+        self._directories.require_quiet([request.parent])
+        if self._given.find(request.parent, request.name) is not None and not request.exclusive:
             raise NotGiven  # what it consists of is to be told
-        attr = self._run(request, self._given.next_number(), now_ns)
+        attr = self._run(request, self._given.next_number(), self._now_ns([request.parent]))
         assert attr is not None
         self._given.made(attr)
         after = [self._given.attr(request.parent)]

@@ -201,8 +201,13 @@ class GivenKeys:
 
     def find(self, directory: InodeId, name: bytes) -> InodeId | None:
         """Where a name leads. Raises NotGiven."""
-        dentry = records.get_dentry(self, directory, name)
-        return None if dentry is None else dentry.ino
+        value = self._dentry(directory, name)
+        return None if value is None else records.decode_dentry(value).ino
+
+    def lacks(self, directory: InodeId, name: bytes) -> bool:
+        """Whether it is known that the name is not there."""
+        names = self._names.get(directory)
+        return names is not None and name not in names and not self.is_unknown(directory, name)
 
     def list(self, directory: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
         """Up to `limit` entries behind a name, and whether there are more. Raises NotGiven."""
@@ -257,10 +262,7 @@ class GivenKeys:
 
     def get(self, key: bytes) -> bytes | None:
         if key[:1] == keys.DENTRIES:
-            directory, name = keys.parent_of(key), keys.name_of(key)
-            if self.is_unknown(directory, name):
-                raise NotGiven
-            return self._some_entries(directory).get(name)
+            return self._dentry(keys.parent_of(key), keys.name_of(key))
         if key[:1] == keys.INODES:
             return None if (ino := keys.inode_of(key)) in self._unused else self._inode(ino)
         if key == keys.TOTALS:
@@ -294,6 +296,13 @@ class GivenKeys:
         if (names := self._names.get(directory)) is None:
             raise NotGiven
         return names
+
+    def _dentry(self, directory: InodeId, name: bytes) -> bytes | None:
+        """Raises NotGiven."""
+        names = self._names.get(directory)
+        if names is None or (directory in self._missing and self.is_unknown(directory, name)):
+            raise NotGiven
+        return names.get(name)
 
     def _inode(self, ino: InodeId) -> bytes:
         if (value := self._attrs.get(ino)) is None:

@@ -6,6 +6,7 @@ before may still come behind. So whoever wants to keep an answer takes a mark be
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
@@ -19,11 +20,11 @@ class Invalidations:
         """`on_changed` is told of each inode that has changed."""
         self._on_changed = on_changed
         self._count = 0
-        self._inodes: dict[InodeId, int] = {}
-        self._by_others: dict[InodeId, int] = {}
+        self._inodes: OrderedDict[InodeId, int] = OrderedDict()
+        self._by_others: OrderedDict[InodeId, int] = OrderedDict()
         self._floor = 0
         """Of changes up to this one nothing is known any more."""
-        self._names: dict[tuple[InodeId, bytes], int] = {}
+        self._names: OrderedDict[tuple[InodeId, bytes], int] = OrderedDict()
         self._names_floor = 0
         self._recalled = 0
         self._name_changed = 0
@@ -40,7 +41,7 @@ class Invalidations:
         self._inodes.pop(ino, None)
         self._inodes[ino] = self._count
         if len(self._inodes) > _KEPT:
-            self._floor = self._inodes.pop(next(iter(self._inodes)))
+            self._floor = self._inodes.popitem(last=False)[1]
 
     def changed_by_others(self, ino: InodeId) -> None:
         """The namenode said so; or it was told that this inode is not cached here any more, and says nothing."""
@@ -48,7 +49,7 @@ class Invalidations:
         self._by_others.pop(ino, None)
         self._by_others[ino] = self._count
         if len(self._by_others) > _KEPT:
-            del self._by_others[next(iter(self._by_others))]
+            self._by_others.popitem(last=False)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
         """By others."""
@@ -57,7 +58,7 @@ class Invalidations:
         self._names.pop((parent, name), None)
         self._names[parent, name] = self._count
         if len(self._names) > _KEPT:
-            self._names_floor = self._names.pop(next(iter(self._names)))
+            self._names_floor = self._names.popitem(last=False)[1]
 
     def recalled(self) -> None:
         """Something is going to be changed by others: what is asked for now may be from before."""

@@ -7,8 +7,8 @@ goes, and is asked for. Of a directory that was listed as a whole it is known, t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -20,9 +20,29 @@ DEFAULT_NAMES: Final = 200_000
 """Some 300 bytes each."""
 
 _UNSURE_MAX: Final = 1000
+_DROPPED_PART: Final = 1000
+"""One in so many goes at a time: a dict walks over all that were removed to find its first key."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Attr).decode
+
+
+class _Changing:
+    """A context in which this mount changes names: an answer from meanwhile may be from before."""
+
+    def __init__(self) -> None:
+        self.under_way = 0
+        self.ended = 0
+
+    def __enter__(self) -> None:
+        self.under_way += 1
+
+    def __exit__(self, *_: object) -> None:
+        self.under_way -= 1
+        self.ended += 1
+
+    def since(self, mark: int) -> bool:
+        return self.under_way > 0 or mark != self.ended
 
 
 class KnownTree:
@@ -39,8 +59,7 @@ class KnownTree:
         """Directories of which all names are known, but for these."""
         self._count = 0
         """Of names."""
-        self._changing = 0
-        self._changes = 0
+        self.changing: Final = _Changing()
 
     def __contains__(self, ino: object) -> bool:
         """Whether anything is known of it, so that changes of it are to be told."""
@@ -57,7 +76,8 @@ class KnownTree:
         self._attrs.pop(attr.ino, None)
         self._attrs[attr.ino] = _encode(attr)
         if len(self._attrs) > self._limit:
-            self.changed(next(iter(self._attrs)))
+            for old in list(islice(self._attrs, 1 + self._limit // _DROPPED_PART)):
+                self.changed(old)
 
     def attr(self, ino: InodeId) -> Attr | None:
         packed = self._attrs.get(ino)
@@ -77,21 +97,11 @@ class KnownTree:
 
     def mark(self) -> int:
         """To be taken before names are asked for, and given to `enter` with what is answered."""
-        return -1 if self._changing else self._changes
-
-    @contextmanager
-    def changing(self) -> Iterator[None]:
-        """This mount changes names: an answer from meanwhile may be from before."""
-        self._changing += 1
-        try:
-            yield
-        finally:
-            self._changing -= 1
-            self._changes += 1
+        return -1 if self.changing.under_way else self.changing.ended
 
     def enter(self, parent: InodeId, name: bytes, ino: InodeId, mark: int | None = None) -> None:
         """Where a name leads. Without a mark this mount has just made it so."""
-        if mark is not None and (self._changing or mark != self._changes):
+        if mark is not None and self.changing.since(mark):
             return
         names = self._names.setdefault(parent, {})
         self._count += name not in names
@@ -120,7 +130,7 @@ class KnownTree:
 
     def missing(self, parent: InodeId, name: bytes, mark: int) -> None:
         """It is not there, as was said to who asked behind the mark."""
-        if not self._changing and mark == self._changes:
+        if not self.changing.since(mark):
             self._sure(parent, name)
 
     def removed(self, parent: InodeId, name: bytes) -> None:
@@ -139,7 +149,7 @@ class KnownTree:
     def listed(self, directory: InodeId, names: Collection[bytes], mark: int) -> None:
         """These are all of its names; the mark was taken before they were asked for."""
         known = self._names.get(directory, {})
-        if self._changing or mark != self._changes or len(known) != len(names):
+        if self.changing.since(mark) or len(known) != len(names):
             return
         self._names.setdefault(directory, known)
         self._whole[directory] = set()

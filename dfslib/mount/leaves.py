@@ -7,6 +7,7 @@ changed meanwhile.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import Final
 
 import msgspec
@@ -39,7 +40,7 @@ class Leaves:
         self._session = session
         self._tree = tree
         self._names = names
-        self._files: dict[InodeId, bytes] = {}
+        self._files: OrderedDict[InodeId, bytes] = OrderedDict()
         """Packed; what was learned first goes first."""
         self._bytes = 0
 
@@ -71,8 +72,7 @@ class Leaves:
         """Whether what is known of it holds at this moment: it is where the kernel came to it."""
         if not self._session.has_leave:
             return False
-        way = self._names.way_to(ino)
-        return way is not None and all(self._tree.find(*name) == led_to for name, led_to in way)
+        return self._names.leads_to(ino, self._tree.find)
 
     def find(self, ino: InodeId) -> Attributes | None:
         """What the namenode would answer to who opens it; None where it is to be asked."""

@@ -81,13 +81,8 @@ class Lookups:
         """As `FileSystem.is_missing`."""
         if len(name) > NAME_MAX or self._retries.is_expected(caller) or not self._leaves.are_for(parent):
             return False
-        if self._tree.is_missing(parent, name):
-            return True
-        try:
-            self._session.at_once(wire.Lookup(parent, name))
-        except NotFound:
-            return True
-        return False
+        completing = self._session.completing
+        return self._tree.is_missing(parent, name) or (completing is not None and completing.is_missing(parent, name))
 
     def find_attr(self, ino: InodeId) -> Attr | None:
         """As `FileSystem.find_attr`."""

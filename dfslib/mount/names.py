@@ -53,8 +53,9 @@ class Names:
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
         """The kernel is given this name, or has made it itself."""
         key = (parent, name)
-        if self._leads_to.get(key) != ino:
-            self.remove(parent, name)
+        if (before := self._leads_to.get(key)) != ino:
+            if before is not None:
+                self.remove(parent, name)
             self._leads_to[key] = ino
             self._below.setdefault(parent, set()).add(name)
             self._names[ino] = (*self._names.get(ino, ()), key)
@@ -81,23 +82,27 @@ class Names:
 
     def may_have_forgotten(self, ino: InodeId) -> bool:
         """Whether a program may have come here by a name that was forgotten lately."""
-        return self._monotonic() < self._forgot_until_s and self.way_to(ino) is None
+        return self._monotonic() < self._forgot_until_s and not self.leads_to(ino, self.find)
 
-    def way_to(self, directory: InodeId) -> list[tuple[Name, InodeId]] | None:
-        """The names by which the kernel came to a directory, upwards, and where each led. None where it may have come
-        by others, or others have changed one of them."""
-        self._forget_settled(self._monotonic())
-        way: list[tuple[Name, InodeId]] = []
-        while directory != ROOT:
-            names = self._names.get(directory, ())
-            if len(names) != 1 or directory in self._suspicions or None in self._suspicions:
-                return None
-            way.append((names[0], directory))
-            directory = names[0][0]
-        return way
+    def leads_to(self, ino: InodeId, find: Callable[[InodeId, bytes], InodeId | None]) -> bool:
+        """Whether the kernel came to it by one way only, of which others have changed nothing, and on which each name
+        leads where `find` says."""
+        suspicions = self._suspicions
+        if suspicions:
+            self._forget_settled(self._monotonic())
+        while ino != ROOT:
+            names = self._names.get(ino, ())
+            if len(names) != 1 or ino in suspicions or None in suspicions:
+                return False
+            parent, name = names[0]
+            if find(parent, name) != ino:
+                return False
+            ino = parent
+        return True
 
     def only_way_to(self, directory: InodeId) -> list[tuple[Name, InodeId]] | None:
-        """As `way_to`, also by names that others have changed: by making them, too. None where there may be two."""
+        """The names by which the kernel came to a directory, upwards, and where each led; also those that others have
+        changed, or made. None where there may be two ways."""
         self._forget_settled(self._monotonic())
         way: dict[InodeId, Name] = {}
         while directory != ROOT:
@@ -115,11 +120,8 @@ class Names:
         ino = self._leads_to.pop((parent, name), None)
         if ino is not None:
             self._left(parent, name)
-            left = tuple(one for one in self._names[ino] if one != (parent, name))
-            if left:
-                self._names[ino] = left
-            else:
-                del self._names[ino]
+            if len(names := self._names.pop(ino)) > 1:
+                self._names[ino] = tuple(one for one in names if one != (parent, name))
         return ino
 
     def move(self, old: Name, new: Name, *, exchange: bool) -> None:
@@ -184,9 +186,9 @@ class Names:
         now_s = self._monotonic()
         if now_s < self._all_until_s:
             return ino != ROOT
-        self._forget_settled(now_s)
         if not self._suspicions:
             return False
+        self._forget_settled(now_s)
         seen = {ROOT}
         pending = [ino]
         while pending:

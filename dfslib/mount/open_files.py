@@ -487,7 +487,7 @@ class OpenFiles:
     @property
     def settled(self) -> bool:
         """Whether all that was written is committed, and whoever lost something knows it."""
-        return all(writer.idle and writer.file.untold is None for writer in self._writers.values())
+        return not self._writers or all(writer.idle and writer.file.untold is None for writer in self._writers.values())
 
     async def before_changing(self, ino: InodeId, number: Handle | None) -> None:
         """What was written of it is committed. Raises Unavailable in an outage, and what it was lost by, as long as who

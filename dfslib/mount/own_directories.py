@@ -73,7 +73,7 @@ class OwnDirectories:
 
     def require_quiet(self, directories: Sequence[InodeId]) -> None:
         """Raises NotGiven while the namenode changes names there."""
-        if any(one in self._changing for one in directories):
+        if not self._changing.keys().isdisjoint(directories):
             raise NotGiven
 
     def is_quiet(self, directory: InodeId) -> bool:

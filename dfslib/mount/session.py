@@ -34,7 +34,7 @@ from dfslib.errors import (
     Unavailable,
     from_code,
 )
-from dfslib.model import Rights
+from dfslib.model import InodeId, Rights
 from dfslib.mount.predecessors import Predecessors
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization, why_refused
@@ -90,7 +90,11 @@ class Completing(Protocol):
         ...
 
     async def call(self, operation: Operation, ask: Call, limit_s: float | None) -> Result:
-        """As `Session.call`. What it has no answer to it asks for, within the time, if there is a limit."""
+        """As `Session.call`, for what `at_once` has no answer to: within the time, if there is a limit."""
+        ...
+
+    def is_missing(self, parent: InodeId, name: bytes) -> bool:
+        """Whether `at_once` would say that the name is not there."""
         ...
 
 
@@ -262,6 +266,8 @@ class Session:
         """
         if self.completing is None:
             return await self.ask(operation, patient=patient)
+        if (answer := self.completing.at_once(operation)) is not None:
+            return answer
         limit_s = None if patient else self._timeout_s
         return await self.completing.call(operation, partial(self.ask, patient=patient), limit_s)
 

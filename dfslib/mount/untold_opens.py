@@ -39,6 +39,8 @@ class UntoldOpens:
         for ino, file in self._files.items():
             if (all_of_them or ino in inodes) and not file.opens and file.handles and ino not in self._telling:
                 self._telling[ino] = self._tasks.spawn(self._tell(file), "tell open")
+        if not self._telling:
+            return
         if waited_for := [task for ino, task in self._telling.items() if all_of_them or ino in inodes]:
             await asyncio.wait(waited_for)
 

@@ -30,7 +30,8 @@ _RETRY_FIRST_S: Final = 0.05
 _RETRY_MOST_S: Final = 5.0
 _RETRIES_UNFORESEEN: Final = 5
 """For errors of which nobody knows whether they pass."""
-_LAST_MAX: Final = 8192
+_LAST_MAX: Final = 8 * UNTOLD_MAX
+"""More inodes than untold steps can touch."""
 
 
 class UntoldSteps:
@@ -43,7 +44,6 @@ class UntoldSteps:
         self._bytes = 0
         """That files are given by them."""
         self._opened: Counter[InodeId] = Counter()
-        self._touched: Counter[InodeId] = Counter()
         self._count = 0
         """Of all that there ever were."""
         self._last_change = 0
@@ -80,7 +80,7 @@ class UntoldSteps:
 
     def concern(self, ino: InodeId) -> bool:
         """Whether the namenode does not know yet what was done to it."""
-        return ino in self._touched
+        return self._last.get(ino, 0) > self._count_told
 
     def opens(self, ino: InodeId) -> int:
         """How much more often it is open behind them."""
@@ -120,24 +120,21 @@ class UntoldSteps:
 
     def have_touched(self, ino: InodeId, mark: int) -> bool:
         """Whether something may have been done to it since, or the namenode did not know it then."""
-        return ino in self._touched or max(self._floor, self._last.get(ino, 0)) > mark
+        return self.concern(ino) or max(self._floor, self._last.get(ino, 0)) > mark
 
     def add(self, step: wire.Step) -> None:
         self._steps.append(step)
-        self._touched.update(_touched(step))
         self._count_opens(step.ino, step.opens)
         self._bytes += _size_of(step)
         self._count += 1
-        if not isinstance(step.operation, wire.Open | wire.Close):
-            self._last_change = self._count
         for ino in _touched(step):
-            self._last.pop(ino, None)
-            self._last[ino] = self._count
+            self._last[ino] = self._last_change = self._count
+            self._last.move_to_end(ino)
         while len(self._last) > _LAST_MAX:
             self._floor = self._last.popitem(last=False)[1]
         if self._telling is None:
             self._telling = self._tasks.spawn(self._tell(), "tell steps")
-        elif self._is_urgent:
+        elif self._are_enough:
             self._urged.set()
 
     async def told(self, inodes: Iterable[InodeId] | None = None, *, needs_room: bool = False) -> None:
@@ -145,7 +142,7 @@ class UntoldSteps:
         raise NoSpace where its disk is full, instead of waiting for that."""
         last = self._count
         if inodes is not None:
-            last = max((self._last.get(ino, last) for ino in inodes if ino in self._touched), default=0)
+            last = max((self._last.get(ino, 0) for ino in inodes), default=0)
         await self._until(last, needs_room=needs_room)
 
     async def changes_told(self) -> None:
@@ -168,11 +165,12 @@ class UntoldSteps:
 
     @property
     def _is_urgent(self) -> bool:
-        return (
-            max(self._waited_for, self._refuted) > self._count_told
-            or len(self._steps) >= wire.STEPS_MAX
-            or self._bytes >= _TOLD_BYTES_MAX
-        )
+        return max(self._waited_for, self._refuted) > self._count_told or self._are_enough
+
+    @property
+    def _are_enough(self) -> bool:
+        """To be told at a time."""
+        return len(self._steps) >= wire.STEPS_MAX or self._bytes >= _TOLD_BYTES_MAX
 
     async def _tell(self) -> None:
         try:
@@ -246,10 +244,6 @@ class UntoldSteps:
         done = self._steps.popleft()
         self._bytes -= _size_of(done)
         self._count_opens(done.ino, -done.opens)
-        for ino in _touched(done):
-            self._touched[ino] -= 1
-            if not self._touched[ino]:
-                del self._touched[ino]
 
     def _count_opens(self, ino: InodeId, more: int) -> None:
         if more:
@@ -289,15 +283,16 @@ class UntoldSteps:
                 return error
 
 
-def _touched(step: wire.Step) -> set[InodeId]:
+def _touched(step: wire.Step) -> tuple[InodeId, ...]:
+    """What it changes."""
     operation = step.operation
-    if isinstance(operation, wire.SetAttr | wire.Write):
-        return {step.ino}
-    if isinstance(operation, wire.Open | wire.Close):
-        return set()
     if isinstance(operation, wire.Rename):
-        return {step.ino, operation.parent, operation.new_parent}
-    return {step.ino, operation.parent}
+        return step.ino, operation.parent, operation.new_parent
+    if isinstance(operation, (wire.SetAttr, wire.Write)):
+        return (step.ino,)
+    if isinstance(operation, (wire.Open, wire.Close)):
+        return ()
+    return step.ino, operation.parent
 
 
 def _removes(step: wire.Step) -> bool:

@@ -6,11 +6,10 @@ kept right by the namenode's pushes.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import os
 import stat
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
@@ -297,19 +296,18 @@ class VFS:
 
     async def _make(self, operation: wire.Create) -> Attr:
         _check_name(operation.name)
-        with self._making(operation.parent, operation.name) as mark:
+        mark = self._making(operation.parent, operation.name)
+        with self._tree.changing:
             attr = await self._lookups.ask(operation, mark)
         self._made(operation.parent, operation.name, attr.ino, mark)
         return attr
 
-    @contextlib.contextmanager
-    def _making(self, parent: InodeId, name: bytes) -> Iterator[int]:
+    def _making(self, parent: InodeId, name: bytes) -> int:
         """This mount makes a name: where it leads is not known before that is done. Gives the mark from which on what
         is told of the directory is fresh."""
         mark = self._changing_names(parent)
         self._tree.name_changed(parent, name)
-        with self._tree.changing():
-            yield mark
+        return mark
 
     def _made(self, parent: InodeId, name: bytes, ino: InodeId, mark: int) -> None:
         """The kernel is told where it leads."""
@@ -339,7 +337,8 @@ class VFS:
 
     async def link(self, caller: Caller, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
         _check_name(name)
-        with self._making(parent, name) as mark:
+        mark = self._making(parent, name)
+        with self._tree.changing:
             attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
         self._made(parent, name, ino, mark)
         return attr
@@ -378,16 +377,16 @@ class VFS:
     async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
         """Where the names have led, as far as that is known."""
         led_to = [self._tree.find(*one) or self._names.find(*one) for one in names]
-        mark = self._changing_names(*(parent for parent, _ in names))
+        mark = self._changing_names(*{names[0][0], names[-1][0]})
         for one in names:  # nothing is known of them until that is done
             self._tree.name_changed(*one)
         try:
-            with self._tree.changing():
+            with self._tree.changing:
                 await self._files.untold.tell(led_to)  # what loses its name is kept for who is known to have it open
                 answer = await self._session.call(operation)
         finally:
             # What was fetched meanwhile may be from before.
-            self._changing_names(*(ino for ino in led_to if ino is not None))
+            self._changing_names(*filter(None, led_to))
         assert isinstance(answer, wire.Done)
         self._lookups.learn(answer.directories, mark)
         if not isinstance(operation, wire.Rename):  # which does nothing to two names of one file
@@ -407,7 +406,8 @@ class VFS:
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
             exclusive=bool(flags & os.O_EXCL), open=True,
         )  # fmt: skip
-        with self._making(parent, name) as mark:
+        mark = self._making(parent, name)
+        with self._tree.changing:
             attr, number, directories = await self._files.create(operation, flags, kill_privileges=kill_privileges)
         self._forgetting.is_given(attr.ino)
         self._lookups.learn(directories, mark)

@@ -42,9 +42,9 @@ def rename(txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool
         if replaced.ino == moved.ino:
             return moved
         _make_room(txn, target, moved, replaced, now_ns)
-    _move(txn, moved, source, target, now_ns)
+    moved = _move(txn, moved, source, target, now_ns)
     records.delete_dentry(txn, *source)
-    return records.get_attr(txn, moved.ino)
+    return moved
 
 
 def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
@@ -80,14 +80,18 @@ def _make_room(txn: Txn, target: Name, moved: Attr, replaced: Attr, now_ns: int)
         unlink(txn, target.parent, target.name, now_ns)
 
 
-def _move(txn: Txn, attr: Attr, source: Name, target: Name, now_ns: int) -> None:
+def _move(txn: Txn, attr: Attr, source: Name, target: Name, now_ns: int) -> Attr:
     """Enter `attr` at `target` and account for its leaving `source`, whose entry stays as it is. Raises
     NotPermitted."""
     require_mutable(attr)
     records.put_dentry(txn, target.parent, target.name, attr.ino, attr.type)
-    links = int(attr.is_dir)
-    touch_parent(txn, source.parent, now_ns, subdirectories=-links)
-    touch_parent(txn, target.parent, now_ns, subdirectories=links)
-    attr = records.get_attr(txn, attr.ino)
-    parent = target.parent if attr.is_dir else attr.parent
-    records.put_attr(txn, replace(attr, parent=parent, ctime_ns=now_ns))
+    if source.parent == target.parent:
+        touch_parent(txn, source.parent, now_ns)
+        attr = replace(attr, ctime_ns=now_ns)
+    else:
+        links = int(attr.is_dir)
+        touch_parent(txn, source.parent, now_ns, subdirectories=-links)
+        touch_parent(txn, target.parent, now_ns, subdirectories=links)
+        attr = replace(attr, parent=target.parent if links else attr.parent, ctime_ns=now_ns)
+    records.put_attr(txn, attr)
+    return attr

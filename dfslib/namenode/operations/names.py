@@ -9,10 +9,11 @@ from dfslib.model import FileType
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace.create import NewInode, create, make_directories
 from dfslib.namenode.namespace.link import link
+from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, rmdir, unlink
 from dfslib.namenode.operations.operation import Done, Operation
-from dfslib.namenode.operations.places import Inode, Place, followed, name_itself
+from dfslib.namenode.operations.places import Inode, Named, Place, followed, name_itself
 from dfslib.namenode.operations.targets import Target
 
 
@@ -67,6 +68,9 @@ class Remove(Operation, frozen=True):
     what: What
 
     def run(self, txn: Txn, now_ns: int) -> Done:
+        if self.what is What.FILE and isinstance(self.place, Named):  # there is no path to be followed first
+            unlink(txn, self.place.parent, self.place.name, now_ns)
+            return Done(None)
         parent, name, attr = self.place.entry(txn)
         if self.what is What.TREE:
             detach(txn, parent, name, now_ns)
@@ -86,17 +90,22 @@ class Rename(Operation, frozen=True):
     exchange: bool = False
 
     def run(self, txn: Txn, now_ns: int) -> Done:
+        if isinstance(self.source, Named) and isinstance(self.target, Named):  # there is no path to be followed first
+            return self._rename(txn, self.source, self.target, now_ns)
         source = self.source.entry(txn)
         with self.target.naming():
             target = self.target.entry(txn)
             if self.target.must_be_dir and not (source.attr and source.attr.is_dir):
                 raise NotADirectory
-        names = Name(source.parent, source.name), Name(target.parent, target.name)
         with (self.target if source.name else self.source).naming():
-            if self.exchange:
-                exchange(txn, *names, now_ns)
-                return Done(None)
-            return Done(rename(txn, *names, now_ns, noreplace=self.noreplace))
+            return self._rename(txn, source, target, now_ns)
+
+    def _rename(self, txn: Txn, source: Named | Location, target: Named | Location, now_ns: int) -> Done:
+        names = Name(source.parent, source.name), Name(target.parent, target.name)
+        if self.exchange:
+            exchange(txn, *names, now_ns)
+            return Done(None)
+        return Done(rename(txn, *names, now_ns, noreplace=self.noreplace))
 
 
 class Link(Operation, frozen=True):

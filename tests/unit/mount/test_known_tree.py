@@ -42,7 +42,7 @@ def test_of_files_with_several_names_nothing_is_kept() -> None:
 def test_names_that_were_asked_for_while_this_mount_changed_some_are_not_kept() -> None:
     tree = KnownTree(10, lambda _: None)
     before = tree.mark()
-    with tree.changing():
+    with tree.changing:
         during = tree.mark()
         tree.enter(ROOT, b"asked before", FILE.ino, before)
     for mark in (before, during):

@@ -114,7 +114,7 @@ def test_there_is_one_way_to_what_others_have_made_and_none_to_what_they_have_mo
     assert names.only_way_to(E) == way
     names.learn(ROOT, b"d", D)
     assert names.only_way_to(E) == way
-    assert names.way_to(E) is None
+    assert not names.leads_to(E, names.find)
     names.changed(ROOT, b"d")
     names.learn(ROOT, b"moved", D)
     assert names.only_way_to(E) is None
