@@ -45,6 +45,9 @@ async def test_what_a_mount_has_told_is_seen_though_the_disk_takes_its_time(scen
     slow_down_commits(4.0)
     began_s = world.loop.time()
     await first.make(b"new", 1)
+    await sleep(0.2)
+    await first.make(b"behind", 1)  # it is told when the first one is answered
     assert world.loop.time() - began_s < 0.5, "the directory is not the mount's own"
-    await sleep(1.4)
+    await sleep(1.2)
+    assert await second.owner(b"behind") == 1
     assert await second.owner(b"new") == 1

@@ -27,6 +27,9 @@ _RETURN_S: Final = 3.0
 _ANSWER_S: Final = WAITED_S
 """So long one that was silent, and may complete nothing any more, has to say that nothing is left: its programs may
 have done something just before, on a host that is busy."""
+_TELLING_S: Final = 15.0
+"""For so long the time that this namenode takes for its steps does not count against a mount. Not for ever: the steps
+of two mounts may wait for each other's directories."""
 _FORGET_S: Final = 1.0
 """A mount that has not forgotten a directory by then keeps it from being given."""
 _REST_S: Final = 2.0
@@ -174,15 +177,15 @@ class Delegations:
             self._returning.update((one, asyncio.Event()) for one in new)
             session.send(wire.Recall(0, [], [], new))
         began_s = self._monotonic()
-        was_told = False
+        last_s = began_s + _TELLING_S
         for one in directories:
             while (returned := self._returning.get(one)) is not None:
                 answers_until_s = began_s if session.connection is None else began_s + _ANSWER_S
                 until_s = min(max(session.relies_until_s, answers_until_s), began_s + _RETURN_S)
                 left_s = until_s - self._monotonic()
-                if left_s <= 0 and session.following and not was_told:  # it has done its part
-                    was_told = True
-                    await asyncio.wait(session.following, timeout=_RETURN_S)
+                if left_s <= 0 and session.following and self._monotonic() < last_s:  # it waits for this namenode
+                    await asyncio.wait(session.following, timeout=last_s - self._monotonic())
+                    began_s = self._monotonic()
                     continue
                 if left_s <= 0:  # it may have been heard of since the last look
                     self._fence(session, directories)
