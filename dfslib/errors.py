@@ -198,6 +198,8 @@ class NoSpace(DfsError):
 class InputOutput(DfsError):
     """No good replica could be read, or an unforeseen failure; never wrong bytes instead."""
 
+    code = "EIO"
+
 
 class ConditionFailed(DfsError):
     """`If-Match` or `If-None-Match` did not hold (RFC 9110, 13.1). Nothing has changed."""
@@ -306,8 +308,8 @@ def _tree(cls: type[DfsError]) -> list[type[DfsError]]:
 
 
 def error_classes() -> dict[str, type[DfsError]]:
-    """Every code on the wire and its class. `EIO` is `InputOutput`."""
-    return {cls.code: cls for cls in _tree(DfsError)}
+    """Every code on the wire and its class. `EIO` is `InputOutput`; a class without a code travels as its base."""
+    return {cls.code: cls for cls in _tree(DfsError) if "code" in vars(cls)}
 
 
 def from_code(code: str, message: str, path: str = "") -> DfsError:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol, TypeVar
 
+from dfslib.errors import Unavailable
 from dfslib.namenode.metadata.history import History, Lineage
 
 T = TypeVar("T")
@@ -48,6 +49,10 @@ class Follower(Protocol):
     def committed(self, number: int) -> None:
         """The commit that was upcoming last is durable; those who wait for it are answered next."""
         ...
+
+
+class Undecided(Unavailable):
+    """A transaction may be committed or not: whoever opens the store next finds out."""
 
 
 class DamagedMetadata(Exception):

@@ -27,7 +27,17 @@ import lmdb
 import msgspec
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, Unavailable
-from dfslib.namenode.metadata.engine import DamagedMetadata, Follower, Journal, ReadTxn, Txn, Upcoming, Watch, Writes
+from dfslib.namenode.metadata.engine import (
+    DamagedMetadata,
+    Follower,
+    Journal,
+    ReadTxn,
+    Txn,
+    Undecided,
+    Upcoming,
+    Watch,
+    Writes,
+)
 from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import FixedCommit
 from dfslib.namenode.metadata.history import History
@@ -287,7 +297,7 @@ class LmdbEngine:
 
     def _unavailable(self) -> Unavailable:
         """It may be committed or not: the same request, sent again later, finds out."""
-        return Unavailable(f"this may be done or not, ask again: nothing more can be committed here: {self._failure}")
+        return Undecided(f"this may be done or not, ask again: nothing more can be committed here: {self._failure}")
 
     def journal(self, listener: Journal | None) -> None:
         self._listeners.journal = listener

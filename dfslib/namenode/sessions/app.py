@@ -25,6 +25,7 @@ from dfslib.model import NAME_MAX, InodeId
 from dfslib.namenode.access.admission import payer_of, who_asks
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.checkpoint.cluster import Cluster
+from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.params import Params
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.delegations import told_in
@@ -271,6 +272,9 @@ class SessionRoutes:
                 result = await self._requests.change(session, seq, request.operation)
             # A long layout is read again for who asks again: kept, some would push out answers that are not.
             (session.send if isinstance(result, Layout) else session.answer)(Answer(seq, result))
+        except Undecided:  # without an answer the mount asks again under the same number, and so it is done once
+            if session.connection is not None:
+                session.connection.cut_off(b"nothing more can be committed here")
         except DfsError as error:
             _tell(session, request, error)
             if not self._leaves_to_others(session):
