@@ -67,6 +67,12 @@ class UntoldSteps:
         """Steps up to this one were done in directories that are no longer taken for what they were."""
         self._unmade: dict[InodeId, DfsError] = {}
         """Why these are not what later ones of those steps take them for."""
+        self._first_loss: DfsError | None = None
+        """Among those steps."""
+        self._made_behind: set[InodeId] = set()
+        """By those behind that loss."""
+        self._unforeseen = 0
+        """Errors in a row."""
         self.may_write = False
         """Whether steps may have bytes with them."""
 
@@ -78,10 +84,6 @@ class UntoldSteps:
         """Whether more is to be completed: not behind what the namenode does not take."""
         return self._delay is None and len(self._steps) < UNTOLD_MAX and self._bytes < _UNTOLD_BYTES_MAX
 
-    def concern(self, ino: InodeId) -> bool:
-        """Whether the namenode does not know yet what was done to it."""
-        return self._last.get(ino, 0) > self._count_told
-
     def opens(self, ino: InodeId) -> int:
         """How much more often it is open behind them."""
         return self._opened[ino]
@@ -92,10 +94,7 @@ class UntoldSteps:
 
     def removed(self) -> set[InodeId]:
         """What they may leave without a name."""
-        gone = {
-            one.replaced if isinstance(one.operation, wire.Rename) else one.ino for one in self._steps if _removes(one)
-        }
-        return gone - {wire.NOTHING}
+        return {_destroyed(one) for one in self._steps if not isinstance(one.operation, wire.Write)} - {wire.NOTHING}
 
     def raise_lost(self, ino: InodeId) -> None:
         """Raises why something that was done to it is lost, once."""
@@ -120,7 +119,7 @@ class UntoldSteps:
 
     def have_touched(self, ino: InodeId, mark: int) -> bool:
         """Whether something may have been done to it since, or the namenode did not know it then."""
-        return self.concern(ino) or max(self._floor, self._last.get(ino, 0)) > mark
+        return self._floor > mark or self._last.get(ino, 0) > min(mark, self._count_told)
 
     def add(self, step: wire.Step) -> None:
         self._steps.append(step)
@@ -193,6 +192,7 @@ class UntoldSteps:
                     self._remove_first()
                 if self._count_told >= self._refuted:
                     self._unmade.clear()
+                    self._first_loss, self._unforeseen = None, 0
                 self._look_again()
         finally:
             self._telling = None
@@ -210,16 +210,21 @@ class UntoldSteps:
         self._told = asyncio.Event()
 
     def _unmade_by(self, step: wire.Step) -> DfsError | None:
-        """Why it must not be done: a file without the bytes that it was given before is not to take another one's
-        name."""
-        if not self._unmade or isinstance(step.operation, wire.Open | wire.Close):
+        """Why it must not be done. A file without its bytes takes no other one's name, and nothing from before a loss
+        is destroyed behind it: what is lost may have been its copy."""
+        if self._first_loss is None:
             return None
+        if (destroyed := _destroyed(step)) != wire.NOTHING and destroyed not in self._made_behind:
+            return self._first_loss
         return next((self._unmade[ino] for ino in _touched(step) if ino in self._unmade), None)
 
     def _lose(self, step: wire.Step, error: DfsError) -> None:
         """The others are told without it, and without what builds on it."""
         operation = step.operation
         log.error(event("what was done is lost", step=type(operation).__name__, inode=step.ino, reason=error))
+        if self._first_loss is None:
+            self._first_loss = error
+            self._made_behind = {one.ino for one in self._steps if isinstance(one.operation, wire.Create)}
         if isinstance(operation, wire.Create | wire.Write | wire.SetAttr):
             self._unmade[step.ino] = error
         for ino in _touched(step):
@@ -254,26 +259,27 @@ class UntoldSteps:
     async def _tell_some(self, steps: list[wire.Step]) -> DfsError | None:
         """Why they cannot be done: then nothing is done of them."""
         repeats: list[str] = []
-        delay_s, unforeseen = _RETRY_FIRST_S, 0
+        delay_s = _RETRY_FIRST_S
         while True:
             try:
                 answer = await self._session.ask(
                     wire.Follow(steps, repeats, len(self._steps) - len(steps), self.lost), patient=True
                 )
                 assert isinstance(answer, wire.Followed)
-                self.may_write, self._delay = answer.has_room, None
+                self.may_write, self._delay, self._unforeseen = answer.has_room, None, 0
                 return None
             except SessionLost as error:
                 repeats.append(error.request)
             except DfsError as error:
-                unforeseen += isinstance(error, InputOutput)
+                self._unforeseen += isinstance(error, InputOutput)
+                may_pass = isinstance(error, InputOutput) and self._unforeseen <= _RETRIES_UNFORESEEN
                 # what programs have closed waits for a namenode whose disk is full
-                if error.retryable or isinstance(error, NoSpace) or 0 < unforeseen <= _RETRIES_UNFORESEEN:
+                if error.retryable or isinstance(error, NoSpace) or may_pass:
                     self._delay = error
                     self._refusals += 1
                     self._look_again()
                     log.warning(event("steps are told later", steps=len(self._steps), reason=error, again_in_s=delay_s))
-                    await self._rest(delay_s)
+                    await (asyncio.sleep if may_pass else self._rest)(delay_s)  # who waits uses up no attempts
                     delay_s = min(_RETRY_MOST_S, delay_s * 2)
                     continue
                 if self._refuted <= self._count_told:  # what is believed of these directories is wrong
@@ -295,8 +301,9 @@ def _touched(step: wire.Step) -> tuple[InodeId, ...]:
     return step.ino, operation.parent
 
 
-def _removes(step: wire.Step) -> bool:
-    return isinstance(step.operation, wire.Unlink | wire.Rename)
+def _destroyed(step: wire.Step) -> InodeId:
+    """The file whose bytes may be gone behind it, or NOTHING."""
+    return step.ino if isinstance(step.operation, wire.Unlink | wire.Write) else step.replaced
 
 
 def _size_of(step: wire.Step) -> int:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import pytest
 
-from dfslib.errors import DfsError, NoSpace
+from dfslib.errors import DfsError, InputOutput, NoSpace
+from dfslib.model import ROOT
 from dfslib.mount import untold_steps
 from dfslib.mount.vfs import VFS
+from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.sessions.session import Session
 from dfslib.wire import session as wire
 from tests.cluster.vfs_and_directory import OWNER
@@ -98,6 +101,75 @@ def test_what_others_are_in_the_way_of_is_lost_alone(monkeypatch: pytest.MonkeyP
         await one._completing.told(last)
 
     with_mounts(2, run, completes=True)
+
+
+@pytest.mark.parametrize("links", [True, False])
+@pytest.mark.parametrize("removes", [True, False])
+def test_a_file_stays_where_its_copy_is_lost(links: bool, removes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = await own_directory(one)
+        ino = await make(one, directory, b"old", b"only")
+        await one._completing.told()
+        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        await (one.link(PROGRAM, ino, directory, b"copy") if links else make(one, directory, b"copy", b"only"))
+        if removes:
+            await one.unlink(PROGRAM, directory, b"old")
+        else:
+            await make(one, directory, b"new", b"new")
+            await one.rename(PROGRAM, directory, b"new", directory, b"old", 0)
+        await namenode.cut(0)
+        await make(other, directory, b"copy", b"theirs")
+        namenode.doors[0].is_open = True
+        await one._completing.told()
+        assert await read(other, (await other.lookup(PROGRAM, directory, b"old")).ino) == b"only"
+
+    with_mounts(2, run, completes=True)
+
+
+def test_those_who_wait_do_not_use_up_the_patience_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(untold_steps, "_RETRY_FIRST_S", 2.0)
+
+    async def run(namenode: InProcess, one: VFS) -> None:
+        directory = await own_directory(one)
+        await one._completing.told()
+
+        async def fail(*_: object, **__: object) -> None:
+            raise InputOutput("this passes")
+
+        waiting = []
+        with monkeypatch.context() as failing:
+            failing.setattr(one._session, "ask", fail)
+            ino = await make(one, directory, b"file", b"kept")
+            for _ in range(200):
+                waiting.append(asyncio.create_task(one._completing.told(ino)))
+                await asyncio.sleep(0)
+        await asyncio.gather(*waiting)
+        assert namenode.content(ino) == b"kept"
+
+    with_mounts(1, run, completes=True)
+
+
+@pytest.mark.parametrize("completes", [True, False])
+def test_what_a_failing_disk_may_have_is_done_once(completes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(namenode: InProcess, one: VFS) -> None:
+        ino = await make(one, await own_directory(one) if completes else ROOT, b"log", b"a")
+        opened = await one.open(PROGRAM, ino, os.O_WRONLY | os.O_APPEND)
+        await one._completing.told()
+        transact = namenode.engine.transact
+
+        async def commit_and_fail(*arguments: Any) -> Any:
+            result = await transact(*arguments)
+            if namenode.content(ino) == b"a":
+                return result
+            monkeypatch.undo()
+            raise Undecided
+
+        monkeypatch.setattr(namenode.engine, "transact", commit_and_fail)
+        await one.write(PROGRAM, opened.handle, 1, b"b", append=True)
+        await one.fsync(opened.handle, data_only=False)
+        assert namenode.content(ino) == b"ab"
+
+    with_mounts(1, run, completes=completes)
 
 
 def test_a_full_disk_is_told_and_what_was_done_before_waits_for_room(monkeypatch: pytest.MonkeyPatch) -> None:
