@@ -2,26 +2,21 @@
 
 LMDB writes a commit's pages first, syncs them, and makes them valid by writing one of its two first pages (the metas).
 So a disk that has any of the pages, and not the meta, must read as before.
-
-The meta itself is synced together with the next commit's pages, and until then the commit is in a file beside the store
-(last_commit.py). So the meta may be missing although it was written before any of those pages.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import shutil
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.metadata.engine import KEY_MAX, Txn
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.last_commit import LAST
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import content, extents
 from dfslib.namenode.namespace.check import check
@@ -32,15 +27,6 @@ from dfslib.runtime.system import CHANCE, CLOCK
 PAGE = 4096
 FILE = NewInode(type=FileType.FILE, mode=0o644)
 Store = dict[bytes, bytes]
-METAS = 2
-
-
-class Committed(NamedTuple):
-    """The files after an acknowledged commit, and what the store holds."""
-
-    data: bytes
-    last: bytes
-    contents: Store
 
 
 def change(txn: Txn, number: int) -> None:
@@ -64,27 +50,27 @@ def contents(engine: LmdbEngine) -> Store:
 
 
 @pytest.fixture
-def commits(tmp_path: Path) -> list[Committed]:
+def commits(tmp_path: Path) -> list[tuple[bytes, Store]]:
+    """The file and what it holds after each of some acknowledged commits."""
     engine = LmdbEngine(tmp_path / "db", CLOCK, CHANCE)
     asyncio.run(engine.transact(lambda txn: make_root(txn, 1)))
     found = []
     for number in range(6):
         asyncio.run(engine.transact(partial(change, number=number)))
-        data, last = ((tmp_path / "db" / name).read_bytes() for name in (DATA, LAST))
-        found.append(Committed(data, last, contents(engine)))
+        found.append(((tmp_path / "db" / "data.mdb").read_bytes(), contents(engine)))
     engine.close()
     return found
 
 
-def test_a_commit_is_entirely_there_or_not_at_all(tmp_path: Path, commits: list[Committed]) -> None:
+def test_a_commit_is_entirely_there_or_not_at_all(tmp_path: Path, commits: list[tuple[bytes, Store]]) -> None:
     seed = random.randrange(1 << 32)
     print("seed", seed)
     numbers = random.Random(seed)
-    for oldest, before, after in zip(commits, commits[1:], commits[2:], strict=False):
-        assert before.contents != after.contents
-        was, is_now = pages(before.data), pages(after.data)
+    for (before, old), (after, new) in itertools.pairwise(commits):
+        assert old != new
+        was, is_now = pages(before), pages(after)
         changed = [at for at in range(len(is_now)) if at >= len(was) or was[at] != is_now[at]]
-        body = [at for at in changed if at >= METAS]
+        body = [at for at in changed if at > 1]
         assert len(body) < len(changed), "a meta page says that the commit is valid"
         subsets = [body[:count] for count in range(0, len(body) + 1, max(1, len(body) // 6))]
         subsets += [numbers.sample(body, numbers.randrange(len(body) + 1)) for _ in range(8)]
@@ -93,18 +79,14 @@ def test_a_commit_is_entirely_there_or_not_at_all(tmp_path: Path, commits: list[
             for at in subset:
                 state += [bytes(PAGE)] * (at + 1 - len(state))
                 state[at] = is_now[at]
-            assert reopened(tmp_path, b"".join(state)) == before.contents
-            state[:METAS] = pages(oldest.data)[:METAS]
-            for last in (before, after):
-                assert reopened(tmp_path, b"".join(state), last.last) == last.contents
-        assert reopened(tmp_path, after.data) == after.contents
+            assert reopened(tmp_path, b"".join(state)) == old
+        assert reopened(tmp_path, after) == new
 
 
-def reopened(tmp_path: Path, data: bytes, last: bytes = b"") -> Store:
+def reopened(tmp_path: Path, data: bytes) -> Store:
     folder = tmp_path / "state"
     folder.mkdir()
-    (folder / DATA).write_bytes(data)
-    (folder / LAST).write_bytes(last)
+    (folder / "data.mdb").write_bytes(data)
     engine = LmdbEngine(folder, CLOCK, CHANCE)
     try:
         assert engine.read(lambda txn: list(check(txn))) == []

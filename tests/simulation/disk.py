@@ -2,8 +2,7 @@
 
 The files are real ones, in memory. Each sync notes what is durable from then on; what a host finds after its power was
 lost is made of that, and of chance. LMDB's store is taken for durable as it is: it is written and synced within one
-step of a commit, in which no process ends here. But one that has its last commit beside it may lack that, and one that
-has a fixed commit is synced with that only.
+step of a commit, in which no process ends here. One that has a fixed commit is synced with that only.
 """
 
 from __future__ import annotations
@@ -20,8 +19,6 @@ from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import FIXED
 
 _PAGE: Final = 4096
-_METAS: Final = 2
-"""Pages at the beginning of a store, of which one makes its last commit valid."""
 _BLOCKS: Final = "blocks/*/*"
 _ROTS: Final = 0.3
 """Of the blocks, where one does: most are replaced before anybody reads them again."""
@@ -58,8 +55,6 @@ class Disk:
         """What is durable: of files and of directories, by their inodes."""
         self._stores: dict[int, bytes] = {}
         """What LMDB has synced where it does not with each commit, by the inodes of the directories."""
-        self._before_last: dict[int, bytes] = {}
-        """The first pages of stores before the last commit, where LMDB has not waited for that, by the same."""
         self._given_up: dict[int, bytes | Names] = {}
         """What a sync that failed was to write."""
         self._marks: dict[int, tuple[int, int]] = {}
@@ -115,15 +110,6 @@ class Disk:
         """LMDB has synced all of it."""
         self._stores[store.parent.stat().st_ino] = store.read_bytes()
 
-    def commits(self, store: Path) -> None:
-        """LMDB is going to make a commit, and not to wait for what makes it valid."""
-        with store.open("rb") as file:
-            self._before_last[store.parent.stat().st_ino] = file.read(_METAS * _PAGE)
-
-    def waited(self, store: Path) -> None:
-        """For that as well."""
-        self._before_last.pop(store.parent.stat().st_ino, None)
-
     def durable(self, file: Path) -> bytes:
         """What the disk surely has of it."""
         return self._contents.get(file.stat().st_ino, b"")
@@ -171,8 +157,7 @@ class Disk:
     def lose_power(self, folder: Path) -> None:
         """What the disk has, in another folder. All of that is durable."""
         if self.folder.exists():
-            ruins = _Ruins(self.folder, self._contents, self._names, self._stores, self._before_last, self._chance)
-            ruins.build(folder)
+            _Ruins(self.folder, self._contents, self._names, self._stores, self._chance).build(folder)
         self.folder = folder
         self.is_failing = False
         self._all_is_durable()
@@ -184,7 +169,7 @@ class Disk:
         self._all_is_durable()
 
     def _all_is_durable(self) -> None:
-        for known in (self._contents, self._names, self._stores, self._before_last, self._given_up, self._marks):
+        for known in (self._contents, self._names, self._stores, self._given_up, self._marks):
             known.clear()
         if self.folder.exists():
             self.synced(self.look_at_all())
@@ -199,14 +184,12 @@ class _Ruins:
         contents: dict[int, bytes],
         names: dict[int, Names],
         stores: dict[int, bytes],
-        before_last: dict[int, bytes],
         chance: random.Random,
     ) -> None:
         self._top = folder.stat().st_ino
         self._contents = contents
         self._durable = names
         self._stores = stores
-        self._before_last = before_last
         self._chance = chance
         self._files: dict[int, Path] = {}
         self._names: dict[int, Names] = {}
@@ -231,9 +214,6 @@ class _Ruins:
                 shutil.copy2(self._files[found], target / name)
                 if inode in self._stores and (FIXED in old or FIXED in new):
                     (target / name).write_bytes(self._pages(self._stores[inode], self._files[found].read_bytes()))
-                if inode in self._before_last and self._chance.random() < 0.5:
-                    with (target / name).open("r+b") as store:
-                        store.write(self._before_last[inode])
             else:
                 (target / name).write_bytes(self._content(found))
 

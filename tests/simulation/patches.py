@@ -65,7 +65,6 @@ def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.
     _patch_threads()
     _patch_disk(chance)
     _patch_fixed_commits()
-    _patch_last_commits()
     _patch_parts(chance)
 
 
@@ -165,29 +164,6 @@ def _patch_fixed_commits() -> None:
         forget(store)
 
     vars(fixed_commit).update(replace_file=replaced, forget=forgotten, _COMMITS=_COMMITS)
-
-
-def _patch_last_commits() -> None:
-    """LMDB waits for what makes a commit valid with the next one only."""
-    from dfslib.namenode.metadata.last_commit import LastCommit
-
-    begin, is_durable = LastCommit.begin, LastCommit.is_durable
-
-    def store_of(last: LastCommit) -> Path:
-        return Path(os.readlink(f"/proc/self/fd/{last._fd}")).with_name(DATA)  # noqa: PTH115
-
-    def begun(last: LastCommit, number: int, writes: Any) -> None:
-        if disk := CURRENT.get().disk:
-            disk.commits(store_of(last))
-        begin(last, number, writes)
-
-    def waits(last: LastCommit) -> bool:
-        is_kept = is_durable(last)
-        if not is_kept and (disk := CURRENT.get().disk):
-            disk.waited(store_of(last))
-        return is_kept
-
-    LastCommit.begin, LastCommit.is_durable = begun, waits  # type: ignore[method-assign,assignment]
 
 
 def _patch_parts(chance: random.Random) -> None:

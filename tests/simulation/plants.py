@@ -22,7 +22,6 @@ from dfslib.namenode.group.raft import leading
 from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
-from dfslib.namenode.metadata import environment
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.history import Place
@@ -73,11 +72,6 @@ def dropped_push() -> None:
             send(session, message)
 
     Session.send = sent  # type: ignore[method-assign,assignment]
-
-
-def forgotten_commit() -> None:
-    """What a power cut has taken from the store is not looked for beside it."""
-    environment._make_again = lambda path, env: None
 
 
 def put_leak() -> None:
@@ -176,7 +170,6 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "early-return": early_return,
     "endless-lease": endless_lease,
     "false-sync": false_sync,
-    "forgotten-commit": forgotten_commit,
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
     "put-leak": put_leak,

@@ -41,7 +41,6 @@ from dfslib.namenode.metadata.engine import (
 from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import FixedCommit
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.last_commit import LastCommit
 from dfslib.namenode.metadata.lineage import RUN_BYTES, Recorder, Step
 from dfslib.namenode.metadata.listeners import Listeners
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
@@ -134,9 +133,6 @@ class LmdbEngine:
         self._agree = agree
         self._on_fixed = on_fixed
         self._fixed: FixedCommit | None = None
-        self._last: LastCommit | None = None
-        """What no power cut takes from this store, though LMDB has not waited for it; None where others have that, or
-        there was no room."""
         self._may_read = may_read
         self._when_copied = when_copied
         self._lock = own_folder(path)
@@ -166,7 +162,8 @@ class LmdbEngine:
         """Open the store, or begin it. Raises OSError, InputOutput where it cannot be read; then the folder is given
         up."""
         try:
-            self._env = open_durably(self._path, self._choose_syncs())
+            shared = Syncs.ALL_BUT_LAST if self._on_fixed is None else Syncs.FIXED
+            self._env = open_durably(self._path, Syncs.ALL if self._agree is None else shared)
             if self._on_fixed is not None:
                 self._fixed = FixedCommit(self._path / DATA, self._env)
                 self._on_fixed(self._fixed.number)
@@ -177,8 +174,6 @@ class LmdbEngine:
         except BaseException as error:
             if self._env is not None:
                 self._env.close()
-            if self._last is not None:
-                self._last.close()
             self._give_up_folder()
             if isinstance(error, lmdb.Error) and not isinstance(error, _NO_DAMAGE):
                 self._on_damage(str(error))
@@ -186,16 +181,6 @@ class LmdbEngine:
             raise
         self._writer.start()
         self._opened = True
-
-    def _choose_syncs(self) -> Syncs:
-        if self._agree is not None:
-            return Syncs.ALL_BUT_LAST if self._on_fixed is None else Syncs.FIXED
-        try:
-            self._last = LastCommit(self._path)
-        except OSError as error:
-            log.warning(event("the last commit is not kept beside the store", reason=error, action="waiting for LMDB"))
-            return Syncs.ALL
-        return Syncs.ALL_BUT_LAST
 
     def forget_dead_readers(self) -> None:
         """Give up the snapshots of processes that ended while they read the store: their pages are used again."""
@@ -273,12 +258,12 @@ class LmdbEngine:
             self._written_ns = None
         return Unavailable(f"the metadata is damaged, or was taken for it: {error}")
 
-    def _commit_failure(self, error: Exception, *, may_be_done: bool) -> Exception:
+    def _commit_failure(self, error: Exception, *, may_be_agreed: bool) -> Exception:
         """What those get whose commit has raised this. LMDB tells a write that was cut short as EIO, and a full disk
         cuts writes short. Where others may have the commit, none but that one can ever have its number."""
         is_full = _is_full(self._path)
-        if may_be_done or isinstance(error, lmdb.PanicError) or (_is_of_the_disk(error) and not is_full):
-            self._fail(error, logging.CRITICAL if self._agree is None or not may_be_done else logging.WARNING)
+        if may_be_agreed or isinstance(error, lmdb.PanicError) or (_is_of_the_disk(error) and not is_full):
+            self._fail(error, logging.WARNING if may_be_agreed else logging.CRITICAL)
         if self._failure:
             return self._unavailable()
         if isinstance(error, NoSpace):
@@ -337,11 +322,9 @@ class LmdbEngine:
         if self._fixed is not None:
             (self._fixed.give_up if self._failure else self._fixed.close)()
             return
-        if (self._agree is not None or self._last is not None) and not self._failure:
+        if self._agree is not None and not self._failure:
             self._env.sync(True)
         self._env.close()
-        if self._last is not None:
-            self._last.close()
 
     def _give_up_folder(self) -> None:
         """Does nothing the second time."""
@@ -388,8 +371,8 @@ class LmdbEngine:
         before: dict[bytes, bytes | None] = {}
         step: Step | None = None
         each: list[tuple[object, Writes]] = []
-        size = kept = 0
-        may_be_done = False
+        size = 0
+        may_be_agreed = False
         try:
             if self._fixed is not None and self._on_fixed is not None:
                 self._fixed.go_on()
@@ -439,19 +422,12 @@ class LmdbEngine:
                         if size > _AGREED_BYTES:
                             raise InputOutput(f"a change of {size} bytes is more than a group's log takes at a time")
                         self._require_room(len(written), size)
-                        may_be_done = True
+                        may_be_agreed = True
                         self._agree(number, written | step.records)
-                    elif self._last is not None:
-                        kept = number
-                        self._last.begin(number, written | step.records)
-            if self._last is not None and kept and not self._last.is_durable():
-                may_be_done = True
-                self._env.sync(True)
         except Exception as error:
-            may_be_done = may_be_done or not self._withdraw(kept)
-            failure = self._commit_failure(error, may_be_done=may_be_done)
+            failure = self._commit_failure(error, may_be_agreed=may_be_agreed)
             if not isinstance(failure, NoSpace):
-                if not may_be_done:  # else it has been told
+                if not may_be_agreed:  # else it has been told
                     foreseen = isinstance(error, (lmdb.Error, OSError))
                     log.exception(event("metadata commit failed", reason=error), exc_info=not foreseen)
             elif not self._full:
@@ -470,17 +446,6 @@ class LmdbEngine:
             except Unavailable as error:
                 return [_Outcome(outcome.future, None, error) for outcome in outcomes]
         return outcomes
-
-    def _withdraw(self, kept: int) -> bool:
-        """Whether a commit that has failed is never made by who opens the store next; `kept`: its number, or 0 where it
-        was not even begun beside the store."""
-        if self._last is None or not kept:
-            return True
-        try:
-            self._last.withdraw(kept)
-        except OSError:
-            return False
-        return True
 
     def _require_room(self, keys: int, size: int) -> None:
         """Before others have a commit that could not be written here then: raise NoSpace where the disk may be too

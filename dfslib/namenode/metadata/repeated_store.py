@@ -13,10 +13,10 @@ import lmdb
 
 from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
-from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder, repeat_commit
+from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import LOCKS, FixedCommit
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Place, place_of, place_of_unknown
-from dfslib.namenode.metadata.lineage import Recorder
+from dfslib.namenode.metadata.lineage import OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.runtime.durable_files import sync_file
 
@@ -68,7 +68,12 @@ class RepeatedStore:
                 with self._env.begin(write=True) as txn:
                     if txn.id() != number:
                         raise InputOutput(f"commit {number} comes where commit {txn.id()} is missing")
-                    step = repeat_commit(txn, self._recorder, number, writes)
+                    before: dict[bytes, bytes | None] = {}
+                    for key, value in writes.items():
+                        old = txn.pop(key) if value is None else txn.replace(key, value)
+                        if key not in OWN_KEYS:
+                            before[key] = old
+                    step = self._recorder.repeat(number, writes, before)
             except _DAMAGE as error:
                 self._has_failed = True
                 self._failure = f"the metadata is damaged: {error}"

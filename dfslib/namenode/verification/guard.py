@@ -26,7 +26,6 @@ from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.checkpoint.recent import as_journals, last_kept
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
-from dfslib.namenode.metadata.last_commit import last_commits
 from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.marker import Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, set_aside
@@ -310,16 +309,9 @@ class Guard:
     def _behind(self, verdict: Verdict) -> str:
         """Why a store that is right is not all of it; empty where it is."""
         kept = last_kept(self._folder / RECENT, verdict.cluster_id)
-        if verdict.epoch is None or kept <= (verdict.epoch, self._number_when_open(verdict)):
+        if verdict.epoch is None or kept <= (verdict.epoch, verdict.number):
             return ""
         return f"it ends with commit {verdict.number}, and commit {kept[1]} was made"
-
-    def _number_when_open(self, verdict: Verdict) -> int:
-        """Of the last commit once the store is open: what a power cut has taken from it is made again then."""
-        last = verdict.number
-        for number, _ in last_commits(self._folder):
-            last += number == last + 1
-        return last
 
     def _set_aside(self, reason: str) -> None:
         """What is here goes; what is left was something."""

@@ -11,11 +11,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.namenode.checkpoint.format import Encoder, Header, name_of
-from dfslib.namenode.checkpoint.journal import Journal
-from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
-from dfslib.namenode.checkpoint.recent import Recent, last_kept
 from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.last_commit import LAST
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.verification import guard as guards
 from dfslib.namenode.verification.checking import Checker, CheckFailed
@@ -30,7 +26,6 @@ from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store
 
 OTHER = "d" * 32
-_METAS_BYTES = 2 * 4096
 TIME_NS = 1_700_000_000 * 10**9
 
 
@@ -99,29 +94,6 @@ def test_a_good_store_is_opened(store: Store) -> None:
     guard = store.admit()
     assert (guard.remnant, store.aside, store.opened) == (None, [], 1)
     assert guard.marker.checked_ns == TIME_NS
-
-
-def test_a_store_without_the_commit_that_is_beside_it(store: Store) -> None:
-    """A power cut has taken it; whoever opens the store makes it again. Others know that it was made."""
-    engine = LmdbEngine(store.folder, CLOCK, CHANCE)
-    journal = Journal(lambda: TIME_NS, Recent(store.folder / RECENT))
-    engine.journal(journal.committed)
-    journal.keep(CLUSTER, 0, 1, engine.history)
-    change_store(engine, 1, 100)
-    before = (store.folder / DATA).read_bytes()[:_METAS_BYTES]
-    change_store(engine, 1, 101)
-    cut_off = Store(store.folder.with_name("without power"))
-    shutil.copytree(store.folder, cut_off.folder)
-    last = engine.history.head.number
-    engine.close()
-    with (cut_off.folder / DATA).open("r+b") as file:
-        file.write(before)
-    assert last_kept(cut_off.folder / RECENT, CLUSTER) == (0, last)
-    guard = cut_off.admit()
-    assert (guard.remnant, cut_off.aside, cut_off.opened) == (None, [], 1)
-    (cut_off.folder / LAST).unlink()
-    cut_off.opened = 0
-    require_set_aside(cut_off, cut_off.admit(), f"commit {last} was made")
 
 
 @pytest.mark.parametrize("harm", ["zero_the_metas", "cut_off", "change_names", "swap_metas"])
