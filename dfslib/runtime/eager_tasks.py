@@ -38,7 +38,7 @@ class _Spare(_Work):
             return next(iter(awaited))
         return self._work.send(value)
 
-    def throw(self, error: Any, *_: Any) -> Any:  # type: ignore[override]  # tasks throw instances
+    def throw(self, error: Any, *_: Any) -> Any:  # tasks throw instances
         if self._work is None:
             raise error
         if self._awaited is not None and self._awaited.cancel():  # as `Task.cancel` would have
