@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import interleaving
+from tests.children import hear_signals
 from tests.cluster.forked_server import Zygote
 from tests.cluster.real_cluster import Server
 
@@ -24,6 +25,7 @@ settings.load_profile("any machine")
 
 
 def pytest_configure() -> None:
+    hear_signals()
     Server.zygote = Zygote()
 
 

@@ -67,6 +67,16 @@ class Page:
                 link.click()
                 return
 
+    def press(self, selector: str, until: str) -> None:
+        """A button of a page that may still be scrolling, until something else is there."""
+
+        def is_pressed() -> bool:
+            if not self.driver.find_elements(By.CSS_SELECTOR, until):
+                self.driver.execute_script("arguments[0].click()", self.find(selector))
+            return self.find(until).is_displayed()
+
+        self.wait(is_pressed, f"{selector} is pressed")
+
     def answer(self, text: str) -> None:
         """To a question."""
         field = self.find("#answer")

@@ -19,6 +19,7 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.namenode.checkpoint.format import Encoder, Header, check_records, read_header, read_records
 from dfslib.namenode.namespace import keys
 from dfslib.wire import session as wire
+from tests.children import child
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.cluster.test_restore import detail, lose_namenode, metadata, wait_copied
 from tests.cluster.test_sessions import Client, file
@@ -275,9 +276,7 @@ def test_an_interrupted_backup_leaves_nothing(make_cluster: MakeCluster, tmp_pat
     out.mkdir()
     cluster.namenode.pause()
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it, and all they start
-    with subprocess.Popen(
-        [*DFS, "--url", cluster.url, "backup", str(out / "backup")], stderr=subprocess.PIPE
-    ) as process:
+    with child([*DFS, "--url", cluster.url, "backup", str(out / "backup")], stderr=subprocess.PIPE) as process:
         wait_until(lambda: any(out.iterdir()) or process.poll() is not None, "the part appears")
         process.send_signal(signal.SIGINT)
         assert process.stderr is not None

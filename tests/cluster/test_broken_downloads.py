@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from http_client import HttpNameNode
+from tests.children import child
 from tests.cluster.balancer import Balancer
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, Server, wait_until
 
@@ -127,7 +128,7 @@ def test_the_command_line_goes_on_too(make_cluster: MakeCluster) -> None:
     with HttpNameNode(cluster.url) as dfs:
         dfs.tee("/f", DATA)
     command = [sys.executable, str(ROOT / "dfs.py"), "--url", cluster.url, "cat", "/f"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+    with child(command, stdout=subprocess.PIPE) as process:
         assert process.stdout
         head = process.stdout.read(10 * MIB)
         sender(cluster).kill()

@@ -14,6 +14,7 @@ from typing import Protocol
 import pytest
 import requests
 
+from tests.children import child
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, alive_datanodes, free_ports, wait_until
 from tests.deadline import DEADLINE_S
@@ -86,9 +87,7 @@ def test_a_pipe_in_and_out(dfs: Dfs) -> None:
 
 def test_a_reader_that_goes_away(cluster: Cluster, dfs: Dfs) -> None:
     assert dfs("put", "-", "/long", input=b"x\n" * 3_000_000).returncode == 0
-    with subprocess.Popen(
-        [*DFS, "--url", cluster.url, "cat", "/long"], stdout=subprocess.PIPE, stderr=subprocess.PIPE
-    ) as process:
+    with child([*DFS, "--url", cluster.url, "cat", "/long"], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stdout.read(2) == b"x\n"
         process.stdout.close()
@@ -293,7 +292,7 @@ def test_an_interrupted_get_leaves_nothing(cluster: Cluster, dfs: Dfs, tmp_path:
     requests.post(f"{cluster.url}fs/interrupted", params=cut, timeout=DEADLINE_S).raise_for_status()
     (tmp_path / "out").mkdir()
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it, and all they start
-    with subprocess.Popen(
+    with child(
         [*DFS, "--url", cluster.url, "get", "/interrupted", str(tmp_path / "out")], stderr=subprocess.PIPE
     ) as process:
         wait_until(lambda: any((tmp_path / "out").iterdir()) or process.poll() is not None, "the part appears")

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import requests
 
+from tests.children import child
 from tests.cluster.real_cluster import ROOT, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 
@@ -85,9 +86,7 @@ def test_a_node_class_of_ones_own(folder: Path) -> None:
     """It may lie beside server.py, under a name that is nobody else's."""
     port = str(free_ports(1)[0])
     variables = environment(DFS_NODE_CLASS="my_node.MyNode", DFS_HOST="127.0.0.1", DFS_PORT=port)
-    with subprocess.Popen(
-        [sys.executable, "server.py"], cwd=folder, env=variables, stdout=subprocess.PIPE, text=True
-    ) as server:
+    with child([sys.executable, "server.py"], cwd=folder, env=variables, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         assert server.stdout.readline() == "my node runs\n"
         server.terminate()

@@ -22,6 +22,7 @@ import requests
 from dfslib.model import FileType, InodeId
 from dfslib.wire import session as wire
 from http_client import AsyncNameNode, Event, HttpNameNode
+from tests.children import child
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import ROOT as CHECKOUT
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
@@ -327,7 +328,7 @@ def test_async_client(cluster: Cluster, folder: str) -> None:
 @pytest.mark.parametrize("ends", ["by Ctrl-C", "as its reader goes"])
 def test_command(cluster: Cluster, dfs: HttpNameNode, folder: str, ends: str) -> None:
     command = [sys.executable, str(CHECKOUT / "dfs.py"), "--url", cluster.url, "watch", "--json", folder]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+    with child(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stderr is not None
         position = json.loads(process.stdout.readline())
@@ -344,7 +345,7 @@ def test_command(cluster: Cluster, dfs: HttpNameNode, folder: str, ends: str) ->
             assert process.wait(DEADLINE_S) == 141
             assert process.stderr.read() == ""
     plain = [*command[:-2], "--after", position["position"], folder]
-    with subprocess.Popen(plain, stdout=subprocess.PIPE, text=True) as process:
+    with child(plain, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == f"created    {folder}/a\n"
         process.terminate()

@@ -221,8 +221,7 @@ def test_programs_are_told_where_to_go_on(cluster: Cluster) -> None:
 @needs_browser
 def test_calls_are_tried_in_the_browser(page: Page, dfs: HttpNameNode) -> None:
     page.open("docs#/files/put_fs")
-    page.wait(lambda: page.find(".try-out__btn").is_displayed(), "the interface is shown")
-    page.find(".try-out__btn").click()
+    page.press(".try-out__btn:not(.cancel)", until=".execute")
     page.find("[data-param-name=path] input").send_keys("notes/today.txt")
     assert page.driver.find_elements(By.CSS_SELECTOR, "[data-param-name=parents] select")
 
@@ -230,10 +229,8 @@ def test_calls_are_tried_in_the_browser(page: Page, dfs: HttpNameNode) -> None:
     dfs.write_text("/folder/file.txt", "read by the example")
     page.open("docs#/server/post_batch")
     page.driver.refresh()  # another part of the same page
-    page.wait(lambda: page.find(".try-out__btn").is_displayed(), "the interface is shown")
-    page.find(".try-out__btn").click()
-    page.wait(lambda: page.find(".execute").is_displayed(), "the call can be made")
-    page.find(".execute").click()
+    page.press(".try-out__btn:not(.cancel)", until=".execute")
+    page.press(".execute", until=".live-responses-table")
     page.wait(lambda: page.find(".live-responses-table tbody .response-col_status").text == "200", "it follows")
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import requests
 
+from tests.children import child
 from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 
@@ -51,7 +52,7 @@ def test_up_says_little_and_keeps_the_rest(tmp_path: Path) -> None:
     port = free_ports(3)[0]
     command = [*DFS, "up", "--datanodes", "2", "--port", str(port), "--data", "var/state"]
     for _ in range(2):
-        with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as up:
+        with child(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as up:
             assert up.stdout is not None and up.stderr is not None
             said = [up.stderr.readline(), *(up.stdout.readline() for _ in range(3)), up.stderr.readline()]
             up.send_signal(signal.SIGINT)
@@ -75,7 +76,7 @@ def test_up_has_its_servers_read_their_files_again(tmp_path: Path) -> None:
     command = ["setsid", "--ctty", *DFS, "up", "--datanodes", "1", "--port", str(free_ports(2)[0])]
     variables = os.environ | {"DFS_SECRET_FILE": str(secret)}
     ours, its = os.openpty()
-    with subprocess.Popen(command, cwd=tmp_path, env=variables, stdin=its, stdout=its, stderr=its) as up:
+    with child(command, cwd=tmp_path, env=variables, stdin=its, stdout=its, stderr=its) as up:
         os.close(its)
         with os.fdopen(ours, "rb", buffering=0) as terminal:
             said = b""

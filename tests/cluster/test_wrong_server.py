@@ -123,7 +123,7 @@ def test_every_answer_says_who_gives_it(cluster: Cluster) -> None:
             b"BREW / HTTP/1.1\r\nHost: x\r\n",
             b"GET /healthz HTTP/1.1\r\n",
             b"GET /fs/ HTTP/1.1\r\nHost: \r\n",
-            b"PUT /fs/x HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nRange: x\r\n",
+            b"PUT /fs/x HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nRange: x\r\n",
             b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: many\r\n",
             b"no request\r\n",
         ):

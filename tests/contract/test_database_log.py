@@ -21,6 +21,7 @@ from dfslib.namenode.group.port import Deposed
 from dfslib.namenode.group.postgres_log import PostgresDatabase
 from dfslib.namenode.group.redis_log import RedisDatabase
 from dfslib.runtime.checkout import command_of
+from tests.children import child
 from tests.cluster.real_cluster import wait_until
 from tests.contract.databases import DatabaseServer, PostgresServer, RedisServer
 from tests.contract.members import Member, keys_of, put
@@ -121,7 +122,7 @@ def test_who_was_away_for_long_catches_up(
 def test_who_was_paused_acknowledges_nothing_more(server: DatabaseServer, tmp_path: Path) -> None:
     command = [*command_of("tests.contract.members"), str(tmp_path / "a"), server.url]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment) as paused:
+    with child(command, stdout=subprocess.PIPE, env=environment) as paused:
         assert paused.stdout
         acknowledged = [int(paused.stdout.readline()) for _ in range(50)]
         paused.send_signal(signal.SIGSTOP)

@@ -24,6 +24,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
 from dfslib.runtime.system import CHANCE, CLOCK
+from tests.children import child
 
 PAGE = 4096
 COMMITS = 60
@@ -157,7 +158,7 @@ def test_who_still_reads_the_store_that_went_back_does_no_harm(tmp_path: Path, l
         store.repeat(*commit)
     read = "import lmdb, sys; reading = lmdb.open(sys.argv[1], readonly=True).begin(); print(flush=True); input()"
     command = [sys.executable, "-c", read, str(tmp_path / "db")]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
+    with child(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
         assert reader.stdout is not None
         reader.stdout.readline()
         store._has_failed = True  # else it would be closed in order

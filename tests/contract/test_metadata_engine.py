@@ -26,6 +26,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.runtime.system import CHANCE, CLOCK
+from tests.children import child
 from tests.interleaving import memory_engine
 
 T = TypeVar("T")
@@ -563,7 +564,7 @@ def test_commits_are_synced_to_the_disk(lmdb: LmdbEngine) -> None:
 def test_all_that_was_acknowledged_is_there_after_sigkill(tmp_path: Path) -> None:
     script = Path(__file__).with_name("acknowledge.py")
     command = [sys.executable, str(script), str(tmp_path / "db")]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=Path(__file__).parents[2]) as process:
+    with child(command, stdout=subprocess.PIPE, text=True, cwd=Path(__file__).parents[2]) as process:
         assert process.stdout
         lines = [process.stdout.readline() for _ in range(300)]
         process.kill()

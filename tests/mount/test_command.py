@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.children import child
 from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, attempt, run
@@ -51,7 +52,7 @@ def test_it_ends_although_another_mount_namespace_has_the_mount(cluster: Cluster
     """As `ip netns exec` and containers make them."""
     mount = make_mount(cluster.url)
     command = ["unshare", "--mount", "--propagation", "private", "sh", "-c", "echo; exec sleep 600"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as other:
+    with child(command, stdout=subprocess.PIPE) as other:
         try:
             assert other.stdout is not None
             assert other.stdout.readline() == b"\n"

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
+from tests.children import child
 from tests.cluster.admin_token import administering
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
@@ -59,7 +60,7 @@ def is_refused(mount: Mount, command: str) -> bool:
 
 def refused_while_it_has_something_open(mount: Mount, revoke: Callable[[], object]) -> list[str]:
     """What a program is told by the file that it has open, once all others are refused."""
-    with subprocess.Popen(
+    with child(
         [sys.executable, "-c", HOLD_OPEN], cwd=mount.path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as holder:
         assert holder.stdout is not None
@@ -159,7 +160,7 @@ def test_dfs_up_mounts_its_own_cluster(tmp_path: Path) -> None:
     """It can show the cluster's key."""
     port, place = str(free_ports(2)[0]), tmp_path / "mnt"
     command = [*DFS, "up", "--datanodes", "1", "--port", port, "--data", str(tmp_path / "data"), "--mount", str(place)]
-    with subprocess.Popen(command, env=os.environ | {"DFS_AUTH": "required"}, stdout=subprocess.PIPE, text=True) as up:
+    with child(command, env=os.environ | {"DFS_AUTH": "required"}, stdout=subprocess.PIPE, text=True) as up:
         try:
             assert up.stdout is not None
             assert f"mounted: {place}\n" in [up.stdout.readline() for _ in range(4)]

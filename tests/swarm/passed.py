@@ -30,7 +30,7 @@ _IMAGE: Final = (
 _TESTS: Final = (
     "docker-compose.yml", "deploy", "pyproject.toml", "requirements/dev.lock", "tests/conftest.py", "tests/deadline.py",
     "tests/cluster/forked_server.py", "tests/cluster/real_cluster.py", "tests/cluster/server_zygote.py",
-    "tests/interleaving.py",
+    "tests/children.py", "tests/interleaving.py",
 )  # fmt: skip
 """What the tests of both suites use; tests/arch finds what they import beside it."""
 INPUTS: Final = {

@@ -1,0 +1,36 @@
+"""Processes of a test, which end with it."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+from tests.deadline import DEADLINE_S
+
+_STOP_S: Final = 20.0
+
+
+@contextmanager
+def child(command: Any, **named: Any) -> Iterator[subprocess.Popen[Any]]:
+    """As `with subprocess.Popen`, which waits for ever for a process that a failed test has left running."""
+    with subprocess.Popen(command, **named) as process:
+        try:
+            yield process
+            for pipe in filter(None, (process.stdin, process.stdout, process.stderr)):
+                pipe.close()
+            process.wait(DEADLINE_S)
+        finally:
+            process.terminate()  # so it ends its own children
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(_STOP_S)
+            process.kill()
+
+
+def hear_signals() -> None:
+    """Children inherit that signals are ignored, as under nohup(1) or in a shell's background; but no handler."""
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, lambda *_: None)
