@@ -51,12 +51,12 @@ def make_app(
     origins: Origins,
     admission: Middleware,
     refusals: Middleware,
-    free: Callable[[], Awaitable[None]],
+    free: Callable[[web.Request], Awaitable[None]],
 ) -> web.Application:
     """`life` starts and ends what runs beside the requests. Until the cluster is open, none but those of `_ALWAYS` are
     answered. `admission` refuses those whom an address is not for; `refusals` tells of whatever was refused.
     `check_writable` raises what a write would be answered with now. `free` returns when mounts have told all that they
-    have done."""
+    have done to what a request is about."""
 
     @web.middleware
     async def gated(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -67,7 +67,7 @@ def make_app(
     @web.middleware
     async def fresh(request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.path.startswith(_OF_FILES):
-            await free()
+            await free(request)
         return await handler(request)
 
     @web.middleware

@@ -29,6 +29,7 @@ from dfslib.namenode.app import make_app
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.credentials import Credentials
+from dfslib.namenode.files.held import free_for
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.group.by_database import ByDatabase
 from dfslib.namenode.group.by_raft import ByRaft
@@ -150,7 +151,7 @@ class NameNode:
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
             admission(clients, copies.keeper.cluster, limits),
             telling_refusals(CLOCK.monotonic_s, name_of),
-            files.sessions.delegations.free,
+            partial(free_for, store.engine, files.sessions.delegations),
         )
 
         async def end_what_waits(_: web.Application) -> None:

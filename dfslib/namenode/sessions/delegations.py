@@ -93,7 +93,7 @@ class Delegations:
         own = by.id if isinstance(by, Session) else ""
         return [one for one in directories if self._holders.get(one, own) != own]
 
-    def of_others(self, session: Session) -> list[InodeId]:
+    def of_others(self, session: Session | None) -> list[InodeId]:
         """All that are somebody else's."""
         return self.held_by_others(session, list(self._holders))
 

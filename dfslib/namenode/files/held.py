@@ -1,0 +1,91 @@
+"""Before a request over HTTP is answered, mounts give back the directories that it depends on, and keep all others."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from aiohttp import web
+
+from dfslib.errors import DfsError, NotFound
+from dfslib.model import InodeId
+from dfslib.namenode.files.parsing import split_url
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
+from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.lookup import Path, is_within, resolve
+from dfslib.namenode.operations.targets import parse_target
+from dfslib.namenode.sessions.delegations import Delegations
+from dfslib.wire import routes
+from dfslib.wire.paths import encode_path, parse_query
+
+_ROUNDS: Final = 4
+"""What a mount tells may lead a path elsewhere. Where that goes on, all directories are given back."""
+_LOOKED_AT_MAX: Final = 2000
+"""Where each of so many directories lies is found out within some 20 ms."""
+
+
+class _Noting:
+    """A ReadTxn that notes the inodes that are read."""
+
+    def __init__(self, txn: ReadTxn) -> None:
+        self._txn = txn
+        self.number = txn.number
+        self.inodes: set[InodeId] = set()
+
+    def get(self, key: bytes) -> bytes | None:
+        if key[:1] == keys.INODES:
+            self.inodes.add(keys.inode_of(key))
+        return self._txn.get(key)
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return self._txn.scan(start, end)
+
+
+async def free_for(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
+    """Return when the metadata has all that mounts have done to what the request is about."""
+    await delegations.free(())  # mounts from before a restart may have done anything
+    if not delegations:
+        return
+    if paths := _paths(request):
+        is_deep = request.method not in ("GET", "HEAD") or "archive" in request.query
+        for _ in range(_ROUNDS):
+            if not (held := engine.read(partial(_held, delegations, paths, is_deep))):
+                return
+            await delegations.free(held)
+    await delegations.free()
+
+
+def _paths(request: web.Request) -> list[Path]:
+    """None where the request may be about anything."""
+    if not request.path.startswith((routes.FS, routes.BROWSE)):
+        return []
+    try:
+        target, query = split_url(request)
+        to = parse_query(query).get("to", b"")
+        paths = [target.path, parse_target(encode_path(to)).path] if to.startswith(b"/") else [target.path]
+    except DfsError:  # its handler tells of that
+        return []
+    return [] if any(b".." in path.names for path in paths) else paths  # it may lead out of what is still to be made
+
+
+def _held(delegations: Delegations, paths: Sequence[Path], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
+    """The directories of mounts that lie on the paths, or in a directory at their end; `is_deep`: anywhere below it."""
+    way = _Noting(txn)
+    for path in paths:
+        with suppress(DfsError):  # it fails by what is on the way
+            if (end := resolve(way, path).attr) is not None and end.is_dir:
+                way.inodes.update(_below(txn, end.ino, delegations.of_others(None), is_deep))
+    return delegations.held_by_others(None, way.inodes)
+
+
+def _below(txn: ReadTxn, top: InodeId, directories: Sequence[InodeId], is_deep: bool) -> Sequence[InodeId]:
+    if len(directories) > _LOOKED_AT_MAX:
+        return directories
+    found = []
+    for one in directories:
+        with suppress(NotFound):  # it is being made, in another one that is held
+            if is_within(txn, one, top) if is_deep else records.get_attr(txn, one).parent == top:
+                found.append(one)
+    return found
