@@ -134,7 +134,7 @@ class Completing:
         assert isinstance(answer, wire.Attributes)
         found_out(answer.attr)
         if self._steps.have_touched(answer.attr.ino, mark):  # it has another name, too
-            return replace(answer, attr=await self._now(answer.attr, ask, limit_s))
+            return wire.Attributes(await self._now(answer.attr, ask, limit_s))
         return answer
 
     async def _note_access(self, operation: wire.NoteAccess, ask: Call, limit_s: float | None) -> wire.Result:
@@ -194,6 +194,8 @@ class Completing:
                 self._directories.let_go(given)
         for one in directories:
             self._directories.want(one)
+        if isinstance(answer, wire.Attributes) and answer.created and answer.attr.is_dir:
+            self._directories.made(answer.attr.ino)
         return answer
 
     def _repeat(self, operation: _Naming, answer: wire.Result) -> bool:
@@ -227,6 +229,11 @@ class Completing:
             await (self._steps.told() if ino is None else self._steps.changes_told())
         if ino is not None:
             self._steps.raise_lost(ino)
+
+    @property
+    def lost(self) -> int:
+        """How many files have lost something that no program has been told of."""
+        return self._steps.lost
 
     def untold_opens(self, ino: InodeId) -> int:
         """How much more often it is open than the namenode knows."""

@@ -7,7 +7,7 @@ changed meanwhile.
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from typing import Final
 
 import msgspec
@@ -22,6 +22,8 @@ _BYTES_MAX: Final = 32 << 20
 """A file with one block takes some 100."""
 _LONGEST: Final = 16 << 10
 """Of a file with more to tell a question is the smaller part."""
+_LOOKED_UP: Final = 64
+"""Programs that are between a lookup and its open at a time."""
 
 
 class _Told(msgspec.Struct, frozen=True, array_like=True):
@@ -43,6 +45,19 @@ class Leaves:
         self._files: OrderedDict[InodeId, bytes] = OrderedDict()
         """Packed; what was learned first goes first."""
         self._bytes = 0
+        self._looked_up: deque[InodeId] = deque(maxlen=_LOOKED_UP)
+
+    def looked_up(self, answer: Attributes) -> None:
+        """As `learn`, of what has come with a name, if anything has."""
+        if answer.extents is not None:
+            self.learn(answer.attr, Content(answer.extents, answer.holders, answer.deferred))
+            self._looked_up.append(answer.attr.ino)
+
+    def took_a_question(self, ino: InodeId) -> bool:
+        """Whether it was looked up a moment ago, and is opened for the first time since."""
+        if found := ino in self._looked_up:
+            self._looked_up.remove(ino)
+        return found
 
     def learn(self, attr: Attr, content: Content) -> None:
         """It was told in this step, and nothing was taken back since it was asked for."""

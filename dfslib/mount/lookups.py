@@ -139,11 +139,15 @@ class Lookups:
         for _ in range(_FINDS_MAX):
             mark, seen = self._invalidations.now(), self._tree.mark()
             try:
-                attr = await self.ask(wire.Lookup(parent, name), mark)
+                answer = await self._session.call(wire.Lookup(parent, name, file=True))
             except NotFound:
                 if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(parent, name, mark):
                     self._tree.missing(parent, name, seen)
                 raise
+            assert isinstance(answer, wire.Attributes)
+            attr = self.heard(answer, mark)
+            if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
+                self._leaves.looked_up(answer)
             handle: Handle | None = None
             if attr.type is FileType.FILE and self._retries.is_expected(caller):
                 try:

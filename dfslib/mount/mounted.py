@@ -12,6 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+FLUSH_XATTR: Final = b"system.dfs.flush"
+"""Who reads it waits until the namenode has all that was done on the mount, and is told how many files have lost
+something. It stands for syncfs(2), which the kernel does not pass on; and for `system.` it asks for nothing before."""
 FSTYPE: Final = "fuse.dfs"
 _ANSWER_S: Final = 10.0
 """What a mount is given to answer. For a dead one the kernel answers at once, but a child has to start first."""

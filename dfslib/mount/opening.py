@@ -56,7 +56,7 @@ class Opening:
         if opened is None:
             return None
         self._retries.done(caller)
-        self._ahead.opened(ino, was_known=True)
+        self._ahead.opened(ino, was_known=not self._leaves.took_a_question(ino))
         handle, number = opened
         return Opened(number, keep_cache=self._kernel.opened(ino, handle.file.attr.version))
 

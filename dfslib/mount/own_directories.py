@@ -1,7 +1,7 @@
 """Directories that are this mount's alone: how they come, and how they go back.
 
-The namenode gives a directory, with all that is in it, to a mount that changes it again and again, and takes it back
-when somebody else looks at it. What was done there is told first.
+The namenode gives a directory, with all that is in it, to a mount that has made it or changes it again and again, and
+takes it back when somebody else looks at it. What was done there is told first.
 """
 
 from __future__ import annotations
@@ -113,6 +113,11 @@ class OwnDirectories:
         self._forgotten.difference_update(gone)
         self._forgotten.update(set(inodes).difference(gone))
         return gone
+
+    def made(self, directory: InodeId) -> None:
+        """The namenode has made it for this mount, whose programs are going to fill it."""
+        self._wanted[directory] = _CHANGES
+        self.want(directory)
 
     def want(self, directory: InodeId) -> None:
         """It is changed again and again."""

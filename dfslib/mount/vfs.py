@@ -47,6 +47,7 @@ from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.local_writes import LocalWrites
 from dfslib.mount.locks import Locks
 from dfslib.mount.lookups import Lookups
+from dfslib.mount.mounted import FLUSH_XATTR
 from dfslib.mount.names import Name
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.opening import Opening
@@ -526,7 +527,14 @@ class VFS:
     # --------------------------------------------------------------------------- extended attributes, locks
 
     async def getxattr(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
-        return await self._xattrs.get(caller, ino, name)
+        return await (self._flush_all() if name == FLUSH_XATTR else self._xattrs.get(caller, ino, name))
+
+    async def _flush_all(self) -> bytes:
+        """See FLUSH_XATTR. Raises Unavailable."""
+        if await self._files.flush_all():
+            raise Unavailable("not all files are written")
+        await self._completing.told(None, self._options.timeout_s)
+        return b"%d" % self._completing.lost
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         try:

@@ -9,6 +9,7 @@ from dfslib.errors import NoAttribute, NotPermitted, NotSupported
 from dfslib.model import InodeId
 from dfslib.mount.capabilities import Capability, has_capability
 from dfslib.mount.filesystem import Caller
+from dfslib.mount.mounted import FLUSH_XATTR
 from dfslib.wire import session as wire
 
 _CREATE: Final = 1
@@ -51,6 +52,8 @@ class Xattrs:
 def require_possible(name: bytes) -> None:
     """Raises NoAttribute, NotSupported for what no file has. The kernel asks at every write, and ls(1) for each file,
     until it hears that there are no labels."""
+    if name == FLUSH_XATTR:
+        return
     if name.startswith(b"security.") and name != b"security.selinux":
         raise NoAttribute
     _check(name)

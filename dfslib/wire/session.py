@@ -146,10 +146,12 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
 
 
 class Lookup(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """-> Attributes. The session has the name and the inode cached from then on."""
+    """-> Attributes. The session has the name and the inode cached from then on. `file`: where it is a small one, it
+    is told as by `Open`, with leave to open it."""
 
     parent: Inode
     name: bytes
+    file: bool = False
 
 
 class GetAttr(msgspec.Struct, frozen=True, array_like=True, tag=2):

@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from dfslib.client.mounts import MountInfo
@@ -14,7 +15,7 @@ from dfslib.client.namenode import HttpNameNode
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount
+from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, attempt
 
 
 def make(folder: Path, count: int, first: int = 0) -> None:
@@ -78,6 +79,61 @@ def test_what_a_killed_mount_had_not_told_is_an_end_of_what_it_did(
     left = {int(entry["name"]) for entry in answer.json()["entries"] if entry["name"] != "new"}
     assert left == set(range(len(left)))
     assert len(left) >= 50
+    assert all(read_file(cluster.url, f"/fs/own/{number}").body == b"%d" % number for number in left)
+
+
+def test_http_takes_only_the_directories_that_it_is_about(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
+    cluster = make_cluster(1)
+    mount = make_mount(cluster.url)
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.makedirs("/theirs")
+        dfs.makedirs("/mine")
+        (folder := mount.path / "mine" / "a" / "b").mkdir(parents=True)
+        make(folder, 5)
+        wait_until(lambda: dfs.mounts()[0].directories == 2, "it has both")
+        dfs.write_text("/theirs/file", "text")
+        assert call(cluster.url, "POST", "/fs/theirs/link?op=symlink&to=../mine/a/b").status == 201
+        assert len(call(cluster.url, "GET", "/fs/theirs").json()["entries"]) == 2
+        assert dfs.mounts()[0].recalls == 0
+        (folder / "c").mkdir()
+        make(folder / "c", 1)
+        assert dfs.read_text("/theirs/link/c/0") == "0"
+        (mount.path / "mine" / "d" / "e").mkdir(parents=True)
+        assert call(cluster.url, "POST", "/fs/theirs/file?op=rename&to=/mine/d/e/file").status == 200
+
+
+def test_umount_leaves_a_mount_of_which_the_cluster_lacks_something(
+    make_cluster: MakeCluster, make_mount: MakeMount
+) -> None:
+    cluster = make_cluster(1)
+    mount = make_mount(cluster.url, "-o", "timeout=3")
+    umount = [sys.executable, str(ROOT / "dfs.py"), "umount", str(mount.path)]
+    (folder := mount.path / "own").mkdir()
+    make(folder, 5)
+    file = os.open(folder / "last", os.O_WRONLY | os.O_CREAT)
+    cluster.namenode.pause()
+    os.write(file, b"untold")
+    with suppress(OSError):  # on a busy machine the lease is over by now
+        os.close(file)
+    refused = attempt(umount)
+    assert (refused.returncode, mount.mounted) == (1, True)
+    assert "--lazy" in refused.stderr
+    cluster.namenode.resume()
+    wait_until(lambda: attempt(umount).returncode == 0, "it is taken off")
+    mount.kill()
+    assert read_file(cluster.url, "/fs/own/last").body == b"untold"
+
+
+def test_a_mount_that_hangs_is_gone_on_without(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
+    cluster = make_cluster(1)
+    mount, other = make_mount(cluster.url), make_mount(cluster.url, "-o", "names=1000")
+    (folder := mount.path / "own").mkdir()
+    make(folder, 5)
+    mount.pause()
+    (other.path / "own" / "theirs").write_text("meanwhile")
+    mount.resume()
+    assert (folder / "theirs").read_text() == "meanwhile"
+    wait_until(lambda: len(list((other.path / "own").iterdir())) == 6, "all that it has done is there")
 
 
 def test_nothing_is_lost_with_the_namenode_or_at_the_end(make_cluster: MakeCluster, make_mount: MakeMount) -> None:

@@ -91,6 +91,9 @@ class Reading:
         attr = self._look(session, GetAttr(Named(request.parent, request.name)))
         session.inodes.add(attr.ino)
         session.learn(request.parent, request.name, attr.ino)
+        if request.file and session.may_rely:
+            for found in self._files(session, [Entry(request.name, attr)]).values():
+                return wire.Attributes(attr, extents=found.extents, holders=found.holders, deferred=found.deferred)
         return wire.Attributes(attr)
 
     def get_attr(self, session: Session, request: wire.GetAttr) -> wire.Attributes:
@@ -112,7 +115,7 @@ class Reading:
     def _files(self, session: Session, entries: Sequence[Entry]) -> dict[InodeId, wire.Content]:
         """Where the bytes of those are that are small files."""
         small = [one.attr.ino for one in entries if one.attr.type is FileType.FILE and one.attr.size <= _READ_AHEAD]
-        found = self._look(session, ReadFiles(small, _EXTENTS_WITH_OPEN))
+        found = self._look(session, ReadFiles(small, _EXTENTS_WITH_OPEN)) if small else {}
         return {ino: wire.Content(extents, *where) for ino, (extents, where) in found.items()}
 
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:

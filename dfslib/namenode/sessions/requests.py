@@ -127,10 +127,15 @@ class Requests:
         return self.done
 
     def _lookup(self, session: Session, request: wire.Lookup) -> wire.Attributes:
+        files = []
         try:
-            return self._reading.lookup(session, request)
+            answer = self._reading.lookup(session, request)
+            if answer.extents is not None:
+                files.append(answer.attr.ino)
+                session.files.update(files)
+            return answer
         finally:  # that it is not there is an answer, too
-            self._sessions.leaves.told(session, name=(request.parent, request.name))
+            self._sessions.leaves.told(session, files, name=(request.parent, request.name))
 
     def _read_directory(self, session: Session, request: wire.ReadDirectory) -> wire.Entries:
         answer = self._reading.read_directory(session, request)

@@ -11,22 +11,25 @@ import pytest
 
 from tests.deadline import DEADLINE_S
 from tests.mount.posix import scenarios
-from tests.mount.real_mount import Mount, run
+from tests.mount.real_mount import MakeSharedMount, run
 
 Results = dict[str, list[object]]
 SCRIPT = str(Path(scenarios.__file__))
 ALL_S = 5 * DEADLINE_S
 
 
-@pytest.fixture(scope="module")
-def results(mount: Mount, tmp_path_factory: pytest.TempPathFactory) -> tuple[Results, Results]:
+@pytest.fixture(scope="module", params=["meta=local", "meta=sync"])
+def results(
+    request: pytest.FixtureRequest, make_shared_mount: MakeSharedMount, tmp_path_factory: pytest.TempPathFactory
+) -> tuple[Results, Results]:
     """Of all scenarios: on a local directory, and on the mount."""
     if os.geteuid() != 0:
         pytest.skip("makes devices and changes users: needs root")
     local = tmp_path_factory.mktemp("local")
     for above in (local, *local.parents[:2]):
         above.chmod(0o755)  # the scenarios' user gets there
-    mounted = mount.path / "scenarios"
+    mount = make_shared_mount("-o", request.param)
+    mounted = mount.path / request.param
     mounted.mkdir()
     for above in mount.path.parents[:3]:
         above.chmod(0o755)

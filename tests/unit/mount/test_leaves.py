@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import pytest
+
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.vfs import VFS
@@ -256,6 +258,39 @@ def test_a_machine_that_slept_has_no_leave() -> None:
         await other.release(await find(other, ino))
         other._session._since_boot_s = lambda: time.monotonic() + LEAVE_S
         assert other.find_open(PROGRAM, ino, os.O_RDONLY) is None
+
+    with_two_mounts(run)
+
+
+@pytest.fixture
+def long_leave(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For who counts questions: on a busy machine a second is over at any moment."""
+    monkeypatch.setattr("dfslib.namenode.sessions.app.LEAVE_S", DEADLINE_S)
+    monkeypatch.setattr("dfslib.namenode.sessions.session.WAITED_S", DEADLINE_S)
+
+
+@pytest.mark.usefixtures("long_leave")
+def test_a_cold_small_file_is_one_question_and_the_rest_needs_no_task() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        ino = await write(one, b"f", b"old")
+        await other.lookup(PROGRAM, ROOT, b"f")
+        assert (opened := other.find_open(PROGRAM, ino, os.O_RDONLY)) is not None
+        assert other.has_flushed(opened.handle, OWNER)
+        assert other.begin_release(opened.handle)
+        await write(one, b"f", b"new")
+        assert await read(other, ino) == b"new"
+
+    with_two_mounts(run)
+
+
+@pytest.mark.usefixtures("long_leave")
+def test_a_known_directory_is_listed_without_a_task() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        await write(one, b"f", b"")
+        assert other.find_directory(PROGRAM, ROOT) is None
+        await listing(other)
+        assert (opened := other.find_directory(PROGRAM, ROOT)) is not None
+        assert [entry.name for entry in other.find_entries(opened.handle, 0) or ()] == [b".", b"..", b"f"]
 
     with_two_mounts(run)
 
