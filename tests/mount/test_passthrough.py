@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import random
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 import requests
 
-from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
+from dfslib.client.namenode import HttpNameNode
+from tests.cluster.real_cluster import LOCAL_SOCKETS, ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, attempt, run, run_python
 
@@ -146,6 +149,55 @@ def test_who_has_it_open_reads_on_without_datanodes(make_cluster: MakeCluster, m
         READ + f"f = os.open('file', os.O_RDONLY)\n{kill}\nsys.stdout.write(read(f).hex())", still.path, DEADLINE_S
     )
     assert bytes.fromhex(read) == data
+
+
+def test_a_block_rots_and_is_moved_under_who_reads_it(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
+    cluster = make_cluster(3, DFS_REPLICATION="2")
+    mounts = [make_mount(cluster.url, "-o", options) for options in ("ro,passthrough", "ro")]
+    data = put(cluster, "file", 10)
+    open_until_copied(mounts[0], "file")
+    roots = {server: Path(server.env["DFS_FS_ROOT"]) for server in cluster.datanodes}
+    holders = [server for server, root in roots.items() if any(root.glob("blocks/*/*"))]
+    with ExitStack() as stack, HttpNameNode(cluster.url) as dfs:
+        held = [stack.enter_context((mount.path / "file").open("rb")).fileno() for mount in mounts]
+
+        def compare() -> None:
+            for mount, descriptor in zip(mounts, held, strict=True):
+                os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+                assert os.pread(descriptor, SIZE + 1, 0) == (mount.path / "file").read_bytes() == data
+
+        compare()
+        with next(roots[holders[0]].glob("blocks/*/*")).open("r+b") as block:
+            block.write(b"rotten")
+        compare()
+        holders[0].stop()
+        holders[0].env["DFS_SCRUB_EVERY"] = "0.5"
+        holders[0].start()
+        wait_until(lambda: any(roots[holders[0]].glob("quarantine/*")), "it is in quarantine")
+        compare()
+        dfs.drain(holders[1].url)
+        others = [root for server, root in roots.items() if server is not holders[1]]
+        wait_until(lambda: all(any(root.glob("blocks/*/*")) for root in others), "it is moved")
+        holders[1].stop()
+        compare()
+
+
+def test_where_the_kernel_takes_no_files_they_are_read_as_ever(cluster: Cluster, tmp_path: Path) -> None:
+    """It takes them from the host's root alone, and not from that of a container with users of its own."""
+    data = put(cluster, "refused", 11)
+    (tmp_path / "mnt").mkdir()
+    script = f"""
+        {sys.executable} {ROOT}/dfs.py mount mnt {cluster.url} -o ro,passthrough --log log
+        trap 'umount -l mnt' EXIT
+        until grep -q 'the kernel reads no files itself' log; do cat mnt/refused > read; done
+        cat mnt/refused > read"""
+    run(
+        ["unshare", "--map-root-user", "--mount", "sh", "-ec", script],
+        tmp_path,
+        DEADLINE_S,
+        DFS_LOCAL_SOCKET=str(LOCAL_SOCKETS),
+    )
+    assert (tmp_path / "read").read_bytes() == data
 
 
 def test_other_mounts_cannot_have_it(cluster: Cluster, tmp_path: Path) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import requests
 
 from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
@@ -30,11 +32,13 @@ def project(image: str) -> Iterator[compose.Project]:
 
 @pytest.fixture
 def plugin(project: compose.Project) -> Iterator[None]:
+    sockets = engine.client().volumes.get(project.env["LOCAL_VOLUME"]).attrs["Mountpoint"]  # by another name here
     process = subprocess.Popen(
         [
             sys.executable, str(ROOT / "dfs.py"), "--url", project.url, "volume-plugin",
             "--socket", str(SOCKET), "--folder", str(FOLDER),
-        ]
+        ],
+        env=os.environ | {"DFS_LOCAL_SOCKET": sockets},
     )  # fmt: skip
     try:
         wait_until(SOCKET.exists, "the plugin's socket")
@@ -46,6 +50,7 @@ def plugin(project: compose.Project) -> Iterator[None]:
         (FOLDER / "volumes.json").unlink(missing_ok=True)
 
 
+_LONG = 20 << 20
 _IN_SERVICE = "sh -c 'echo from a service >/data/g && exec sleep 1000'"
 
 
@@ -65,6 +70,12 @@ def test_containers_share_a_directory_of_the_tree(on_swarm: str, project: compos
         documents.run([serve], {"volume-driver=dfs": "volume-driver=dfstest", "IMAGE": service})
         wait_until(lambda: "g" in dfs("ls", "/projects").split(), "the service has written", pause_s=0.5)
         assert dfs("cat", "/projects/g") == "from a service\n"
+        requests.put(f"{project.url}fs/projects/g", b"x" * _LONG, timeout=DEADLINE_S).raise_for_status()
+        read = "print(open('/data/g').read().count('x'))"
+        assert int(engine.command("run", "--rm", "-v", "web:/data", engine.BASE, "python3", "-c", read)) == _LONG
+        metrics = requests.get(f"http://localhost:{project.env['DATA_PORT']}/metrics", timeout=DEADLINE_S).text
+        sent = float(metrics.partition("\ndfs_datanode_sent_bytes_total ")[2].split()[0])
+        assert sent < _LONG, "it is read from the disk of the datanode's container"
     finally:
         _remove_service("dfs-web")
         engine.client().volumes.get("web").remove()
