@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import DfsError, NotFound, Unavailable
+from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
 from dfslib.model import Attr, InodeId
 from dfslib.mount.given_keys import GivenKeys, NotGiven
 from dfslib.mount.own_contents import OwnContents
@@ -70,6 +70,7 @@ class Completing:
 
     async def call(self, operation: wire.Operation, ask: Call, limit_s: float | None) -> wire.Result:
         """See session.Completing."""
+        losses = self._steps.losses
         if isinstance(operation, _Naming) and not self._session.has_leave and self._given.has_names(operation.parent):
             await ask(wire.Forget([]))  # any answer renews the lease, and this one waits for no disk
             if (answer := self.at_once(operation)) is not None:
@@ -92,8 +93,10 @@ class Completing:
                 return answer
         if self._directories.asking or self._steps:
             await self._until_heard(operation, limit_s)
-            if (answer := self.at_once(operation)) is not None:  # there was no room, or no leave
-                return answer
+        if self._steps.losses != losses and _may_destroy(operation):
+            raise InputOutput("something that was done before is lost, and may have been a copy of this")
+        if (answer := self.at_once(operation)) is not None:  # there was no room, or no leave
+            return answer
         if isinstance(operation, _Naming):
             return await self._change(operation, ask, limit_s)
         files = wire.named_in(operation) if isinstance(operation, _OF_FILES) else []
@@ -105,7 +108,7 @@ class Completing:
         if isinstance(operation, wire.Write | wire.Commit):
             self._steps.may_write = True  # there was room
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
-            return replace(answer, attr=await self._now(answer.attr, ask, limit_s))
+            return replace(answer, attr=await self._now(answer.attr, ask, limit_s), extents=None)
         if isinstance(answer, wire.Attributes):
             if self._directories.is_quiet(answer.attr.ino):
                 self._given.learn(answer.attr)
@@ -230,6 +233,14 @@ class Completing:
         if ino is not None:
             self._steps.raise_lost(ino)
 
+    async def flush(self, limit_s: float) -> bool:
+        """Whether the namenode knows within the time of all that was changed up to now, or it is lost."""
+        with suppress(TimeoutError, NoSpace):
+            async with asyncio.timeout(limit_s):
+                await self._steps.changes_told()
+                return True
+        return False
+
     @property
     def lost(self) -> int:
         """How many files have lost something that no program has been told of."""
@@ -315,7 +326,8 @@ class Completing:
             raise NotGiven
         before, now_ns = self._given.attr(request.ino), self._clock.wall_ns()
         attr = self._given.write(request, now_ns)
-        self._note(replace(request, version=before.version), request.ino, now_ns)
+        overwrites = not request.append and request.pieces[0].offset < before.size
+        self._note(replace(request, version=before.version), attr.ino, now_ns, attr.ino if overwrites else wire.NOTHING)
         offset = before.size if request.append else 0
         self._contents.written(before, offset, request.pieces, attr)
         return wire.Attributes(attr, offset=offset, synced=True)
@@ -406,6 +418,12 @@ async def _within(limit_s: float | None) -> AsyncIterator[None]:
             yield
     except TimeoutError:
         raise Unavailable(f"the namenode has not heard for {limit_s:g} s what was done before") from None
+
+
+def _may_destroy(operation: wire.Operation) -> bool:
+    """Whether a file's bytes may be gone by it."""
+    is_cut = isinstance(operation, wire.SetAttr) and operation.size is not None
+    return is_cut or isinstance(operation, wire.Unlink | wire.Rename)
 
 
 def _directories(operation: _Naming) -> list[InodeId]:

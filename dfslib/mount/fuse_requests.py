@@ -30,6 +30,7 @@ from dfslib.mount.filesystem import (
     Opened,
 )
 from dfslib.mount.fuse_protocol import Op, Valid
+from dfslib.mount.mounted import FLUSH_XATTR
 from dfslib.mount.xattrs import require_possible
 
 _NS: Final = 1_000_000_000
@@ -149,6 +150,8 @@ class Requests:
         """Whether a mount that may do nothing refuses it, too. Raises struct.error."""
         if request.op == Op.WRITE:  # what a program wrote into memory before, the kernel brings now
             return not fuse.WRITE_IN.unpack_from(request.data)[3] & fuse.WRITE_CACHE
+        if request.op == Op.GETXATTR:
+            return request.data[fuse.TWO.size : -1] != FLUSH_XATTR
         return request.op not in _GIVES_UP
 
     def handle(self, request: Request) -> Awaitable[Answer]:

@@ -13,11 +13,13 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 FLUSH_XATTR: Final = b"system.dfs.flush"
-"""Who reads it waits until the namenode has all that was done on the mount, and is told how many files have lost
-something. It stands for syncfs(2), which the kernel does not pass on; and for `system.` it asks for nothing before."""
+"""Who reads it waits until the namenode has all that was done on the mount: ETXTBSY where that takes too long, EIO
+where something is lost. It stands for syncfs(2), which the kernel does not pass on."""
 FSTYPE: Final = "fuse.dfs"
 _ANSWER_S: Final = 10.0
 """What a mount is given to answer. For a dead one the kernel answers at once, but a child has to start first."""
+_FLUSH_S: Final = 90.0
+"""Longer than a mount waits by default, for datanodes and then for the namenode."""
 _SILENT: Final = 256
 """No errno and no exit status."""
 _ASK: Final = """
@@ -26,7 +28,7 @@ descriptor, user, group = map(int, sys.argv[1:])
 if user >= 0:
     os.setgroups([]); os.setgid(group); os.setuid(user)
 try:
-    os.fstatvfs(descriptor)
+    {call}
 except OSError as error:
     os._exit(error.errno)
 """
@@ -45,6 +47,12 @@ class Life(enum.Enum):
     SILENT = enum.auto()
 
 
+class Flushed(enum.Enum):
+    ALL = enum.auto()
+    NOT_YET = enum.auto()
+    LOST = enum.auto()
+
+
 class Mounted(NamedTuple):
     """One mount of DFS. `descriptor`: of its root, opened with O_PATH; means this mount whatever becomes of the path.
     `mount_id`, `device`: as in proc(5), mountinfo. `owner`: who alone may use it, user and group."""
@@ -56,24 +64,31 @@ class Mounted(NamedTuple):
 
     def life(self, answer_s: float = _ANSWER_S) -> Life:
         """Blocks for up to `answer_s` seconds."""
-        code = self._ask(answer_s)
+        # statvfs(3) always reaches the process; stat is answered from the kernel's cache, for a dead one too
+        code = self._ask("os.fstatvfs(descriptor)", answer_s)
         if code == _SILENT:
             return Life.SILENT
         if code in (errno.ENOTCONN, errno.ECONNABORTED):
             return Life.DEAD
         return Life.FAILS if code else Life.ANSWERS
 
-    def _ask(self, answer_s: float) -> int:
-        """The errno of statvfs(3), 0, or _SILENT.
+    def flush(self) -> Flushed:
+        """Blocks for up to 90 s. Of one that is dead, or of an older version, nothing more is to be had."""
+        code = self._ask(f"os.getxattr({self.path()!r}, {FLUSH_XATTR!r})", _FLUSH_S)
+        if code in (_SILENT, errno.ETXTBSY):
+            return Flushed.NOT_YET
+        return Flushed.LOST if code == errno.EIO else Flushed.ALL
 
-        statvfs always reaches the process; stat is answered from the kernel's cache of attributes, for a dead one too.
+    def _ask(self, call: str, answer_s: float) -> int:
+        """The errno of a call in Python, 0, or _SILENT.
+
         A child asks: a thread that waits for a mount can keep its whole process from ending, even from SIGKILL. It
         asks as the owner, since for others the kernel makes up an answer.
         """
         user, group = self.owner if self.owner is not None and os.geteuid() == 0 else (-1, -1)
         _late[:] = [child for child in _late if child.poll() is None]
         child = subprocess.Popen(
-            [sys.executable, "-I", "-S", "-c", _ASK, str(self.descriptor), str(user), str(group)],
+            [sys.executable, "-I", "-S", "-c", _ASK.format(call=call), str(self.descriptor), str(user), str(group)],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
             pass_fds=[self.descriptor], cwd="/",
         )  # fmt: skip

@@ -546,6 +546,10 @@ class OpenFiles:
         for writer in list(self._writers.values()):
             writer.seal_if_older(born_before_s)
 
+    @property
+    def are_being_written(self) -> bool:
+        return not all(writer.idle for writer in self._writers.values())
+
     async def flush_all(self) -> int:
         """How many files could not be written in time."""
         writers = list(self._writers.values())

@@ -94,7 +94,7 @@ class Completing(Protocol):
         ...
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
-        """Whether `at_once` would say that the name is not there."""
+        """Whether the directory is this mount's, and is known not to have the name."""
         ...
 
 

@@ -28,8 +28,8 @@ _REST_S: Final = 0.05
 """For so long steps are collected, unless somebody waits for them."""
 _RETRY_FIRST_S: Final = 0.05
 _RETRY_MOST_S: Final = 5.0
-_RETRIES_UNFORESEEN: Final = 5
-"""For errors of which nobody knows whether they pass."""
+_RETRIES_UNFORESEEN: Final = 12
+"""For errors of which nobody knows whether they pass: half a minute."""
 _LAST_MAX: Final = 8 * UNTOLD_MAX
 """More inodes than untold steps can touch."""
 
@@ -67,12 +67,14 @@ class UntoldSteps:
         """Steps up to this one were done in directories that are no longer taken for what they were."""
         self._unmade: dict[InodeId, DfsError] = {}
         """Why these are not what later ones of those steps take them for."""
-        self._first_loss: DfsError | None = None
-        """Among those steps."""
+        self._loss: DfsError | None = None
+        """The last one among those steps that the namenode has refused."""
         self._made_behind: set[InodeId] = set()
         """By those behind that loss."""
         self._unforeseen = 0
-        """Errors in a row."""
+        """Errors since all went well."""
+        self.losses = 0
+        """Steps, of all time."""
         self.may_write = False
         """Whether steps may have bytes with them."""
 
@@ -192,7 +194,7 @@ class UntoldSteps:
                     self._remove_first()
                 if self._count_told >= self._refuted:
                     self._unmade.clear()
-                    self._first_loss, self._unforeseen = None, 0
+                    self._loss, self._unforeseen = None, 0
                 self._look_again()
         finally:
             self._telling = None
@@ -212,18 +214,19 @@ class UntoldSteps:
     def _unmade_by(self, step: wire.Step) -> DfsError | None:
         """Why it must not be done. A file without its bytes takes no other one's name, and nothing from before a loss
         is destroyed behind it: what is lost may have been its copy."""
-        if self._first_loss is None:
+        if self._loss is None:
             return None
         if (destroyed := _destroyed(step)) != wire.NOTHING and destroyed not in self._made_behind:
-            return self._first_loss
+            return self._loss
         return next((self._unmade[ino] for ino in _touched(step) if ino in self._unmade), None)
 
     def _lose(self, step: wire.Step, error: DfsError) -> None:
         """The others are told without it, and without what builds on it."""
         operation = step.operation
         log.error(event("what was done is lost", step=type(operation).__name__, inode=step.ino, reason=error))
-        if self._first_loss is None:
-            self._first_loss = error
+        self.losses += 1
+        if self._unmade_by(step) is None:  # it does not follow from another loss
+            self._loss = error
             self._made_behind = {one.ino for one in self._steps if isinstance(one.operation, wire.Create)}
         if isinstance(operation, wire.Create | wire.Write | wire.SetAttr):
             self._unmade[step.ino] = error
@@ -266,7 +269,7 @@ class UntoldSteps:
                     wire.Follow(steps, repeats, len(self._steps) - len(steps), self.lost), patient=True
                 )
                 assert isinstance(answer, wire.Followed)
-                self.may_write, self._delay, self._unforeseen = answer.has_room, None, 0
+                self.may_write, self._delay = answer.has_room, None
                 return None
             except SessionLost as error:
                 repeats.append(error.request)
@@ -303,7 +306,9 @@ def _touched(step: wire.Step) -> tuple[InodeId, ...]:
 
 def _destroyed(step: wire.Step) -> InodeId:
     """The file whose bytes may be gone behind it, or NOTHING."""
-    return step.ino if isinstance(step.operation, wire.Unlink | wire.Write) else step.replaced
+    if isinstance(step.operation, wire.Rename) and step.operation.exchange:
+        return wire.NOTHING
+    return step.ino if isinstance(step.operation, wire.Unlink) else step.replaced
 
 
 def _size_of(step: wire.Step) -> int:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
-from dfslib.errors import DfsError, InvalidArgument, LockLost, NameTooLong, Stale, Unavailable
+from dfslib.errors import DfsError, InputOutput, InUse, InvalidArgument, LockLost, NameTooLong, Stale, Unavailable
 from dfslib.model import NAME_MAX, TYPE_BITS, Attr, FileType, InodeId
 from dfslib.mount.ahead import Ahead
 from dfslib.mount.allocation import Allocation
@@ -530,11 +530,13 @@ class VFS:
         return await (self._flush_all() if name == FLUSH_XATTR else self._xattrs.get(caller, ino, name))
 
     async def _flush_all(self) -> bytes:
-        """See FLUSH_XATTR. Raises Unavailable."""
-        if await self._files.flush_all():
-            raise Unavailable("not all files are written")
-        await self._completing.told(None, self._options.timeout_s)
-        return b"%d" % self._completing.lost
+        """See FLUSH_XATTR."""
+        failed = await self._files.flush_all()
+        if self._files.are_being_written or not await self._completing.flush(self._options.timeout_s):
+            raise InUse("not all is written yet")
+        if failed or self._completing.lost:
+            raise InputOutput("something is lost")
+        return b""
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         try:

@@ -476,7 +476,7 @@ class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
     """What the mount has done. `ino`: what it has made, removed, renamed or changed. `replaced`: what had the new
-    name."""
+    name, or the file of which bytes are written over."""
 
     operation: Create | Link | Unlink | Rmdir | Rename | SetAttr | Write | Open | Close
 

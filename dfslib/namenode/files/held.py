@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from aiohttp import web
@@ -58,7 +59,7 @@ async def free_for(engine: MetadataEngine, delegations: Delegations, request: we
 
 
 def _paths(request: web.Request) -> list[Path]:
-    """None where the request may be about anything."""
+    """Empty where the request may be about anything."""
     if not request.path.startswith((routes.FS, routes.BROWSE)):
         return []
     try:
@@ -75,17 +76,21 @@ def _held(delegations: Delegations, paths: Sequence[Path], is_deep: bool, txn: R
     way = _Noting(txn)
     for path in paths:
         with suppress(DfsError):  # it fails by what is on the way
-            if (end := resolve(way, path).attr) is not None and end.is_dir:
-                way.inodes.update(_below(txn, end.ino, delegations.of_others(None), is_deep))
+            if (end := resolve(way, path).attr) is not None and end.is_dir and end.nlink > 2:  # it has directories
+                way.inodes.update(_below(txn, end.ino, delegations, is_deep))
     return delegations.held_by_others(None, way.inodes)
 
 
-def _below(txn: ReadTxn, top: InodeId, directories: Sequence[InodeId], is_deep: bool) -> Sequence[InodeId]:
+def _below(txn: ReadTxn, top: InodeId, delegations: Delegations, is_deep: bool) -> Sequence[InodeId]:
+    """As in `_held`; where finding out would take long, more."""
+    if not is_deep and len(entries := list(islice(records.scan_dentries(txn, top), _LOOKED_AT_MAX))) < _LOOKED_AT_MAX:
+        return [dentry.ino for _, dentry in entries]
+    directories = delegations.of_others(None)
     if len(directories) > _LOOKED_AT_MAX:
         return directories
     found = []
     for one in directories:
         with suppress(NotFound):  # it is being made, in another one that is held
-            if is_within(txn, one, top) if is_deep else records.get_attr(txn, one).parent == top:
+            if is_within(txn, one, top):
                 found.append(one)
     return found

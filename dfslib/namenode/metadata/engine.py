@@ -110,7 +110,8 @@ class MetadataEngine(MetadataReader, Protocol):
         watches.
 
         What `fn` raises is raised here and nothing of it is written. NoSpace or InputOutput where the
-        store fails, Unavailable after `close`. If the caller is cancelled, the transaction may still commit.
+        store fails, Unavailable after `close`. After Undecided, and if the caller is cancelled, the transaction may
+        still commit.
         """
         ...
 

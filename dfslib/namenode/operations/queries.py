@@ -119,10 +119,12 @@ class ReadFiles(Query[dict[InodeId, tuple[list[Extent], Whereabouts]]], frozen=T
 
     files: Sequence[InodeId]
     limit: int
+    room: int = _DEFERRED_WITH_LAYOUT
+    """For deferred bytes."""
 
     def read(self, txn: ReadTxn) -> dict[InodeId, tuple[list[Extent], Whereabouts]]:
         found = {}
-        room = _DEFERRED_WITH_LAYOUT
+        room = self.room
         for ino in self.files:
             extents = list(islice((one for _, chunk in records.scan_chunks(txn, ino) for one in chunk), self.limit + 1))
             if len(extents) <= self.limit:

@@ -45,8 +45,14 @@ _ENTRIES_MAX: Final = 512
 _EXTENTS_WITH_OPEN: Final = 64
 _READ_AHEAD: Final = 1 << 20
 """Files up to this size are opened one after the other; what is larger is worth a question."""
+_DEFERRED_WITH_LOOKUP: Final = 12 << 10
+"""Who looks a file up may never open it."""
 _SMALL_FILE: Final = 256 << 20
 """Of larger ones the extents are not even counted at open."""
+
+
+def _is_small_file(attr: Attr) -> bool:
+    return attr.type is FileType.FILE and attr.size <= _READ_AHEAD
 
 
 class Reading:
@@ -91,9 +97,10 @@ class Reading:
         attr = self._look(session, GetAttr(Named(request.parent, request.name)))
         session.inodes.add(attr.ino)
         session.learn(request.parent, request.name, attr.ino)
-        if request.file and session.may_rely:
-            for found in self._files(session, [Entry(request.name, attr)]).values():
-                return wire.Attributes(attr, extents=found.extents, holders=found.holders, deferred=found.deferred)
+        if request.file and session.may_rely and _is_small_file(attr):
+            found = self._look(session, ReadFiles([attr.ino], _EXTENTS_WITH_OPEN, _DEFERRED_WITH_LOOKUP))
+            for extents, where in found.values():
+                return wire.Attributes(attr, extents=extents, holders=where.holders, deferred=where.deferred)
         return wire.Attributes(attr)
 
     def get_attr(self, session: Session, request: wire.GetAttr) -> wire.Attributes:
@@ -114,8 +121,8 @@ class Reading:
 
     def _files(self, session: Session, entries: Sequence[Entry]) -> dict[InodeId, wire.Content]:
         """Where the bytes of those are that are small files."""
-        small = [one.attr.ino for one in entries if one.attr.type is FileType.FILE and one.attr.size <= _READ_AHEAD]
-        found = self._look(session, ReadFiles(small, _EXTENTS_WITH_OPEN)) if small else {}
+        small = [one.attr.ino for one in entries if _is_small_file(one.attr)]
+        found = self._look(session, ReadFiles(small, _EXTENTS_WITH_OPEN))
         return {ino: wire.Content(extents, *where) for ino, (extents, where) in found.items()}
 
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:

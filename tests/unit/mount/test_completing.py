@@ -48,8 +48,8 @@ async def make(vfs: VFS, directory: InodeId, name: bytes, data: bytes) -> InodeI
 async def own_directory(vfs: VFS, name: bytes = b"d") -> InodeId:
     """One that the namenode has given to the mount."""
     directory = (await vfs.mkdir(PROGRAM, ROOT, name, 0o755)).ino
-    number = 0
-    while not vfs._completing._given.has_names(directory):
+    given, number = vfs._completing._given, 0
+    while not (given.has_names(directory) and given.numbers_left):
         await make(vfs, directory, b"first%d" % number, b"")
         number += 1
     return directory

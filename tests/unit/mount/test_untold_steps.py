@@ -126,6 +126,27 @@ def test_a_file_stays_where_its_copy_is_lost(links: bool, removes: bool, monkeyp
     with_mounts(2, run, completes=True)
 
 
+def test_behind_a_loss_files_grow_and_who_waited_removes_none(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = await own_directory(one)
+        ino = await make(one, directory, b"old", b"only")
+        opened = await one.open(PROGRAM, ino, os.O_WRONLY)
+        await one._completing.told()
+        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        await make(one, directory, b"copy", b"only")
+        await one.write(PROGRAM, opened.handle, 4, b" one", append=False)
+        await one.flush(opened.handle, OWNER)
+        await namenode.cut(0)
+        await make(other, directory, b"copy", b"theirs")
+        namenode.doors[0].is_open = True
+        with pytest.raises(InputOutput):
+            await one.unlink(PROGRAM, directory, b"old")
+        await one._completing.told()
+        assert await read(other, (await other.lookup(PROGRAM, directory, b"old")).ino) == b"only one"
+
+    with_mounts(2, run, completes=True)
+
+
 def test_those_who_wait_do_not_use_up_the_patience_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(untold_steps, "_RETRY_FIRST_S", 2.0)
 
