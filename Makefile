@@ -11,6 +11,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 # A folder of downloads beside this file is no place for Python to import from: `copy` is the standard library's.
 export PYTHONSAFEPATH := 1
+# Tests start thousands of processes, each of which would compile DFS anew.
+unexport PYTHONDONTWRITEBYTECODE
 MODULE := $(BIN)/python dfslib/runtime/checkout.py# as python -m, for what lies here
 # A test that hangs for 15 minutes fails, with what it was doing; a new worker goes on with the others.
 PARALLEL := -n $(WORKERS) --dist loadgroup --no-loadscope-reorder -o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true
