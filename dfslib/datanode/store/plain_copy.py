@@ -1,8 +1,8 @@
 """Files that have a block's bytes and nothing else, for mounts whose kernel reads them itself.
 
 A block's own file has its checksums behind the data, and the kernel would read on there; and a large file has several
-blocks. A copy has no name: it is gone when nobody has it open any more, and a datanode that ends leaves none. Where the
-file system can (XFS, Btrfs), it takes no room.
+blocks. A finished copy has no name: it is gone when nobody has it open any more. Where the file
+system can (XFS, Btrfs), it takes no room.
 """
 
 from __future__ import annotations
@@ -35,16 +35,22 @@ def plain_copy(blocks: Sequence[WholeBlock], store: BlockStore, is_wanted: Calla
     usage = store.usage()
     if usage.free - sum(block.size for block in blocks) < min(usage.capacity // _FREE_PART, _FREE_BYTES):
         raise NoSpace("the disk is too full for copies of blocks")
-    copy = os.open(store.tmp, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o400)
+    # It has a name until it is sealed: ext4 takes what it seals off its list of files to be freed after a power cut.
+    path = store.tmp / f"plain-{format_block(blocks[0].block)}"
+    copy = os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_CLOEXEC, 0o600)
     try:
-        _each(blocks, store, is_wanted, partial(_fill, copy))
-        sync_file(copy)  # else it could become zeros when the memory is wanted, and nobody would be told
-        _each(blocks, store, is_wanted, partial(_check, copy))
-        kept = os.open(f"/proc/self/fd/{copy}", os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            _each(blocks, store, is_wanted, partial(_fill, copy))
+            sync_file(copy)  # else it could become zeros when the memory is wanted, and nobody would be told
+            _each(blocks, store, is_wanted, partial(_check, copy))
+        finally:
+            os.close(copy)
+        with path.open("rb", buffering=0) as kept:
+            seal(kept.fileno())  # which takes the right to write it, unless this is root
+            path.chmod(0o400)
+            return os.dup(kept.fileno())
     finally:
-        os.close(copy)
-    seal(kept)
-    return kept
+        path.unlink()
 
 
 def _each(
