@@ -1,6 +1,7 @@
 # A folder of one host, offered to everybody who uses the tree (docs/exports.md).
 #   EXPORT_FOLDER=/srv/photos EXPORT_PATH=/machines/alice/photos EXPORT_HOST=<address of this host> \
 #     NAMENODE_URL=http://<address of the namenode>:8180/ docker-compose -f deploy/export.yml up -d
+# For others to change the files: EXPORT_PATH=/machines/alice/photos:rw EXPORT_READ_ONLY=false EXPORT_USER=<uid>:<gid>
 # On a swarm, where EXPORT_NODE is the host's name:
 #   docker stack deploy -c <(EXPORT_NODE=... EXPORT_FOLDER=... docker-compose -f deploy/export.yml config) photos
 version: "3.8"
@@ -20,12 +21,16 @@ services:
       DFS_ADVERTISE_HOST: ${EXPORT_HOST:?set EXPORT_HOST to the address by which others reach this host}
       DFS_EXPORT_ROOT: /export
       DFS_EXPORT_PATH: ${EXPORT_PATH:?set EXPORT_PATH to where the folder is to be in the tree}
-      DFS_EXPORT_STATE: /data/export
+      DFS_EXPORT_STATE: /var/tmp/export
     ports:
       - {target: "${EXPORT_PORT:-8190}", published: "${EXPORT_PORT:-8190}", protocol: tcp, mode: host}
     volumes:
-      - {type: bind, source: "${EXPORT_FOLDER:?set EXPORT_FOLDER to the folder}", target: /export, read_only: true}
-      - export:/data
+      - type: bind
+        source: ${EXPORT_FOLDER:?set EXPORT_FOLDER to the folder}
+        target: /export
+        read_only: ${EXPORT_READ_ONLY:-true}
+      # Its key. A new volume gets the mode of this directory of the image, so any EXPORT_USER can write there.
+      - export:/var/tmp
     stop_grace_period: 40s
     restart: unless-stopped
     deploy:

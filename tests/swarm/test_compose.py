@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+from ipaddress import ip_address
 from itertools import combinations
 from pathlib import Path
 
 import pytest
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import ROOT
+from tests.cluster.real_cluster import ROOT, free_ports, wait_until
 from tests.cluster.stranger import Stranger
 from tests.swarm import documents, engine
 from tests.swarm.compose import OVERLAYS, Project, files, project, settings
@@ -94,6 +95,35 @@ def test_with_a_secret_nobody_joins_without_it(image: str, tmp_path: Path) -> No
             assert dfs.ls("/") == []
         with HttpNameNode(closed.url) as dfs, pytest.raises(PermissionError):
             dfs.ls("/")
+
+
+def test_a_folder_is_exported_by_its_owner_to_be_changed(image: str, tmp_path: Path) -> None:
+    """A new container has the key of the one before, or it would be refused the path."""
+    os.chown(tmp_path, 1234, 1234)
+    host = engine.client().networks.get("bridge").attrs["IPAM"]["Config"][0]["Subnet"].partition("/")[0]
+    host = str(ip_address(host) + 1)  # this machine, as containers reach it
+    compose = ["docker-compose", "--project-name", "dfs-export", "-f", "deploy/export.yml"]
+    with project("dfs-exported-to", image) as tree, HttpNameNode(tree.url) as dfs:
+        variables = {
+            "DFS_IMAGE": image,
+            "NAMENODE_URL": f"http://{host}:{tree.env['NAME_PORT']}/",
+            "EXPORT_FOLDER": str(tmp_path),
+            "EXPORT_PATH": "/alice:rw",
+            "EXPORT_READ_ONLY": "false",
+            "EXPORT_USER": "1234:1234",
+            "EXPORT_HOST": host,
+            "EXPORT_PORT": str(free_ports(1)[0]),
+        }
+        try:
+            for content in (b"first", b"second"):
+                engine.run([*compose, "up", "-d", "--force-recreate"], env=variables)
+                wait_until(lambda: any(one.state != "away" for one in dfs.status().exports), "it is offered")
+                dfs.tee("/alice/file", content)
+                assert dfs.cat("/alice/file") == (tmp_path / "file").read_bytes() == content
+            assert (tmp_path / "file").stat().st_uid == 1234
+        finally:
+            print(engine.run([*compose, "logs", "--no-color"], env=variables))
+            engine.run([*compose, "down", "--volumes"], env=variables)
 
 
 def test_two_projects_side_by_side(image: str) -> None:
