@@ -244,8 +244,16 @@ class Changes:
         finally:
             found.close()
 
+    def drop_privileges(self, file: int) -> None:
+        """Clear setuid and setgid before others change a file's content. The kernel does that for everybody but root.
+        Raises OSError."""
+        found = os.fstat(file)
+        if found.st_mode & (stat.S_ISUID | stat.S_ISGID) and os.geteuid() == 0:
+            os.fchmod(file, self.folder.attr_of(found).unprivileged_mode)
+
     def _write(self, asked: wire.Write, user: User | None) -> Attr:
         with self._writable(asked.path, user, asked.ino) as file, disk_errors():
+            self.drop_privileges(file)
             data, at = memoryview(asked.data), asked.start
             if at is None:  # the kernel finds the end: its owner's programs may append, too
                 fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
@@ -263,6 +271,7 @@ class Changes:
                 return self.folder.attr(found)
             if asked.size is not None:
                 with self._writable(asked.path, user) as file:
+                    self.drop_privileges(file)
                     os.truncate(file, asked.size)
                     sync_file(file)
                 now = os.fstat(found)

@@ -155,6 +155,7 @@ class _Upload:
             flags = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
             file = os.open(self._name, flags, dir_fd=self._directory)
             try:
+                self._changes.drop_privileges(file)
                 size = os.fstat(file).st_size
                 at = 0
                 try:

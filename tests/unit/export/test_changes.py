@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,8 +13,10 @@ import pytest
 from dfslib.errors import AccessDenied, DfsError, Exists, InvalidArgument, NotFound, NotPermitted, Stale
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
+from dfslib.export.uploads import Wanted, _Upload
 from dfslib.model import FileType, User
 from dfslib.wire import exports as wire
+from dfslib.wire.conditions import NO_CONDITIONS
 
 ANN = User(54321, 54321)
 
@@ -143,3 +146,19 @@ def test_appends_of_all_are_whole(root: Path, changes: Changes) -> None:
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(append, range(4)))
     assert sorted((root / "file").read_text().split()) == [str(who) for who in range(4) for _ in range(200)]
+
+
+def upload(changes: Changes, path: bytes, *, append: bool) -> None:
+    with closing(_Upload(changes.folder, changes, path, None, "part")) as made:
+        made.write(b"theirs")
+        made.end(Wanted(append), NO_CONDITIONS)
+
+
+@pytest.mark.parametrize("how", ["write", "truncate", "append", "put"])
+def test_a_program_that_others_change_loses_its_privileges(root: Path, changes: Changes, how: str) -> None:
+    (root / "file").chmod(0o6777)
+    if how in ("append", "put"):
+        upload(changes, b"file", append=how == "append")
+    else:
+        changes.run(wire.Write(b"file", 0, 0, b"x") if how == "write" else wire.SetAttr(b"file", size=1), None)
+    assert (root / "file").stat().st_mode & 0o7777 == 0o777
