@@ -27,6 +27,7 @@ from dfslib.errors import (
 from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.listings import names_in
 from dfslib.model import Attr, FileType, User
+from dfslib.runtime.beneath import open_beneath
 from dfslib.runtime.durable_files import sync_directory, sync_file
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
 from dfslib.wire import exports as wire
@@ -190,12 +191,10 @@ class Changes:
 
     def _emptied(self, above: int, name: bytes, user: User | None) -> tuple[int, _Level]:
         """A directory, open, that has nothing but directories any more."""
-        directory = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=above)
+        directory = open_beneath(above, name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         try:
             here, below = os.fstat(directory), []
             require(user, self.folder.attr_of(here), WRITE | SEARCH)
-            if here.st_dev != os.fstat(above).st_dev:
-                raise NotPermitted("another file system is mounted there")
             for entry in names_in(directory):
                 self._require_unstuck(directory, entry, user)
                 if self.folder.attr_at(directory, entry).is_dir:
@@ -266,9 +265,8 @@ class Changes:
         with self.folder.opened(asked.path, user, follow=asked.follow) as found, disk_errors():
             now = os.fstat(found)
             self._require_change(self.folder.attr_of(now), asked, user)
-            if stat.S_ISLNK(now.st_mode):
-                self._set_link(asked)
-                return self.folder.attr(found)
+            if stat.S_ISLNK(now.st_mode) and (asked.size is not None or asked.mode is not None):
+                raise InvalidArgument("a symbolic link has neither a size nor a mode that could be set")
             if asked.size is not None:
                 with self._writable(asked.path, user) as file:
                     self.drop_privileges(file)
@@ -284,21 +282,6 @@ class Changes:
                 mtime_ns = now.st_mtime_ns if asked.mtime_ns is None else asked.mtime_ns
                 os.utime(_at(found), ns=(atime_ns, mtime_ns))
             return self.folder.attr(found)
-
-    def _set_link(self, asked: wire.SetAttr) -> None:
-        """Of a symbolic link itself: its owner and its times. Nothing else can be changed of one."""
-        if asked.size is not None or asked.mode is not None:
-            raise InvalidArgument("a symbolic link has neither a size nor a mode that could be set")
-        above, _, name = asked.path.rpartition(b"/")
-        with self.folder.opened(above, None, follow=True) as directory:
-            if asked.uid is not None or asked.gid is not None:
-                owner = (-1 if one is None else one for one in (asked.uid, asked.gid))
-                os.chown(name, *owner, dir_fd=directory, follow_symlinks=False)
-            if asked.atime_ns is not None or asked.mtime_ns is not None:
-                now = os.stat(name, dir_fd=directory, follow_symlinks=False)
-                atime_ns = now.st_atime_ns if asked.atime_ns is None else asked.atime_ns
-                mtime_ns = now.st_mtime_ns if asked.mtime_ns is None else asked.mtime_ns
-                os.utime(name, ns=(atime_ns, mtime_ns), dir_fd=directory, follow_symlinks=False)
 
     @staticmethod
     def _require_change(attr: Attr, asked: wire.SetAttr, user: User | None) -> None:
@@ -345,7 +328,7 @@ def _number(found: os.stat_result) -> tuple[int, int]:
 
 
 def _at(descriptor: int) -> Path:
-    """What is open (O_PATH), for calls that take a path."""
+    """What is open (O_PATH), for calls that take a path. Of a symbolic link it is the link itself."""
     return Path(f"/proc/self/fd/{descriptor}")
 
 
@@ -363,4 +346,4 @@ def _make(directory: int, name: bytes, asked: wire.Create) -> int:
             os.mkfifo(name, 0o600, dir_fd=directory)
         case _:
             raise InvalidArgument("nobody makes devices and sockets on another machine")
-    return os.open(name, _ITSELF, dir_fd=directory)
+    return open_beneath(directory, name, _ITSELF)

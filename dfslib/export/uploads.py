@@ -21,6 +21,7 @@ from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.services import Export, Services
 from dfslib.model import Attr, FileType, User, format_etag
+from dfslib.runtime.beneath import open_beneath
 from dfslib.runtime.durable_files import sync_file
 from dfslib.security.modes import WRITE, require
 from dfslib.transfer.body import pieces
@@ -153,7 +154,7 @@ class _Upload:
             conditions.require(_selected(self._present()))
             # Not blocking: somebody may have put a FIFO there, and all other appends would wait for its reader.
             flags = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-            file = os.open(self._name, flags, dir_fd=self._directory)
+            file = open_beneath(self._directory, self._name, flags)
             try:
                 self._changes.drop_privileges(file)
                 size = os.fstat(file).st_size

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -162,3 +163,37 @@ def test_a_program_that_others_change_loses_its_privileges(root: Path, changes: 
     else:
         changes.run(wire.Write(b"file", 0, 0, b"x") if how == "write" else wire.SetAttr(b"file", size=1), None)
     assert (root / "file").stat().st_mode & 0o7777 == 0o777
+
+
+@pytest.fixture
+def bound(root: Path) -> Iterator[Path]:
+    """A file outside, on the same file system, that bind mounts show as `file` and as `in/bound/kept`."""
+    kept = root.parent / "outside/kept"
+    kept.parent.mkdir()
+    kept.write_text("kept")
+    (root / "in/bound").mkdir()
+    with ExitStack() as mounts:
+        for source, target in ((kept.parent, root / "in/bound"), (kept, root / "file")):
+            if subprocess.run(["mount", "--bind", source, target], check=False).returncode:
+                pytest.skip("needs the right to mount")
+            mounts.callback(subprocess.run, ["umount", "-l", target], check=True)
+        yield kept
+
+
+@pytest.mark.parametrize("path", [b"in", b"in/bound", b"in/bound/kept"])
+def test_nothing_is_removed_through_a_bind_mount(changes: Changes, bound: Path, path: bytes) -> None:
+    with pytest.raises(AccessDenied):
+        changes.run(wire.Remove(path, wire.Removal.TREE), None)
+    assert bound.exists()
+
+
+@pytest.mark.parametrize("path", [b"file", b"in/bound/kept"])
+def test_nothing_is_read_or_written_through_a_bind_mount(changes: Changes, bound: Path, path: bytes) -> None:
+    for asked in (wire.Write(path, 0, 0, b"x"), wire.SetAttr(path, size=0), wire.Link(path, b"taken")):
+        with pytest.raises(AccessDenied):
+            changes.run(asked, None)
+    with pytest.raises(AccessDenied):
+        upload(changes, path, append=True)
+    with pytest.raises(AccessDenied):
+        changes.folder.open(path)
+    assert bound.read_text() == "kept"
