@@ -103,25 +103,26 @@ class Changes:
                     raise Exists from None
                 return found
             try:
-                self.finish(made, asked.mode, (asked.uid, asked.gid), user)
+                self.finish(directory, made, asked.mode, (asked.uid, asked.gid), user)
             finally:
                 os.close(made)
             return self.folder.attr_at(directory, name)
 
-    def finish(self, made: int, mode: int, owner: tuple[int, int], user: User | None) -> None:
+    def finish(self, directory: int, made: int, mode: int, owner: tuple[int, int], user: User | None) -> None:
         """Give something new its owner, where who exports may do that, and its mode. Raises Stale where somebody has
         put something else in its place."""
         uid, gid = owner if user is None else (user.uid, user.gid)
         with disk_errors():
             found = os.fstat(made)
-            if stat.S_ISLNK(found.st_mode):
-                return
             if found.st_uid != os.geteuid():
                 raise Stale
             if os.geteuid() == 0:
-                inherits = found.st_gid != os.getegid()  # from a directory with setgid
+                inherits = os.fstat(directory).st_mode & stat.S_ISGID
                 os.chown(_at(made), uid, -1 if inherits else gid)
-            _at(made).chmod(mode & _MODE_BITS)
+            if stat.S_ISDIR(found.st_mode):
+                _at(made).chmod(mode & _MODE_BITS | found.st_mode & stat.S_ISGID)
+            elif not stat.S_ISLNK(found.st_mode):
+                _at(made).chmod(mode & _MODE_BITS)
 
     def _link(self, asked: wire.Link, user: User | None) -> Attr:
         with self.place(asked.path, user) as (source, name), self.place(asked.to, user) as (target, new), disk_errors():
@@ -276,7 +277,7 @@ class Changes:
             if asked.uid is not None or asked.gid is not None:
                 os.chown(_at(found), *(-1 if one is None else one for one in (asked.uid, asked.gid)))
             if asked.mode is not None:
-                _at(found).chmod(asked.mode & _MODE_BITS)
+                _at(found).chmod(asked.mode & _settable_bits(os.fstat(found), user))
             if asked.atime_ns is not None or asked.mtime_ns is not None:
                 atime_ns = now.st_atime_ns if asked.atime_ns is None else asked.atime_ns
                 mtime_ns = now.st_mtime_ns if asked.mtime_ns is None else asked.mtime_ns
@@ -307,6 +308,12 @@ class Changes:
                 flags = os.XATTR_CREATE * asked.create | os.XATTR_REPLACE * asked.replace
                 os.setxattr(_at(found), asked.name, asked.value, flags)
             return self.folder.attr(found)
+
+
+def _settable_bits(found: os.stat_result, user: User | None) -> int:
+    """On a directory setgid is no privilege: it hands the group on. Members of the group may set it."""
+    is_member = user is None or found.st_gid in user.all_groups
+    return _MODE_BITS | stat.S_ISGID if stat.S_ISDIR(found.st_mode) and is_member else _MODE_BITS
 
 
 def _left(directory: int, name: bytes, number: tuple[int, int]) -> int:

@@ -130,7 +130,7 @@ class _Upload:
         owner = (0, 0) if present is None else (present.uid, present.gid)
         owner = (owner[0] if wanted.uid is None else wanted.uid, owner[1] if wanted.gid is None else wanted.gid)
         mode = (_MODE if present is None else present.mode) if wanted.mode is None else wanted.mode
-        self._changes.finish(self._file, mode, owner, self._user)
+        self._changes.finish(self._directory, self._file, mode, owner, self._user)
         with disk_errors():
             if wanted.mtime_ns is not None:
                 os.utime(self._file, ns=(wanted.mtime_ns, wanted.mtime_ns))

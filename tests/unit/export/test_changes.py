@@ -20,6 +20,7 @@ from dfslib.wire import exports as wire
 from dfslib.wire.conditions import NO_CONDITIONS
 
 ANN = User(54321, 54321)
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 
 @pytest.fixture
@@ -197,3 +198,24 @@ def test_nothing_is_read_or_written_through_a_bind_mount(changes: Changes, bound
     with pytest.raises(AccessDenied):
         changes.folder.open(path)
     assert bound.read_text() == "kept"
+
+
+@as_root
+def test_a_link_is_its_makers_and_its_target_stays_as_it_is(root: Path, changes: Changes) -> None:
+    root.chmod(0o777)
+    before = (root.parent / "secret").stat()
+    changes.run(wire.Create(b"link", FileType.SYMLINK, 0o777, target=os.fsencode(root.parent / "secret")), ANN)
+    changes.run(wire.SetAttr(b"link", follow=False, gid=ANN.gid, mtime_ns=7), ANN)
+    link = (root / "link").lstat()
+    assert (link.st_uid, link.st_gid, link.st_mtime_ns) == (ANN.uid, ANN.gid, 7)
+    assert (root.parent / "secret").stat() == before
+
+
+@as_root
+@pytest.mark.parametrize("group", [0, 777])
+def test_a_directory_hands_its_group_on(root: Path, changes: Changes, group: int) -> None:
+    os.chown(root / "in", 0, group)
+    changes.run(wire.SetAttr(b"in", mode=0o2777), None)
+    changes.run(wire.Create(b"in/new", FileType.DIRECTORY, 0o750), ANN)
+    made = (root / "in/new").stat()
+    assert (made.st_gid, made.st_mode & 0o7777) == (group, 0o2750)
