@@ -86,6 +86,8 @@ def _run(export: Export, asked: _Work, asker: Asker) -> wire.Result:
             if locks is None or export.changes is None:  # its own programs would wait for who may only read
                 raise NotSupported("on another machine one locks what one may change there")
             return locks.run(export.changes, asked, user)
+        case wire.Sync() if export.changes is None:  # he has written nothing
+            return wire.Done()
         case _:
             return export.require_changes().run(asked, user)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import fcntl
 import os
 import stat
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -51,6 +52,8 @@ class Changes:
 
     def __init__(self, folder: Folder) -> None:
         self.folder: Final = folder
+        self._modes = threading.Lock()
+        """Held while a mode is set, and while one is widened for a moment."""
 
     def run(self, asked: wire.Change, user: User | None) -> wire.Found | wire.Done:
         """Raises DfsError."""
@@ -71,8 +74,7 @@ class Changes:
             case wire.SetXattr():
                 return wire.Found(self._set_xattr(asked, user))
             case wire.Sync():
-                with self._writable(asked.path, user) as file, disk_errors():
-                    sync_file(file)
+                self._sync(asked.path, user)
                 return wire.Done()
 
     # ------------------------------------------------------------------------------------------------------- names
@@ -210,8 +212,9 @@ class Changes:
     # ------------------------------------------------------------------------------------- attributes and content
 
     @contextmanager
-    def _writable(self, path: bytes, user: User | None, ino: int = 0) -> Iterator[int]:
-        """A regular file, open for writing. Raises Stale where it has another number than `ino`."""
+    def _writable(self, path: bytes, user: User | None, ino: int = 0, *, is_open: bool = False) -> Iterator[int]:
+        """A regular file, open for writing. Raises Stale where it has another number than `ino`. `is_open`: a program
+        has it open for writing already, so its owner is not held to its mode."""
         with self.folder.opened(path, user, follow=True) as found:
             with disk_errors():
                 attr = self.folder.attr_of(os.fstat(found))
@@ -221,19 +224,44 @@ class Changes:
                 raise InvalidArgument("not a regular file")
             if ino not in (0, attr.ino):
                 raise Stale
-            require(user, attr, WRITE)
+            is_owners = is_open and (user is None or user.uid == attr.uid)
+            if not is_owners:
+                require(user, attr, WRITE)
             with disk_errors():
-                file = os.open(f"/proc/self/fd/{found}", os.O_RDWR | os.O_CLOEXEC)
+                file = self._open_as_owner(found) if is_owners else os.open(_at(found), os.O_RDWR)
         try:
             yield file
         finally:
             os.close(file)
 
-    def open_to_lock(self, path: bytes, ino: int, user: User | None) -> int:
+    def _open_as_owner(self, found: int) -> int:
+        """An exporter that is not root has to widen the mode of a read-only file to open it. Raises OSError."""
+        with suppress(PermissionError):
+            return os.open(_at(found), os.O_RDWR)
+        with self._modes:
+            mode = stat.S_IMODE(os.fstat(found).st_mode)
+            _at(found).chmod(mode | stat.S_IRUSR | stat.S_IWUSR)
+            try:
+                return os.open(_at(found), os.O_RDWR)
+            finally:
+                _at(found).chmod(mode)
+
+    def _sync(self, path: bytes, user: User | None) -> None:
+        """For who may read the file, or write it."""
+        with suppress(AccessDenied), self.folder.opened(path, user, follow=True) as found, disk_errors():
+            attr = self.folder.attr_of(os.fstat(found))
+            if attr.type is FileType.FILE and may(user, attr, READ):
+                with _at(found).open("rb", buffering=0) as readable:
+                    sync_file(readable.fileno())
+                return
+        with self._writable(path, user, is_open=True) as file, disk_errors():
+            sync_file(file)
+
+    def open_to_lock(self, path: bytes, ino: int, user: User | None, *, is_open: bool = False) -> int:
         """A descriptor for writing, where he may write: what he has locked to read he may want to lock to write. Raises
-        Stale where the path leads to another file than `ino`."""
+        Stale where the path leads to another file than `ino`. `is_open`: for writing, by who locks it."""
         try:
-            with self._writable(path, user, ino) as file:
+            with self._writable(path, user, ino, is_open=is_open) as file:
                 return os.dup(file)
         except (AccessDenied, InputOutput):  # it is not his to write, or a program that runs
             found = self.folder.open(path, user)
@@ -252,7 +280,7 @@ class Changes:
             os.fchmod(file, self.folder.attr_of(found).unprivileged_mode)
 
     def _write(self, asked: wire.Write, user: User | None) -> Attr:
-        with self._writable(asked.path, user, asked.ino) as file, disk_errors():
+        with self._writable(asked.path, user, asked.ino, is_open=True) as file, disk_errors():
             self.drop_privileges(file)
             data, at = memoryview(asked.data), asked.start
             if at is None:  # the kernel finds the end: its owner's programs may append, too
@@ -268,8 +296,11 @@ class Changes:
             self._require_change(self.folder.attr_of(now), asked, user)
             if stat.S_ISLNK(now.st_mode) and (asked.size is not None or asked.mode is not None):
                 raise InvalidArgument("a symbolic link has neither a size nor a mode that could be set")
+            if asked.opens:
+                with self._writable(asked.path, user):
+                    pass
             if asked.size is not None:
-                with self._writable(asked.path, user) as file:
+                with self._writable(asked.path, user, asked.ino, is_open=bool(asked.ino)) as file:
                     self.drop_privileges(file)
                     os.truncate(file, asked.size)
                     sync_file(file)
@@ -277,7 +308,8 @@ class Changes:
             if asked.uid is not None or asked.gid is not None:
                 os.chown(_at(found), *(-1 if one is None else one for one in (asked.uid, asked.gid)))
             if asked.mode is not None:
-                _at(found).chmod(asked.mode & _settable_bits(os.fstat(found), user))
+                with self._modes:
+                    _at(found).chmod(asked.mode & _settable_bits(os.fstat(found), user))
             if asked.atime_ns is not None or asked.mtime_ns is not None:
                 atime_ns = now.st_atime_ns if asked.atime_ns is None else asked.atime_ns
                 mtime_ns = now.st_mtime_ns if asked.mtime_ns is None else asked.mtime_ns

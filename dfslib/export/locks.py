@@ -76,7 +76,8 @@ class Locks:
             if not self._room.acquire(blocking=False):
                 raise TooManyLocks
             try:
-                self._files[holder] = changes.open_to_lock(asked.path, asked.ino, user)
+                is_open = asked.write and not asked.flock  # fcntl(2) demands it
+                self._files[holder] = changes.open_to_lock(asked.path, asked.ino, user, is_open=is_open)
             except BaseException:
                 self._room.release()
                 raise

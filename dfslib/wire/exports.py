@@ -177,7 +177,8 @@ class Remove(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """-> Found. None leaves as it is; `size` cuts a file, or lengthens it with a hole."""
+    """-> Found. None leaves as it is; `size` cuts a file, or lengthens it with a hole. `ino`: the file is open
+    for writing, as in `Write`. `opens`: it is being opened for that; AccessDenied where its mode forbids it."""
 
     path: Path
     follow: bool = True
@@ -187,11 +188,13 @@ class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=11):
     atime_ns: int | None = None
     mtime_ns: int | None = None
     size: Offset | None = None
+    ino: int = 0
+    opens: bool = False
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """-> Found, with the new version. `ino`: Stale where the path leads to another file by now. `start` None: at its
-    end."""
+    end. The file's owner is not held to its mode, which counted when he opened it (as in RFC 1813, 4.4)."""
 
     path: Path
     ino: int
@@ -268,7 +271,7 @@ class Open(msgspec.Struct, frozen=True, array_like=True, tag=18):
 Locking = SetLock | Unlock | GetLock
 """NotSupported where the folder is not there to be changed, and without a `client`."""
 Change = Create | Link | Rename | Remove | SetAttr | Write | SetXattr | Sync
-"""ReadOnly where the folder is not there to be changed."""
+"""ReadOnly where the folder is not there to be changed, except for `Sync`."""
 Operation = Stat | ReadDirectory | Open | Read | ReadShort | Seek | GetXattrs | GetSpace | Locking | Change
 
 

@@ -181,3 +181,38 @@ def test_one_process_mounts_and_exports(cluster: Cluster, mount: Mount, make_mou
         assert "cannot be exported" in refused.stderr
     made.stop()
     wait_until(lambda: attempt(f"cat {mount.path}/machines/bob/f").returncode, "it is away")
+
+
+READ_ONLY = """
+import fcntl, os
+file = os.open("f", os.O_CREAT | os.O_WRONLY, 0o444)
+fcntl.lockf(file, fcntl.LOCK_EX)
+os.write(file, b"abc")
+os.ftruncate(file, 2)
+os.fsync(file)
+"""
+COMMIT = "git init -q . && git add -A && git -c user.name=a -c user.email=a@b commit -qm first"
+
+
+def test_a_new_read_only_file_is_written_by_an_exporter_that_modes_hold_for(cluster: Cluster, mount: Mount) -> None:
+    plain = Exporter(cluster, "/plain:rw", "plain")
+    if os.geteuid() == 0:
+        plain.command_prefix = ["setpriv", "--bounding-set=-dac_override"]
+    plain.start()
+    try:
+        run_python(READ_ONLY, mount.path / "plain")
+        run(f"cp f g && {COMMIT} && git fsck", mount.path / "plain")
+        assert "Permission denied" in attempt("echo more >> g", mount.path / "plain").stderr
+        assert run("cat g; stat -c %a g", plain.root) == "ab444\n"
+    finally:
+        plain.stop()
+
+
+def test_who_only_reads_may_fsync(cluster: Cluster, mount: Mount) -> None:
+    shown = Exporter(cluster, "/shown", "shown")
+    (shown.root / "f").touch()
+    shown.start()
+    try:
+        run(f"sync {mount.path}/shown/f")
+    finally:
+        shown.stop()

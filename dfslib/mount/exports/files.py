@@ -267,7 +267,7 @@ class ExportedFiles:
             raise Stale
         return self._enter(place.parent, place.name, attr)
 
-    async def setattr(self, place: Place, update: AttrUpdate) -> Attr:
+    async def setattr(self, place: Place, update: AttrUpdate, *, is_open: bool = False) -> Attr:
         now_ns = self._clock.wall_ns()
         operation = wire.SetAttr(
             place.path,
@@ -278,6 +278,7 @@ class ExportedFiles:
             atime_ns=now_ns if update.now_atime else update.atime_ns,
             mtime_ns=now_ns if update.now_mtime else update.mtime_ns,
             size=update.size,
+            ino=place.theirs if is_open else 0,
         )
         async with place.turn:
             if place.version:  # else what others have changed before would pass for this one's change
@@ -350,7 +351,7 @@ class ExportedFiles:
         if flags & os.O_TRUNC:
             attr = await self.setattr(place, AttrUpdate(size=0))
         elif flags & os.O_ACCMODE != os.O_RDONLY:  # refused now, where nothing can be written
-            found = await self._change(place, wire.SetAttr(place.path, follow=False), wire.Found)
+            found = await self._change(place, wire.SetAttr(place.path, follow=False, opens=True), wire.Found)
             attr = self._again(place, found.attr)
         else:
             return await self._open_to_read(place, flags)

@@ -122,7 +122,7 @@ class TreeWithExports:
         place = self._inside(ino)
         if place is None:
             return await self._vfs.setattr(caller, ino, update, handle)
-        return await self._exports.setattr(place, update)
+        return await self._exports.setattr(place, update, is_open=handle is not None)
 
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes:
         place = self._inside(ino)

@@ -219,3 +219,18 @@ def test_a_directory_hands_its_group_on(root: Path, changes: Changes, group: int
     changes.run(wire.Create(b"in/new", FileType.DIRECTORY, 0o750), ANN)
     made = (root / "in/new").stat()
     assert (made.st_gid, made.st_mode & 0o7777) == (group, 0o2750)
+
+
+@as_root
+def test_a_user_writes_the_read_only_file_that_she_has_open(root: Path, changes: Changes) -> None:
+    root.chmod(0o777)
+    changes.run(wire.Create(b"new", FileType.FILE, 0o444), ANN)
+    ino = changes.folder.stat(b"new").ino
+    for asked in (wire.Write(b"new", ino, 0, b"abc"), wire.SetAttr(b"new", size=2, ino=ino)):
+        changes.run(asked, ANN)
+        with pytest.raises(AccessDenied):
+            changes.run(asked, User(1, 1))
+    for closed in (wire.SetAttr(b"new", size=0), wire.SetAttr(b"new", opens=True)):
+        with pytest.raises(AccessDenied):
+            changes.run(closed, ANN)
+    assert (root / "new").read_bytes() == b"ab"
