@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import (
     AccessDenied,
+    DfsError,
     Exists,
     InputOutput,
     InvalidArgument,
@@ -25,6 +26,7 @@ from dfslib.errors import (
     NotPermitted,
     Stale,
 )
+from dfslib.export.attributes import version_of
 from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.listings import names_in
 from dfslib.model import Attr, FileType, User
@@ -57,25 +59,32 @@ class Changes:
 
     def run(self, asked: wire.Change, user: User | None) -> wire.Found | wire.Done:
         """Raises DfsError."""
+        before = 0 if isinstance(asked, wire.Create | wire.Remove | wire.Sync) else self._version(asked.path)
         match asked:
             case wire.Create():
                 return wire.Found(self._create(asked, user))
             case wire.Link():
-                return wire.Found(self._link(asked, user))
+                return wire.Found(self._link(asked, user), before)
             case wire.Rename():
-                return wire.Found(self._rename(asked, user))
+                return wire.Found(self._rename(asked, user), before)
             case wire.Remove():
                 self._remove(asked, user)
                 return wire.Done()
             case wire.SetAttr():
-                return wire.Found(self._set_attr(asked, user))
+                return wire.Found(self._set_attr(asked, user), before)
             case wire.Write():
-                return wire.Found(self._write(asked, user))
+                return wire.Found(self._write(asked, user), before)
             case wire.SetXattr():
-                return wire.Found(self._set_xattr(asked, user))
+                return wire.Found(self._set_xattr(asked, user), before)
             case wire.Sync():
                 self._sync(asked.path, user)
                 return wire.Done()
+
+    def _version(self, path: bytes) -> int:
+        """0 where there is none: the change finds out why."""
+        with suppress(DfsError), self.folder.opened(path, None, follow=False) as found, disk_errors():
+            return version_of(os.fstat(found))
+        return 0
 
     # ------------------------------------------------------------------------------------------------------- names
 

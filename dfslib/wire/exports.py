@@ -276,9 +276,11 @@ Operation = Stat | ReadDirectory | Open | Read | ReadShort | Seek | GetXattrs | 
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """With `target` for symbolic links. `allocated`: without holes."""
+    """With `target` for symbolic links. `allocated`: without holes. `before`: the version that a change has met, by
+    which a client tells its own changes from those of others; 0 where it is not known."""
 
     attr: Attr
+    before: int = 0
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag=2):

@@ -188,6 +188,24 @@ class ExportedFiles:
             self._changes += 1
             self._told.forget()
 
+    async def _change_file(
+        self, place: Place, operation: wire.Change, require: Callable[[], object] = lambda: None
+    ) -> Attr:
+        """A change that gives it another version."""
+        async with place.turn:
+            found = await self._change(place, operation, wire.Found, require)
+            if found.attr.ino == place.theirs:
+                place.changed(found.before, found.attr.version)
+        return found.attr
+
+    async def _change_name(self, parent: Place, operation: wire.Link | wire.Rename, to: Place, name: bytes) -> Attr:
+        """A file gets a name in the directory `to`: that is another version of the same content."""
+        found = await self._change(parent, operation, wire.Found)
+        attr = self._enter(to, name, found.attr)
+        if (place := self._places.get(attr.ino)).version == found.before:
+            place.version = attr.version
+        return attr
+
     # -------------------------------------------------------------------------------------- names, attributes
 
     def find_name(self, parent: Place, name: bytes) -> Attr | None:
@@ -280,13 +298,7 @@ class ExportedFiles:
             size=update.size,
             ino=place.theirs if is_open else 0,
         )
-        async with place.turn:
-            if place.version:  # else what others have changed before would pass for this one's change
-                place.found((await self.getattr(place)).version)
-            found = await self._change(place, operation, wire.Found)
-            if found.attr.ino == place.theirs:
-                place.version = found.attr.version
-        return self._again(place, found.attr)
+        return self._again(place, await self._change_file(place, operation))
 
     async def readlink(self, place: Place) -> bytes:
         return (await self.getattr(place)).target
@@ -303,18 +315,18 @@ class ExportedFiles:
         return await self.make(caller, parent, name, kind, stat.S_IMODE(mode), b"")
 
     async def link(self, place: Place, parent: Place, name: bytes) -> Attr:
-        found = await self._change(parent, wire.Link(place.path, parent.beneath(name)), wire.Found)
-        if place.parent is not None:  # the exporter tells of the new name alone
-            self._told.changed(place.root, place.parent.theirs, [place.name])
-        return self._enter(parent, name, found.attr)
+        old_parent, old_name = place.parent, place.name
+        attr = await self._change_name(parent, wire.Link(place.path, parent.beneath(name)), parent, name)
+        if old_parent is not None:  # the exporter tells of the new name alone
+            self._told.changed(place.root, old_parent.theirs, [old_name])
+        return attr
 
     async def remove(self, parent: Place, name: bytes, what: wire.Removal) -> None:
         """A file that programs here have open has another name until they close it, as over NFS."""
         if any(file.place.parent is parent and file.place.name == name for file in self._files.values()):
             hidden = _HIDDEN + self._chance.randbytes(8).hex().encode()
             renaming = wire.Rename(parent.beneath(name), parent.beneath(hidden), noreplace=True)
-            found = await self._change(parent, renaming, wire.Found)
-            place = self._places.get(self._enter(parent, hidden, found.attr).ino)
+            place = self._places.get((await self._change_name(parent, renaming, parent, hidden)).ino)
             place.hidden.append((parent, hidden))
             await self._remove_closed(place)
         else:
@@ -330,8 +342,7 @@ class ExportedFiles:
         if flags & ~1:  # RENAME_NOREPLACE
             raise InvalidArgument("files of another machine cannot be exchanged")
         operation = wire.Rename(parent.beneath(name), new_parent.beneath(new_name), noreplace=bool(flags))
-        found = await self._change(parent, operation, wire.Found)
-        self._enter(new_parent, new_name, found.attr)
+        await self._change_name(parent, operation, new_parent, new_name)
 
     # ------------------------------------------------------------------------------------------------- files
 
@@ -436,9 +447,8 @@ class ExportedFiles:
     async def write(self, handle: Handle, offset: int, data: Buffer, *, append: bool) -> int:
         file = self._file(handle)
         place = file.place
-        async with place.turn:
-            operation = wire.Write(place.path, place.theirs, None if append else offset, bytes(data))
-            place.version = (await self._change(place, operation, wire.Found, file.require_usable)).attr.version
+        operation = wire.Write(place.path, place.theirs, None if append else offset, bytes(data))
+        await self._change_file(place, operation, file.require_usable)
         return len(data)
 
     async def fsync(self, handle: Handle) -> None:
@@ -554,4 +564,4 @@ class ExportedFiles:
     async def setxattr(self, place: Place, name: bytes, value: bytes | None, flags: int) -> None:
         """`value` None: it is taken away."""
         operation = wire.SetXattr(place.path, name, value, create=bool(flags & _CREATE), replace=bool(flags & _REPLACE))
-        await self._change(place, operation, wire.Found)
+        await self._change_file(place, operation)

@@ -89,6 +89,12 @@ class Place:
             self.version = version
             self.contents += 1
 
+    def changed(self, before: int, after: int) -> None:
+        """This mount has changed it. `before`: see wire.Found."""
+        if before and self.version != after:
+            self.found(before)
+        self.version = after
+
     @property
     def path(self) -> bytes:
         """Below the folder."""
