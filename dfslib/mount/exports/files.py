@@ -8,7 +8,6 @@ after fsync(2).
 from __future__ import annotations
 
 import asyncio
-import itertools
 import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
@@ -21,7 +20,6 @@ from msgspec.structs import replace
 
 from dfslib.errors import (
     AccessDenied,
-    BadHandle,
     InputOutput,
     InvalidArgument,
     NoAttribute,
@@ -33,7 +31,7 @@ from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.locks import ExporterLocks
-from dfslib.mount.exports.open_file import OpenFile
+from dfslib.mount.exports.open_file import OpenFile, OpenFiles
 from dfslib.mount.exports.places import Place, Places
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.exports.told import Dropped, Told, ToldNames
@@ -86,10 +84,9 @@ class ExportedFiles:
         self._session = open_peer_session(tls=ClientTls.of_environment())
         self._connections: dict[InodeId, ExporterConnection] = {}
         self._places = Places(chance, self._is_known)
-        self._files: dict[Handle, OpenFile] = {}
+        self._files = OpenFiles(lambda place: self._connection(place.root).locks.is_locked(place), clock.monotonic_s)
         self._told = ToldNames(clock.monotonic_s, self._dropped)
         self._notifier: Notifier | None = None
-        self._numbers = itertools.count(wire.FIRST_INODE)
         self._directories = OpenDirectories()
         self._changes = 0
         """By this mount."""
@@ -135,7 +132,7 @@ class ExportedFiles:
     def cache_s(self, ino: InodeId) -> float:
         """None where programs lock: what others do under a lock, also to names beside the file, is seen under it."""
         place = self._places.find(ino)
-        if place is None or place.parent is None or place.parent.has_locks:
+        if place is None or place.parent is None or self._told.has_locks(place.parent):
             return 0
         left_s = max(0.0, place.until_s - self._clock.monotonic_s())
         return left_s if self._notifier is not None and self._notifier.can_expire else min(left_s, wire.CACHED_S)
@@ -323,7 +320,7 @@ class ExportedFiles:
 
     async def remove(self, parent: Place, name: bytes, what: wire.Removal) -> None:
         """A file that programs here have open has another name until they close it, as over NFS."""
-        if any(file.place.parent is parent and file.place.name == name for file in self._files.values()):
+        if any(file.place.parent is parent and file.place.name == name for file in self._files):
             hidden = _HIDDEN + self._chance.randbytes(8).hex().encode()
             renaming = wire.Rename(parent.beneath(name), parent.beneath(hidden), noreplace=True)
             place = self._places.get((await self._change_name(parent, renaming, parent, hidden)).ino)
@@ -333,7 +330,7 @@ class ExportedFiles:
             await self._change(parent, wire.Remove(parent.beneath(name), what), wire.Done)
 
     async def _remove_closed(self, place: Place) -> None:
-        while place.hidden and not any(file.place is place for file in self._files.values()):
+        while place.hidden and not place.opened:
             parent, name = place.hidden.pop()
             with suppress(NotFound, Stale):
                 await self._change(parent, wire.Remove(parent.beneath(name), wire.Removal.FILE), wire.Done)
@@ -359,19 +356,16 @@ class ExportedFiles:
         return attr, self._open(place, attr, flags)
 
     async def open(self, place: Place, flags: int) -> Opened:
+        """A short file that is to be read comes with what is in it, unless the kernel may have that."""
         if flags & os.O_TRUNC:
-            attr = await self.setattr(place, AttrUpdate(size=0))
-        elif flags & os.O_ACCMODE != os.O_RDONLY:  # refused now, where nothing can be written
-            found = await self._change(place, wire.SetAttr(place.path, follow=False, opens=True), wire.Found)
-            attr = self._again(place, found.attr)
-        else:
-            return await self._open_to_read(place, flags)
-        return self._open(place, attr, flags)
-
-    async def _open_to_read(self, place: Place, flags: int) -> Opened:
-        """A short file comes with what is in it, unless the kernel may have that."""
-        shown, has_pages = place.shown, place.cached and place.cached == place.contents
-        found = await self._ask(place, wire.Open(place.path, 0 if has_pages else wire.SHORT_MAX), wire.Content)
+            return self._open(place, await self.setattr(place, AttrUpdate(size=0)), flags)
+        shown = place.shown
+        if flags & os.O_ACCMODE == os.O_RDONLY:
+            found = await self._ask(
+                place, wire.Open(place.path, 0 if place.has_pages else wire.SHORT_MAX), wire.Content
+            )
+        else:  # refused now, where nothing can be written
+            found = wire.Content(await self._change_file(place, wire.SetAttr(place.path, follow=False, opens=True)))
         attr = self._again(place, found.attr)
         if attr.version != shown and self._notifier is not None:  # it would read as far as the file went before
             await self._notifier.invalidate_inode(attr.ino, attributes_only=True)
@@ -379,33 +373,30 @@ class ExportedFiles:
 
     def _open(self, place: Place, attr: Attr, flags: int, content: bytes | None = None) -> Opened:
         """`content`: all that is in it, where that is known."""
-        handle = Handle(next(self._numbers))
 
         async def fetch(start: int, end: int) -> bytes:
             operation = wire.Read(place.path, file.version, start, end)
             return (await self._ask(place, operation, wire.Data)).data[: end - start]
 
         place.found(attr.version)
-        is_same, place.cached = place.cached == place.contents, place.contents
-        file = self._files[handle] = OpenFile(place, Reading(fetch, attr.size, content), was_read=is_same)
-        if not is_same or place.is_read_as_before:
-            # The kernel has one set of pages for all who have it open: who has read some would read on in the new ones.
-            place.is_read_as_before = any(other.place is place and other.is_behind for other in self._files.values())
+        is_same, place.cached = place.has_pages, place.contents
+        # The kernel has one set of pages for all who have it open: who has read some would read on in the new ones.
+        direct = self._files.are_behind(place)
+        shares_pages = not direct and not place.was_locked and flags & os.O_ACCMODE != os.O_WRONLY
+        place.is_read |= is_same and shares_pages
+        file = OpenFile(place, Reading(fetch, attr.size, content), shares_pages=shares_pages)
         # Of what goes through its pages it may make two requests, and between two appends comes somebody else's.
         appends = flags & (os.O_ACCMODE | os.O_APPEND) == os.O_WRONLY | os.O_APPEND
-        return Opened(handle, keep_cache=is_same, direct=place.is_read_as_before or appends)
-
-    def _file(self, handle: Handle) -> OpenFile:
-        if (file := self._files.get(handle)) is None:
-            raise BadHandle(f"no open file has the handle {handle}")
-        return file
+        return Opened(self._files.add(file), keep_cache=is_same, direct=direct or appends)
 
     async def read(self, handle: Handle, offset: int, size: int) -> bytes:
-        """Raises Stale where others have changed the file since something was read of it, unless programs lock there:
+        """Raises Stale where others have changed the file since something was read of it, unless programs lock it:
         then they see to it themselves."""
-        file = self._file(handle)
+        file = self._files.get(handle)
         file.require_usable()
         for _ in range(_AGAIN):
+            if self._files.is_behind(file):
+                raise Stale("the file has changed since it was opened")
             file.catch_up()
             version = file.version
             try:
@@ -414,18 +405,18 @@ class ExportedFiles:
                 if version == file.place.version:
                     await self._renew(file.place)
             else:
-                file.was_read = True
+                file.note_read()
                 return data
         raise Stale
 
     def begin_read(self, handle: Handle, offset: int, size: int, done: ReadDone) -> bool:
         """As FileSystem.begin_read: what is here, and what is asked for alone."""
-        file = self._files.get(handle)
-        if file is None or file.has_lost or file.is_behind:
+        file = self._files.find(handle)
+        if file is None or file.has_lost or self._files.is_behind(file):
             return False
         file.catch_up()
         if (data := file.reading.at_hand(offset, size)) is not None:
-            file.was_read = True
+            file.note_read()
             done(data)
             return True
         if file.reading.goes_on(offset) or size > wire.SHORT_MAX:
@@ -437,7 +428,7 @@ class ExportedFiles:
             if data is None or version != place.version or len(data) > size:
                 done(None)
             else:
-                file.was_read = True
+                file.note_read()
                 done(data)
 
         short_reads = self._connection(place.root).short_reads
@@ -445,34 +436,32 @@ class ExportedFiles:
         return True
 
     async def write(self, handle: Handle, offset: int, data: Buffer, *, append: bool) -> int:
-        file = self._file(handle)
+        file = self._files.get(handle)
         place = file.place
         operation = wire.Write(place.path, place.theirs, None if append else offset, bytes(data))
         await self._change_file(place, operation, file.require_usable)
         return len(data)
 
     async def fsync(self, handle: Handle) -> None:
-        place = self._file(handle).place
+        place = self._files.get(handle).place
         await self._ask(place, wire.Sync(place.path), wire.Done)
 
     async def release(self, handle: Handle) -> None:
-        file = self._file(handle)
-        file.reading.forget()
-        del self._files[handle]
+        file = self._files.get(handle)
+        self._files.remove(handle)
         await self._locks(file).closed(handle)
         await self._remove_closed(file.place)
 
     def begin_release(self, handle: Handle) -> bool:
         """As FileSystem.begin_release."""
-        file = self._files.get(handle)
+        file = self._files.find(handle)
         if file is None or file.place.hidden or self._locks(file).were_asked_for(handle):
             return False
-        file.reading.forget()
-        del self._files[handle]
+        self._files.remove(handle)
         return True
 
     async def seek(self, handle: Handle, offset: int, whence: int) -> int:
-        file = self._file(handle)
+        file = self._files.get(handle)
         operation = wire.Seek(file.place.path, file.place.version, offset, hole=whence == _SEEK_HOLE)
         return (await self._ask(file.place, operation, wire.Position)).offset
 
@@ -482,29 +471,28 @@ class ExportedFiles:
         return self._connection(file.place.root).locks
 
     async def get_lock(self, handle: Handle, owner: LockOwner, lock: Lock) -> Lock | None:
-        file = self._file(handle)
+        file = self._files.get(handle)
         file.require_usable()
         return await self._locks(file).get(file.place, owner, lock)
 
-    async def set_lock(
-        self, handle: Handle, owner: LockOwner, lock: Lock, *, flock: bool, wait: bool
-    ) -> InodeId | None:
-        """Who gets a lock finds the file as it is then, whoever has changed it before: the inode of which the kernel
-        has something from before, if there is any."""
-        file = self._file(handle)
+    async def set_lock(self, handle: Handle, owner: LockOwner, lock: Lock, *, flock: bool, wait: bool) -> None:
+        """Who gets a lock finds the file, and the names beside it, as they are then."""
+        file = self._files.get(handle)
         file.require_usable()
         place = file.place
-        is_first = place.parent is not None and not place.parent.has_locks
-        if place.parent is not None and is_first:
-            place.parent.has_locks = True
-            self._told.changed(place.root, place.parent.theirs, None)
         attr = await self._locks(file).set(place, handle, Holder(place.theirs, owner, flock), lock, wait=wait)
-        if is_first and self._notifier is not None:
-            await self._notifier.expire([], [])  # the kernel has heard by then of the names beside the file
-        if attr is None or attr.version == place.version:
-            return None
-        await self._renew(place)
-        return self._places.number(place)
+        if attr is None or (directory := place.parent) is None:
+            return
+        is_first = not self._told.has_locks(directory)
+        self._files.locked(file, directory)
+        if is_first:
+            self._told.changed(place.root, directory.theirs, None)
+        if is_first or attr.version != place.version:
+            await self._renew(place)
+        contents = place.contents
+        if (is_first or place.cached != contents) and self._notifier is not None:
+            await self._notifier.invalidate_inode(self._places.number(place))  # behind what it is told of the names
+            place.cached = contents
 
     async def _renew(self, place: Place) -> None:
         """Find out what it has now. Raises Stale where its name leads to another file."""
@@ -512,15 +500,15 @@ class ExportedFiles:
             place.found((await self.getattr(place)).version)
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
-        file = self._file(handle)
+        file = self._files.get(handle)
         return not self._locks(file).holds(file.place, owner)
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
-        file = self._file(handle)
+        file = self._files.get(handle)
         await self._locks(file).flushed(file.place, owner)
 
     def _lose(self, root: InodeId, numbers: set[InodeId]) -> None:
-        for file in self._files.values():
+        for file in self._files:
             if file.place.root == root and file.place.theirs in numbers:
                 file.has_lost = True
 

@@ -54,6 +54,10 @@ class ExporterLocks:
     def are_held(self) -> bool:
         return bool(self._held.inodes())
 
+    def is_locked(self, place: Place) -> bool:
+        """By any program of this mount."""
+        return place.theirs in self._held.inodes()
+
     def were_asked_for(self, handle: Handle) -> bool:
         """Through this open file."""
         return self._through.knows(handle)

@@ -1,35 +1,44 @@
-"""A file of an export that a program has open: which content it reads, and whether it may go on."""
+"""Files of exports that programs have open: which content each reads, and whether it may go on."""
 
 from __future__ import annotations
 
-from dfslib.errors import LockLost, Stale
+import itertools
+import math
+from collections.abc import Callable, Iterator
+
+from dfslib.errors import BadHandle, LockLost
 from dfslib.mount.exports.places import Place
 from dfslib.mount.exports.reading import Reading
+from dfslib.mount.filesystem import Handle
+from dfslib.wire.exports import FIRST_INODE, WATCHED_S
 
 
 class OpenFile:
-    def __init__(self, place: Place, reading: Reading, *, was_read: bool) -> None:
+    def __init__(self, place: Place, reading: Reading, *, shares_pages: bool) -> None:
+        """`shares_pages`: the kernel may give it what others have read, without asking."""
         self.place = place
         self.version = place.version
         """Of the content that is read through it."""
         self._contents = place.contents
         self.reading = reading
-        self.was_read = was_read
-        """Some of the content: more of another one would make a mix."""
+        self._shares_pages = shares_pages
+        self._was_read = False
         self.has_lost = False
         """A lock on it: what it would write may be somebody else's turn."""
 
+    def note_read(self) -> None:
+        self._was_read = self.place.is_read = True
+
     @property
-    def is_behind(self) -> bool:
-        """Something was read that others have changed; where programs lock, they see to that themselves."""
+    def would_mix(self) -> bool:
+        """Whether something may have been read through it that others have changed since."""
         place = self.place
-        has_locks = place.parent is not None and place.parent.has_locks
-        return self.was_read and self._contents != place.contents and not has_locks
+        if self._contents == place.contents:
+            return False
+        return self._was_read or (self._shares_pages and self._contents <= place.last_read)
 
     def catch_up(self) -> None:
-        """What this mount has written is read. Raises Stale where others have changed more than that."""
-        if self.is_behind:
-            raise Stale("the file has changed since it was opened")
+        """The present content is read from now on."""
         place = self.place
         self._contents = place.contents
         if self.version != place.version:
@@ -39,3 +48,67 @@ class OpenFile:
     def require_usable(self) -> None:
         if self.has_lost:
             raise LockLost("the machine that has this file has given up the lock on it: it is to be opened again")
+
+
+class OpenFiles:
+    """By their handles."""
+
+    def __init__(self, is_locked: Callable[[Place], bool], monotonic_s: Callable[[], float]) -> None:
+        """`is_locked`: now, by a program of this mount."""
+        self._is_locked = is_locked
+        self._monotonic_s = monotonic_s
+        self._numbers = itertools.count(FIRST_INODE)
+        self._files: dict[Handle, OpenFile] = {}
+        self._lockers: dict[OpenFile, Place] = {}
+        """Those through which a lock was had, each with its directory of then."""
+
+    def __iter__(self) -> Iterator[OpenFile]:
+        return iter(self._files.values())
+
+    def add(self, file: OpenFile) -> Handle:
+        handle = Handle(next(self._numbers))
+        self._files[handle] = file
+        file.place.opened += 1
+        return handle
+
+    def find(self, handle: Handle) -> OpenFile | None:
+        return self._files.get(handle)
+
+    def get(self, handle: Handle) -> OpenFile:
+        """Raises BadHandle."""
+        if (file := self._files.get(handle)) is None:
+            raise BadHandle(f"no open file has the handle {handle}")
+        return file
+
+    def remove(self, handle: Handle) -> None:
+        file = self._files.pop(handle)
+        file.reading.forget()
+        file.place.opened -= 1
+        self._leave(self._lockers.pop(file, None))
+
+    def locked(self, file: OpenFile, directory: Place) -> None:
+        """A program has got a lock through it."""
+        before, self._lockers[file] = self._lockers.get(file), directory
+        self._leave(before)
+        file.place.was_locked = True
+        directory.locked_until_s = math.inf
+
+    def _leave(self, directory: Place | None) -> None:
+        """Not at once: programs that open a database for each query come again."""
+        if directory is not None and directory not in self._lockers.values():
+            directory.locked_until_s = self._monotonic_s() + WATCHED_S
+
+    def is_behind(self, file: OpenFile) -> bool:
+        """Whether it must not read on. Programs that lock a file see to that themselves."""
+        if not file.would_mix or file in self._lockers or self._is_locked(file.place):
+            return False
+        return not any(_is_journal(file.place, one.place) and self._is_locked(one.place) for one in self._lockers)
+
+    def are_behind(self, place: Place) -> bool:
+        """Whether any that has it open is."""
+        return place.last_read >= 0 and any(file.place is place and self.is_behind(file) for file in self)
+
+
+def _is_journal(place: Place, database: Place) -> bool:
+    """Under a shared lock on a database, SQLite looks into the journal that another program is writing."""
+    return place.parent is database.parent and place.name == database.name + b"-journal"

@@ -37,16 +37,19 @@ class Place:
         "asked",
         "cached",
         "contents",
-        "has_locks",
         "hidden",
-        "is_read_as_before",
+        "is_read",
+        "last_read",
+        "locked_until_s",
         "name",
+        "opened",
         "parent",
         "root",
         "shown",
         "theirs",
         "until_s",
         "version",
+        "was_locked",
     )
 
     def __init__(self, root: InodeId, parent: Place | None, name: bytes, theirs: InodeId) -> None:
@@ -64,16 +67,22 @@ class Place:
         """The last name in it that was looked up."""
         self.ahead = 0
         """As many behind it were asked for together."""
-        self.has_locks = False
-        """A program here has locked something that is in it."""
+        self.locked_until_s = 0.0
+        """Programs here lock files that are in it: until then none of its names is remembered."""
+        self.opened = 0
+        """As many handles of it are there."""
+        self.was_locked = False
+        """A program here has had a lock on it."""
         self.contents = 0
         """How often others have been found to have changed it."""
         self.cached = 0
         """`contents` when the kernel's pages were right."""
         self.hidden: list[tuple[Place, bytes]] = []
         """Names that it has until it is closed, in place of those that were removed."""
-        self.is_read_as_before = False
-        """Somebody has read some of a content that others have changed since."""
+        self.is_read = False
+        """Some of the present content has been given to the kernel."""
+        self.last_read = -1
+        """`contents` of the last one before that of which some was."""
         self._turn: asyncio.Lock | None = None
 
     @property
@@ -83,10 +92,18 @@ class Place:
             self._turn = asyncio.Lock()
         return self._turn
 
+    @property
+    def has_pages(self) -> bool:
+        """Whether what the kernel has of it may stay when it is opened. Not of a database: SQLite reads its beginning
+        before it locks, which has to count as a first read."""
+        return 0 < self.cached == self.contents and not self.was_locked
+
     def found(self, version: int) -> None:
         """It has this version, whoever has written that."""
         if version != self.version:
             self.version = version
+            if self.is_read:
+                self.last_read, self.is_read = self.contents, False
             self.contents += 1
 
     def changed(self, before: int, after: int) -> None:
@@ -166,5 +183,7 @@ class Places:
         moment."""
         late = len(self._places) - _LATEST
         items = enumerate(self._places.items())
-        self._places = {ino: place for count, (ino, place) in items if count >= late or self._is_known(ino)}
+        self._places = {
+            ino: place for count, (ino, place) in items if count >= late or place.opened or self._is_known(ino)
+        }
         self._most = max(_KNOWN_MIN, 2 * len(self._places))

@@ -91,7 +91,10 @@ class ToldNames:
     def find(self, directory: Place, name: bytes) -> Told | None:
         known = self._directories.get((directory.root, directory.theirs))
         told = None if known is None else known.names.get(name)
-        return told if told is not None and not directory.has_locks and self._is_right(told) else None
+        return told if told is not None and not self.has_locks(directory) and self._is_right(told) else None
+
+    def has_locks(self, directory: Place) -> bool:
+        return directory.locked_until_s > 0 and self._monotonic_s() < directory.locked_until_s
 
     def _is_right(self, told: Told) -> bool:
         return told.turn in (0, self._turn) and self._monotonic_s() < told.until_s
@@ -115,13 +118,13 @@ class ToldNames:
 
     def _listed(self, directory: Place) -> _Directory | None:
         known = self._directories.get((directory.root, directory.theirs))
-        if known is None or directory.has_locks or self._monotonic_s() >= known.until_s:
+        if known is None or self.has_locks(directory) or self._monotonic_s() >= known.until_s:
             return None
         return known
 
     def ahead(self, directory: Place, name: bytes) -> int:
         """How many names behind the one that was asked for before are to be asked for, and not this one alone."""
-        if directory.has_locks or not directory.asked or name <= directory.asked:
+        if self.has_locks(directory) or not directory.asked or name <= directory.asked:
             directory.ahead = 0
         else:
             directory.ahead = min(ENTRIES_MAX, directory.ahead * _GROWTH or _FIRST)

@@ -312,12 +312,8 @@ class TreeWithExports:
         return await (self._exports if is_exported(handle) else self._vfs).get_lock(handle, owner, lock)
 
     async def set_lock(self, handle: Handle, owner: LockOwner, lock: Lock, *, flock: bool, wait: bool) -> None:
-        if not is_exported(handle):
-            await self._vfs.set_lock(handle, owner, lock, flock=flock, wait=wait)
-            return
-        old = await self._exports.set_lock(handle, owner, lock, flock=flock, wait=wait)
-        if old is not None and self._notifier is not None:
-            await self._notifier.invalidate_inode(old)
+        files = self._exports if is_exported(handle) else self._vfs
+        await files.set_lock(handle, owner, lock, flock=flock, wait=wait)
 
 
 def _both(one: Place | None, other: Place | None) -> tuple[Place, Place]:
