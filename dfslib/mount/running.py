@@ -84,7 +84,7 @@ async def _run(settings: MountSettings, ready: Callable[[], None]) -> bool:
     await vfs.start()
     if vfs.read_only:
         settings = settings._replace(kernel_options=(*settings.kernel_options, "ro"))
-    tree = TreeWithExports(vfs, CLOCK, CHANCE)
+    tree = TreeWithExports(vfs, CLOCK, CHANCE, uses_pages=(settings.binding or default_binding()) == "linux")
     try:
         await _serve(tree, settings, ready)
     finally:

@@ -74,10 +74,13 @@ class ExportedFiles:
         address: Callable[[InodeId], Awaitable[str]],
         clock: Clock,
         chance: Random,
+        *,
+        uses_pages: bool,
     ) -> None:
-        """`address`: as ExporterConnection has it, of an export by its directory in the tree. To be made and closed in
-        the event loop."""
+        """`address`: as ExporterConnection has it, of an export by its directory in the tree. `uses_pages`: see
+        TreeWithExports. To be made and closed in the event loop."""
         self._address = address
+        self._uses_pages = uses_pages
         self._clock = clock
         self._chance = chance
         self._tasks = Tasks()
@@ -379,9 +382,9 @@ class ExportedFiles:
             return (await self._ask(place, operation, wire.Data)).data[: end - start]
 
         place.found(attr.version)
-        is_same, place.cached = place.has_pages, place.contents
+        is_same, place.cached = place.has_pages, place.contents if self._uses_pages else 0
         # The kernel has one set of pages for all who have it open: who has read some would read on in the new ones.
-        direct = self._files.are_behind(place)
+        direct = not self._uses_pages or self._files.are_behind(place)
         shares_pages = not direct and not place.was_locked and flags & os.O_ACCMODE != os.O_WRONLY
         place.is_read |= is_same and shares_pages
         file = OpenFile(place, Reading(fetch, attr.size, content), shares_pages=shares_pages)
@@ -490,7 +493,7 @@ class ExportedFiles:
         if is_first or attr.version != place.version:
             await self._renew(place)
         contents = place.contents
-        if (is_first or place.cached != contents) and self._notifier is not None:
+        if self._uses_pages and (is_first or place.cached != contents) and self._notifier is not None:
             await self._notifier.invalidate_inode(self._places.number(place))  # behind what it is told of the names
             place.cached = contents
 

@@ -34,11 +34,12 @@ from dfslib.wire.exports import Removal
 class TreeWithExports:
     """Implements `filesystem.FileSystem`."""
 
-    def __init__(self, vfs: VFS, clock: Clock, chance: Random) -> None:
-        """To be made in the event loop, and closed before `vfs` is."""
+    def __init__(self, vfs: VFS, clock: Clock, chance: Random, *, uses_pages: bool = True) -> None:
+        """To be made in the event loop, and closed before `vfs` is. `uses_pages`: the kernel may keep contents of
+        exports. Not behind libfuse, which cannot drop them, and has one set for all files that have had a path."""
         self._vfs = vfs
         self._notifier: Notifier | None = None
-        self._exports = ExportedFiles(self._address, clock, chance)
+        self._exports = ExportedFiles(self._address, clock, chance, uses_pages=uses_pages)
         self._roots: dict[InodeId, Place] = {}
         """Directories of the tree that are exports."""
 
