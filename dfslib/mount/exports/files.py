@@ -261,7 +261,7 @@ class ExportedFiles:
                 until_s, turn = listing.told(entry, is_watched=found.is_watched)
                 attr = self._places.enter(directory, entry.name, entry.attr, until_s)
                 told.append(Told(attr, entry.attr.ino, until_s, turn))
-            self._told.add(directory, self._places.number(directory), after, found, told, listing)
+            self._told.add(directory, directory.ino, after, found, told, listing)
         return [Entry(entry.name, one.attr) for entry, one in zip(found.entries, told, strict=True)], found.more
 
     def _listed(self, directory: Place, after: bytes, limit: int) -> tuple[list[Entry], bool] | None:
@@ -280,7 +280,7 @@ class ExportedFiles:
 
     def _again(self, place: Place, attr: Attr) -> Attr:
         """What the exporter has just said of what was known. Raises Stale where its name leads to something else."""
-        if place.parent is None or attr.ino != place.theirs:
+        if place.parent is None or not self._places.is_same(place, attr):
             self._told.doubt(place)
             raise Stale
         return self._enter(place.parent, place.name, attr)
@@ -494,7 +494,7 @@ class ExportedFiles:
             await self._renew(place)
         contents = place.contents
         if self._uses_pages and (is_first or place.cached != contents) and self._notifier is not None:
-            await self._notifier.invalidate_inode(self._places.number(place))  # behind what it is told of the names
+            await self._notifier.invalidate_inode(place.ino)  # behind what it is told of the names
             place.cached = contents
 
     async def _renew(self, place: Place) -> None:

@@ -38,6 +38,7 @@ class Place:
         "cached",
         "contents",
         "hidden",
+        "ino",
         "is_read",
         "last_read",
         "locked_until_s",
@@ -55,6 +56,8 @@ class Place:
     def __init__(self, root: InodeId, parent: Place | None, name: bytes, theirs: InodeId) -> None:
         """`root`: the directory that the tree has for the export; its own place has no `parent`."""
         self.root = root
+        self.ino = root
+        """By which the kernel knows it. `Places` sets it for what lies in the export."""
         self.parent = parent
         self.name = name
         self.theirs = theirs
@@ -151,9 +154,9 @@ class Places:
     def find(self, ino: InodeId) -> Place | None:
         return self._places.get(ino)
 
-    def number(self, place: Place) -> InodeId:
-        """By which the kernel knows it."""
-        return place.root if place.parent is None else self._number(place.root, place.theirs)
+    def is_same(self, place: Place, attr: Attr) -> bool:
+        """Whether the exporter says this of that very file."""
+        return self._number(place.root, attr) == place.ino
 
     def forget(self, ino: InodeId) -> None:
         """The kernel has nothing of it any more. It may soon ask again."""
@@ -162,20 +165,24 @@ class Places:
 
     def enter(self, parent: Place, name: bytes, attr: Attr, until_s: float) -> Attr:
         """What an exporter says of a name, with the number that it has here. `until_s`: see Place."""
-        ino = self._number(parent.root, attr.ino)
+        ino = self._number(parent.root, attr)
         place = self._places.get(ino)
         if place is None:
             place = self._places[ino] = Place(parent.root, parent, name, attr.ino)
+            place.ino = ino
             if len(self._places) > self._most:
                 self._drop_unknown()
         elif place.parent is parent or not parent.is_within(place):  # what is said to lie in itself stays where it is
             place.parent, place.name = parent, name
         place.until_s = until_s
         place.shown = attr.version
-        return replace(attr, ino=ino, parent=self.number(parent) if attr.is_dir else InodeId(0))
+        return replace(attr, ino=ino, parent=parent.ino if attr.is_dir else InodeId(0))
 
-    def _number(self, root: InodeId, theirs: InodeId) -> InodeId:
-        digest = blake2b(b"%d %d" % (root, theirs), digest_size=8, key=self._key).digest()
+    def _number(self, root: InodeId, attr: Attr) -> InodeId:
+        """The exporter's disk uses a number again, and the kernel keeps the type and the target of each of ours."""
+        digest = blake2b(
+            b"%d %d %d %b" % (root, attr.ino, attr.type, attr.target), digest_size=8, key=self._key
+        ).digest()
         return InodeId(FIRST_INODE | int.from_bytes(digest, "big") >> 2)
 
     def _drop_unknown(self) -> None:
