@@ -39,8 +39,7 @@ def answer_from_memory(
         known = export.folder.stat_from_memory(asked.path, follow=asked.follow)
         return None if known is None else wire.Found(known)
     if isinstance(asked, wire.Open) and user is None:
-        content = export.folder.content_from_memory(asked.path, min(asked.most, wire.SHORT_MAX))
-        return None if content is None else wire.Content(*content)
+        return services.reading.content_from_memory(export.folder, asked)
     return None
 
 

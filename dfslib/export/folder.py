@@ -40,6 +40,7 @@ from dfslib.errors import (
 )
 from dfslib.export.attributes import attr_of, disk_time_ns, is_settled, settled_stat
 from dfslib.export.listings import Listings
+from dfslib.export.quick_reads import QuickReads
 from dfslib.model import Attr, Entry, FileType, InodeId, User
 from dfslib.mount.mounted import FSTYPE, mount_id
 from dfslib.runtime.beneath import open_beneath, require_beneath
@@ -107,17 +108,9 @@ class OpenFile:
         self.require_unchanged()
         return found
 
-    def read_from_memory(self, ranges: Sequence[tuple[int, int]]) -> list[bytes] | None:
+    def read_from_memory(self, ranges: Sequence[tuple[int, int]], quick: QuickReads) -> list[bytes] | None:
         """As `read_ranges`; None where it would have to wait for the disk, or the file system cannot tell."""
-        found = []
-        for start, end in ranges:
-            data = bytearray(max(0, min(end, self.attr.size) - start))
-            try:
-                if os.preadv(self.descriptor, [data], start, os.RWF_NOWAIT) < len(data):
-                    return None
-            except OSError:
-                return None
-            found.append(bytes(data))
+        found = quick.read(self.descriptor, self.attr.size, ranges)
         self.require_unchanged()
         return found
 
@@ -223,7 +216,7 @@ class Folder:
         with self._opened_from_memory(path, follow=follow) as found:
             return None if found is None else found[1]
 
-    def content_from_memory(self, path: bytes, most: int) -> tuple[Attr, bytes | None] | None:
+    def content_from_memory(self, path: bytes, most: int, quick: QuickReads) -> tuple[Attr, bytes | None] | None:
         """As `content`, for root; None where it would have to wait. Raises NotFound."""
         with self._opened_from_memory(path, follow=False) as found:
             if found is None:
@@ -236,7 +229,7 @@ class Folder:
             except OSError:  # others find out why
                 return None
             try:
-                data = file.read_from_memory([(0, attr.size)])
+                data = file.read_from_memory([(0, attr.size)], quick)
                 return None if data is None else (attr, data[0])
             except Stale:
                 return None

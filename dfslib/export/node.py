@@ -190,6 +190,6 @@ class ExportNode:
             stack.push_async_callback(once.close)
             clients = Clients()
             stack.callback(clients.close)
-            reading = Reading(pool)
+            reading = Reading(pool, CLOCK.monotonic_s)
             stack.callback(reading.close)
             yield Services(exports, trust, pool, once, reading, clients, watches, lambda: CHANCE.randbytes(16).hex())

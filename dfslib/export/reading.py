@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
 from functools import partial
 from typing import Final, NamedTuple
@@ -11,6 +12,7 @@ from typing import Final, NamedTuple
 from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import InvalidArgument
 from dfslib.export.folder import Folder, OpenFile
+from dfslib.export.quick_reads import QuickReads
 from dfslib.model import User
 from dfslib.wire import exports as wire
 
@@ -36,10 +38,16 @@ class _Kept:
 class Reading:
     """Used on the event loop alone."""
 
-    def __init__(self, pool: Executor) -> None:
+    def __init__(self, pool: Executor, monotonic_s: Callable[[], float]) -> None:
         self._pool = pool
         self._files: dict[_Key, _Kept] = {}
         self._looks = False
+        self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s))
+
+    def content_from_memory(self, folder: Folder, asked: wire.Open) -> wire.Content | None:
+        """See Folder.content_from_memory."""
+        content = folder.content_from_memory(asked.path, min(asked.most, wire.SHORT_MAX), self._quick[folder])
+        return None if content is None else wire.Content(*content)
 
     def from_memory(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes] | None:
         """As `read`, of a file that was read a moment ago; None where it would have to wait for the disk."""
@@ -47,7 +55,7 @@ class Reading:
         if kept is None:
             return None
         kept.was_read = True
-        return kept.file.read_from_memory(_ranges(asked))
+        return kept.file.read_from_memory(_ranges(asked), self._quick[folder])
 
     async def read(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes]:
         """Raises Stale, and what opening the file does."""
