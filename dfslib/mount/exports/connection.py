@@ -56,6 +56,7 @@ class ExporterConnection:
         """`address` gives the URL at which the exporter is now, with a pass that is good for a while; it raises
         DfsError. `when_lost`: see ExporterLocks. `when_changed` hears what the exporter tells, and that anything may
         have changed when it can tell no more."""
+        self._loop = asyncio.get_running_loop()
         self._address = address
         self._session = session
         self._tasks = tasks
@@ -63,7 +64,10 @@ class ExporterConnection:
         self._monotonic_s = monotonic_s
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._when_changed = when_changed
-        self._waiting: dict[int, _Ended] = {}
+        self._waiting: dict[int, tuple[float, _Ended]] = {}
+        """Until when each waits; the oldest one first."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._has_asks = asyncio.Event()
         self._to_send: list[wire.Ask] = []
         self._number = 0
         self._name = chance.randbytes(16).hex()
@@ -79,15 +83,13 @@ class ExporterConnection:
         request = self._chance.randbytes(16).hex() if isinstance(operation, wire.Change) else ""
         reason = ""
         for _ in range(_ATTEMPTS):
-            socket = await self._connected()
+            if self._socket is None or self._socket.closed:
+                await self._connected()
             require()
             answer: asyncio.Future[wire.Result] = asyncio.get_running_loop().create_future()
-            number = self._send(socket, operation, partial(_settle, answer), request)
+            number = self._send(operation, partial(_settle, answer), request)
             try:
-                async with asyncio.timeout(_ANSWER_S):
-                    return await answer
-            except TimeoutError:
-                raise ExporterAway(f"the machine that has this file does not answer within {_ANSWER_S:g} s") from None
+                return await answer
             except _BrokenOff as error:
                 reason = str(error)
             finally:
@@ -102,33 +104,42 @@ class ExporterConnection:
             return
 
         def end(found: wire.Result | DfsError | _BrokenOff) -> None:
-            late.cancel()
             answered(ExporterAway(str(found)) if isinstance(found, _BrokenOff) else found)
 
-        number = self._send(socket, operation, end)
-        late = asyncio.get_running_loop().call_later(_ANSWER_S, self._end, number, _BrokenOff("it does not answer"))
+        self._send(operation, end)
 
-    def _send(
-        self, socket: aiohttp.ClientWebSocketResponse, operation: wire.Operation, answered: _Ended, request: str = ""
-    ) -> int:
+    def _send(self, operation: wire.Operation, answered: _Ended, request: str = "") -> int:
         """What is asked in one step of the event loop goes together."""
         self._number += 1
-        self._waiting[self._number] = answered
+        self._waiting[self._number] = self._loop.time() + _ANSWER_S, answered
+        if self._timer is None:
+            self._end_late()
         self._to_send.append(wire.Ask(self._number, operation, request))
-        if len(self._to_send) == 1:
-            self._tasks.spawn(self._send_all(socket), "questions to an exporter")
+        self._has_asks.set()
         return self._number
 
+    def _end_late(self) -> None:
+        """One timer serves all who wait."""
+        while self._waiting:
+            number, (until_s, _) = next(iter(self._waiting.items()))
+            if self._loop.time() < until_s:
+                self._timer = self._loop.call_at(until_s, self._end_late)
+                return
+            self._end(number, ExporterAway(f"the machine that has this file does not answer within {_ANSWER_S:g} s"))
+        self._timer = None
+
     async def _send_all(self, socket: aiohttp.ClientWebSocketResponse) -> None:
-        asks, self._to_send = self._to_send, []
-        long = [ask for ask in asks if isinstance(ask.operation, wire.Write)]
-        short = [ask for ask in asks if not isinstance(ask.operation, wire.Write)]
-        together = [short[at : at + wire.ASKS_MAX] for at in range(0, len(short), wire.ASKS_MAX)]
+        """For as long as it is the connection."""
         with suppress(ConnectionError):  # `_receive` ends, and tells those who wait
-            for frame in [*together, *([ask] for ask in long)]:
-                await socket.send_bytes(wire.encode(frame))
+            while await self._has_asks.wait() and self._socket is socket:
+                self._has_asks.clear()
+                asks, self._to_send = self._to_send, []
+                for frame in _frames(asks):
+                    await socket.send_bytes(wire.encode(frame))
 
     async def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
         if self._socket is not None:
             await self._socket.close()
 
@@ -149,7 +160,7 @@ class ExporterConnection:
                 text = f"the machine that has this file is not reached: {why_no_answer(error)}"
                 self._away = self._monotonic_s() + _AWAY_S, text
                 raise ExporterAway(text) from error
-            self._socket = socket
+            self._socket, self._to_send = socket, []  # a write that was not sent may have lost its lock since
             self._tasks.spawn(self._receive(socket), "exporter's answers")
             return socket
 
@@ -182,6 +193,7 @@ class ExporterConnection:
     async def _receive(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         """Until the connection ends. Who waits then is told, also where the exporter says what it must not."""
         reason = "it was closed"
+        sending = self._tasks.spawn(self._send_all(socket), "questions to an exporter")
         try:
             while (message := await socket.receive()).type is WSMsgType.BINARY:
                 for said in wire.decode_said(message.data):
@@ -189,8 +201,9 @@ class ExporterConnection:
         except msgspec.MsgspecError as error:
             reason = f"its answer cannot be read: {error}"
         finally:
+            sending.cancel()
             if self._socket is socket:
-                self._socket = None
+                self._socket, self._to_send = None, []
                 for number in list(self._waiting):
                     self._end(number, _BrokenOff(reason))
                 self._when_changed(wire.Changed(InodeId(0)))
@@ -206,9 +219,18 @@ class ExporterConnection:
             self._end(said.number, from_code(said.error, said.message))
 
     def _end(self, number: int, found: wire.Result | DfsError | _BrokenOff) -> None:
-        answered = self._waiting.pop(number, None)
-        if answered is not None:  # else nobody waits for it any more
+        if (waiting := self._waiting.pop(number, None)) is not None:  # else nobody waits for it any more
+            _, answered = waiting
             answered(found)
+
+
+def _frames(asks: list[wire.Ask]) -> list[list[wire.Ask]]:
+    """What is short together, and then each write alone."""
+    if len(asks) == 1:
+        return [asks]
+    short = [ask for ask in asks if not isinstance(ask.operation, wire.Write)]
+    together = [short[at : at + wire.ASKS_MAX] for at in range(0, len(short), wire.ASKS_MAX)]
+    return [*together, *([ask] for ask in asks if isinstance(ask.operation, wire.Write))]
 
 
 def _settle(answer: asyncio.Future[wire.Result], found: wire.Result | DfsError | _BrokenOff) -> None:

@@ -7,6 +7,7 @@ it: then the namenode says so.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 
 from dfslib.errors import DfsError, Exported, InvalidArgument, NotSupported, Stale
@@ -267,8 +268,15 @@ class TreeWithExports:
 
     async def readdir(self, caller: Caller, handle: Handle, cookie: int) -> Sequence[DirectoryEntry]:
         if is_exported(handle):
-            return await self._exports.readdir(handle, cookie, lambda ino: self.getattr(caller, ino, None))
+            return await self._exports.readdir(handle, cookie, partial(self._dot, caller))
         return await self._vfs.readdir(caller, handle, cookie)
+
+    async def _dot(self, caller: Caller, ino: InodeId) -> Attr:
+        """Enough of a directory's attributes for `.` and `..`, without asking its exporter."""
+        place = self._inside(ino)
+        if place is None or place.parent is None:
+            return await self._vfs.getattr(caller, ino, None)
+        return Attr(ino, FileType.DIRECTORY, 0o755, parent=place.parent.ino)
 
     def find_entries(self, handle: Handle, cookie: int) -> Sequence[DirectoryEntry] | None:
         return None if is_exported(handle) else self._vfs.find_entries(handle, cookie)
