@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import InvalidArgument
 from dfslib.export.folder import Folder, OpenFile
+from dfslib.export.neighbours import Neighbours
 from dfslib.export.quick_reads import QuickReads
 from dfslib.model import User
 from dfslib.wire import exports as wire
@@ -42,12 +43,16 @@ class Reading:
         self._pool = pool
         self._files: dict[_Key, _Kept] = {}
         self._looks = False
+        self._neighbours = Neighbours(pool, monotonic_s)
         self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s))
 
     def content_from_memory(self, folder: Folder, asked: wire.Open) -> wire.Content | None:
         """See Folder.content_from_memory."""
         content = folder.content_from_memory(asked.path, min(asked.most, wire.SHORT_MAX), self._quick[folder])
-        return None if content is None else wire.Content(*content)
+        if content is None:
+            self._neighbours.missed(folder, asked.path)
+            return None
+        return wire.Content(*content)
 
     def from_memory(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes] | None:
         """As `read`, of a file that was read a moment ago; None where it would have to wait for the disk."""
