@@ -369,7 +369,6 @@ class Requests:
         return (self._with_attributes if op == Op.READDIRPLUS else _alone)(entries, size)
 
     def _with_attributes(self, entries: Sequence[DirectoryEntry], size: int) -> Answer:
-        valid_s = self._fs.cache_s(entries[-1].attr.ino) if entries else 0.0
         out: list[bytes] = []
         nodes: list[InodeId] = []
         for entry in entries:
@@ -380,7 +379,7 @@ class Requests:
             if entry.name in (b".", b".."):
                 out += (fuse.NO_ENTRY, fuse.pack_attr(self._shown(entry.attr)), dirent)
             else:
-                out += (fuse.pack_entry(self._shown(entry.attr), valid_s), dirent)
+                out += (fuse.pack_entry(self._shown(entry.attr), self._fs.cache_s(entry.attr.ino)), dirent)
                 nodes.append(entry.attr.ino)
         return Answer([b"".join(out)], nodes)
 

@@ -216,3 +216,17 @@ def test_who_only_reads_may_fsync(cluster: Cluster, mount: Mount) -> None:
         run(f"sync {mount.path}/shown/f")
     finally:
         shown.stop()
+
+
+def test_each_entry_of_a_listing_is_kept_for_its_own_time(exporter: Exporter, here: Path) -> None:
+    """Nobody tells of a change by another name, so such a file is not kept as long as the last one of its listing."""
+
+    def seen_after_s(name: str) -> float:
+        run(f"mkdir {name}; touch {name}/a {name}/z; ln {name}/a {name}.link", exporter.root)
+        wait_until((here / name).exists, "a new name is seen")
+        listed_s = time.monotonic()
+        run(f"ls -l {here}/{name}; echo x > {exporter.root}/{name}.link")
+        wait_until(lambda: run(f"stat -c %s {here}/{name}/a") == "2\n", "the change")
+        return time.monotonic() - listed_s
+
+    assert any(seen_after_s(name) < WATCHED_S - 1 for name in ("linked", "linked-again"))
