@@ -92,6 +92,28 @@ def test_what_is_adopted_is_in_the_cluster(exported: Cluster, folder: Path) -> N
     assert said(exported, "cat", "/photos/2024/one.txt") == "other\n"
 
 
+KILLED = """
+import os, signal
+from dfslib.cli.starting import main
+from dfslib.client.trees.sides import RemoteSide
+digest = RemoteSide.digest
+RemoteSide.digest = lambda side, path: os.kill(os.getpid(), signal.SIGKILL) if path == "b" else digest(side, path)
+main()
+"""
+"""`dfs`, which dies when it has copied `b` and not checked it."""
+
+
+def test_an_adopt_that_is_killed_is_finished_by_the_next_one(exported: Cluster, folder: Path, tmp_path: Path) -> None:
+    (source := folder / "2025").mkdir()
+    for name in "abc":
+        (source / name).write_bytes(os.urandom(100_000))
+    adopt = ["adopt", "--url", exported.url, "-j1", "--json", f"{TOP}/2025", "/2025"]
+    assert subprocess.run([sys.executable, "-c", KILLED, *adopt], cwd=ROOT, check=False).returncode == -signal.SIGKILL
+    assert '"skipped": 1' in said(exported, *adopt), "only what was checked counts as done"
+    said(exported, "get", "-r", "/2025", str(tmp_path))
+    subprocess.run(["diff", "-r", source, tmp_path / "2025"], check=True)
+
+
 @pytest.mark.parametrize("word", ["nowhere=/x", "/tmp=x", "host"])
 def test_what_makes_no_sense_is_refused(cluster: Cluster, word: str) -> None:
     assert run(cluster, "export", word).returncode == 2

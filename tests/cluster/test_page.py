@@ -19,6 +19,7 @@ from selenium.webdriver.common.keys import Keys
 
 from http_client import HttpNameNode
 from tests.cluster.browser import Page, needs_browser
+from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
@@ -177,6 +178,21 @@ def test_the_cluster_is_shown_as_it_is(page: Page, make_cluster: MakeCluster) ->
     made.datanodes[0].kill()
     page.wait(lambda: made.datanodes[0].url.rstrip("/") in page.find("#warnings").text, "who is away")
     assert "dfs forget" in page.find("#warnings").text
+
+
+@needs_browser
+def test_an_export_is_shown_and_marked_while_its_machine_is_away(page: Page, cluster: Cluster) -> None:
+    exporter = Exporter(cluster, "/alice")
+    (exporter.root / "photo").touch()
+    exporter.start()
+    try:
+        page.open("")
+        page.click("alice")
+        page.wait_names(["photo"])
+    finally:
+        exporter.kill()
+    page.open("#cluster")
+    page.wait(lambda: "The files in /alice cannot be read" in page.find("#warnings").text, "the mark")
 
 
 def test_directories_are_plain_html(cluster: Cluster, dfs: HttpNameNode, tmp_path: Path) -> None:

@@ -62,12 +62,13 @@ def play(request: pytest.FixtureRequest, exporter: Exporter, make_shared_mount: 
 def test_git_rsync_and_cp_copy_from_it(play: Play, tmp_path: Path) -> None:
     play(f"""
         subprocess.run(["bash", "-ec", '''
-            cd $0; seq 100000 > f; mkdir d; ln f d/again; ln -s f link; printf x > "$(printf 'n\\\\377')"; chmod 640 f
-            git init -q; git add -A; git -c user.name=a -c user.email=a@b commit -qm first
+            cd $0; rm f; mkdir -p t/d; cd t; seq 100000 > f
+            ln f d/again; ln -s f link; printf x > "$(printf 'n\\\\377')"; chmod 640 f
+            cd ..; git init -q --template=; git add -A; git -c user.name=a -c user.email=a@b commit -qm first
             cd {tmp_path}
             git clone -q $1 cloned; git -C cloned fsck; diff -r -x .git $0 cloned
-            rsync -aH $1/ synced; cp -a $1 copied
-            for copy in synced copied; do test -z "$(rsync -aHcni --delete $0/ $copy | tee /dev/stderr)"; done
+            rsync -aH $1/t/ synced; cp -a $1/t copied
+            for copy in synced copied; do test -z "$(rsync -aHcni --delete $0/t/ $copy | tee /dev/stderr)"; done
         ''', there, here], check=True)
     """)
 

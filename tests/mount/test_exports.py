@@ -8,12 +8,14 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from dfslib.wire.exports import WATCHED_S
 from tests.cluster.exporter import Exporter
-from tests.cluster.real_cluster import ROOT, Cluster, wait_until
+from tests.cluster.gate import Gate
+from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
 from tests.mount.real_mount import MakeMount, Mount, attempt, run, run_python
 
 LONG = bytes(range(256)) * (9 << 12)
@@ -191,7 +193,7 @@ os.write(file, b"abc")
 os.ftruncate(file, 2)
 os.fsync(file)
 """
-COMMIT = "git init -q . && git add -A && git -c user.name=a -c user.email=a@b commit -qm first"
+COMMIT = "git init -q --template= . && git add -A && git -c user.name=a -c user.email=a@b commit -qm first"
 
 
 def test_a_new_read_only_file_is_written_by_an_exporter_that_modes_hold_for(cluster: Cluster, mount: Mount) -> None:
@@ -230,3 +232,46 @@ def test_each_entry_of_a_listing_is_kept_for_its_own_time(exporter: Exporter, he
         return time.monotonic() - listed_s
 
     assert any(seen_after_s(name) < WATCHED_S - 1 for name in ("linked", "linked-again"))
+
+
+@pytest.mark.parametrize("how", ["paused", "cut-off"])
+def test_an_owner_that_does_not_answer_is_an_error_and_holds_nothing_else_up(
+    cluster: Cluster, mount: Mount, how: str
+) -> None:
+    (port,) = free_ports(1)
+    with Gate(f"http://127.0.0.1:{port}/") as gate:
+        owner = Exporter(cluster, f"/{how}", how, DFS_PORT=str(port), DFS_PUBLIC_URL=gate.url)
+        (owner.root / "f").write_text("theirs")
+        owner.start()
+        leave, come_back = (owner.pause, owner.resume) if how == "paused" else (gate.shut, gate.open)
+        try:
+            assert run(f"ls {how}; cat {how}/f", mount.path) == "f\ntheirs"
+            leave()
+            done = attempt(
+                f"cat {how}/f & echo ours > {how}.txt; cat {how}.txt; wait; ls {how}", mount.path, LC_ALL="C"
+            )
+            assert (done.stdout, done.stderr.count("Input/output error")) == ("ours\n", 2), done
+            come_back()
+            wait_until(lambda: attempt(f"cat {how}/f", mount.path).stdout == "theirs", "it is there again")
+        finally:
+            owner.kill()
+
+
+def peak_mib(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) >> 10
+
+
+def test_100_000_entries_are_listed_in_bounded_memory(cluster: Cluster, mount: Mount) -> None:
+    with TemporaryDirectory(dir="/dev/shm") as root:  # where they are made in a second
+        for number in range(100_000):
+            os.mknod(f"{root}/{number:06}")
+        owner = Exporter(cluster, "/many", "many", DFS_EXPORT_ROOT=root)
+        owner.start()
+        try:
+            mount_mib, owner_mib = peak_mib(mount.pid), peak_mib(owner.pid)
+            run(f"ls -U {mount.path}/many | cmp - <(seq -f %06g 0 99999)")
+            print("MEM", peak_mib(mount.pid) - mount_mib, peak_mib(owner.pid) - owner_mib)
+            assert peak_mib(mount.pid) - mount_mib < 64
+            assert peak_mib(owner.pid) - owner_mib < 48
+        finally:
+            owner.stop()

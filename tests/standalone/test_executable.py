@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 
 from dfslib.version import VERSION
-from tests.cluster.real_cluster import ROOT, MakeCluster, free_ports
+from dfslib.wire import routes
+from tests.cluster.plain_http import call
+from tests.cluster.real_cluster import ROOT, MakeCluster, free_ports, wait_until
 from tests.cluster.test_old_folders import folder, keep, put_back, require, start_all, stop_all, write
 from tests.deadline import DEADLINE_S
 from tests.standalone.debian_tree import make_tree, run_inside
@@ -94,6 +96,27 @@ def test_a_namenode_with_an_old_folder_starts_again_by_itself(executable: Path, 
     start_all(cluster)
     require(cluster, contents)
     assert list(folder(cluster).glob("outdated-*.checkpoint"))
+
+
+def test_it_exports_a_folder_and_serves_the_page(executable: Path, make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = make_cluster(1)
+    cluster.namenode.stop()
+    cluster.namenode.command_prefix = ["sh", "-c", 'exec "$0" server', str(executable)]
+    cluster.namenode.start()
+    cluster.wait_alive()
+    assert b"main.js" in call(cluster.url, "GET", "/", Accept="text/html").body
+    for asset in (ROOT / "dfslib/namenode/page/assets").glob("*.*s"):  # scripts and styles
+        assert call(cluster.url, "GET", f"{routes.PAGE}/{asset.name}").body == asset.read_bytes()
+    (own := tmp_path / "own").mkdir()
+    (own / "file").write_text("mine")
+    command = [str(executable), "export", f"{own}=/alice", f"--port={free_ports(1)[0]}", cluster.url]
+    with subprocess.Popen(command, env=os.environ | {"XDG_STATE_HOME": str(tmp_path / "state")}) as exporter:
+        try:
+            wait_until(
+                lambda: run(executable, "--url", cluster.url, "cat", "/alice/file").stdout == "mine", "it is read"
+            )
+        finally:
+            exporter.terminate()
 
 
 def test_every_command_is_in_it(executable: Path) -> None:
