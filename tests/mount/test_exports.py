@@ -270,8 +270,21 @@ def test_100_000_entries_are_listed_in_bounded_memory(cluster: Cluster, mount: M
         try:
             mount_mib, owner_mib = peak_mib(mount.pid), peak_mib(owner.pid)
             run(f"ls -U {mount.path}/many | cmp - <(seq -f %06g 0 99999)")
-            print("MEM", peak_mib(mount.pid) - mount_mib, peak_mib(owner.pid) - owner_mib)
             assert peak_mib(mount.pid) - mount_mib < 64
             assert peak_mib(owner.pid) - owner_mib < 48
         finally:
             owner.stop()
+
+
+@pytest.mark.parametrize("made", ["ours", "taken/theirs"])
+def test_a_new_export_is_seen_by_the_mount_that_has_made_its_place(cluster: Cluster, mount: Mount, made: str) -> None:
+    """Such directories belong to the mount, which asks nobody what is in them."""
+    top = made.partition("/")[0]
+    run(f"mkdir -p {made}; touch {made}/x; rm {made}/x; ls -R {top}; sync {made}", mount.path)
+    owner = Exporter(cluster, f"/{top}/theirs", top)
+    (owner.root / "f").write_text("there")
+    owner.start()
+    try:
+        assert run(f"ls {top}/theirs; cat {top}/theirs/f", mount.path) == "f\nthere"
+    finally:
+        owner.stop()

@@ -23,7 +23,9 @@ from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.export_places import find_placed, place_export
 from dfslib.namenode.namespace.exports import ExportRecord
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
+from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming, parse_target
+from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.runtime.audit import tell
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
@@ -48,7 +50,8 @@ class ExporterRoutes:
         registry: Registry,
         exporters: Exporters,
         monotonic: Callable[[], float],
-        now_ns: Callable[[], int],
+        service: Service,
+        delegations: Delegations,
     ) -> None:
         self._engine = engine
         self._trust = trust
@@ -57,7 +60,9 @@ class ExporterRoutes:
         self._registry = registry
         self._exporters = exporters
         self._monotonic = monotonic
-        self._now_ns = now_ns
+        self._delegations = delegations
+        self._service = service
+        self._now_ns = service.now_ns
         self._stopping = asyncio.Event()
 
     def routes(self) -> list[web.RouteDef]:
@@ -144,10 +149,11 @@ class ExporterRoutes:
         self._registry.remember(admitted)
         standing, now_ns = self._acceptance.joined(by.node), self._now_ns()
         try:
-            places = await self._engine.transact(partial(_enter, admitted, standing, wanted, now_ns))
+            places = await self._service.transact(partial(_enter, admitted, standing, wanted, now_ns))
         except Exported:
             raise Exists("one export cannot lie in another one: take another path") from None
         tell("exported", request, by.node, paths=",".join(paths))
+        await self._delegations.have_forgotten(places)  # mounts may know them as empty ones
         return places
 
 

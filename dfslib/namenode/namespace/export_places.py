@@ -6,6 +6,7 @@ from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.exports import ExportRecord, find_export, put_export, scan_exports
 
@@ -27,6 +28,7 @@ def place_export(txn: Txn, record: ExportRecord, now_ns: int) -> InodeId:
         raise Exists(f"another machine exports a folder there ({other.exporter[:8]}): stop that, and `dfs rm -r` it")
     if ino == ROOT or not records.is_empty(txn, ino):
         raise NotEmpty("there are files already: an export takes a new name, or an empty directory")
+    touch_parent(txn, ino, now_ns)  # it has other entries now, so a mount that it belongs to gives it back first
     put_export(txn, ino, record)
     return ino
 

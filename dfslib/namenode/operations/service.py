@@ -98,11 +98,11 @@ class Service:
             told = () if repeated else context.directories
             return Outcome(done, repeated, [attr for ino in told if (attr := records.find_attr(txn, ino)) is not None])
 
-        return await (
-            self._engine.transact(change, context.by)
-            if self._recalls is None
-            else self._free(change, context.by, self._recalls)
-        )
+        return await self.transact(change, context.by)
+
+    async def transact(self, run: Callable[[Txn], T], by: object = None) -> T:
+        """The last step alone, for a change of the tree that no client asks for."""
+        return await (self._engine.transact(run, by) if self._recalls is None else self._free(run, by, self._recalls))
 
     async def _free(self, run: Callable[[Txn], T], by: object, recalls: Recalls) -> T:
         """`transact`, once nobody else relies on what is changed."""

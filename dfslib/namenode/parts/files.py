@@ -68,7 +68,7 @@ class Files:
             readers,
             lambda: copies.keeper.hold.held,
         )
-        service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves)
+        service = self.service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves)
         exported = ExportedFiles(engine, peers.session, peers.exporters, trust, monotonic_s)
         packer, asking, entries = (
             Packer(writer, given.tasks),

@@ -80,7 +80,15 @@ class Running:
             joined,
         )
         self.exporters: Final = ExporterRoutes(
-            engine, trust, acceptance, keeper.cluster, registry, peers.exporters, monotonic_s, wall_ns
+            engine,
+            trust,
+            acceptance,
+            keeper.cluster,
+            registry,
+            peers.exporters,
+            monotonic_s,
+            files.service,
+            files.sessions.delegations,
         )
         upgrade = Upgrade(engine, keeper.cluster, registry, files.sessions, repair.held_back, given.tasks, monotonic_s)
         self.metrics: Final = Metrics(

@@ -110,6 +110,15 @@ class Delegations:
                     await asyncio.gather(*(one.forget_directory(directory) for one in knowing))
         return self._hold(session, directory)
 
+    async def have_forgotten(self, directories: Sequence[InodeId]) -> None:
+        """Tell all mounts to forget what they know of these. One that is slow is not waited for."""
+        able = [one for one in self._sessions.values() if DELEGATION.name in one.features]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_FORGET_S):
+                await asyncio.gather(
+                    *(one.forget_directory(ino) for one in able for ino in directories if one.may_know(ino))
+                )
+
     def _is_free(self, directory: InodeId) -> bool:
         now_s = self._monotonic()
         self._resting = {one: until_s for one, until_s in self._resting.items() if until_s > now_s}
