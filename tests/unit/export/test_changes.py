@@ -177,7 +177,7 @@ def bound(root: Path) -> Iterator[Path]:
         for source, target in ((kept.parent, root / "in/bound"), (kept, root / "file")):
             if subprocess.run(["mount", "--bind", source, target], check=False).returncode:
                 pytest.skip("needs the right to mount")
-            mounts.callback(subprocess.run, ["umount", "-l", target], check=True)
+            mounts.callback(subprocess.run, ["umount", "-l", str(target)], check=True)
         yield kept
 
 
