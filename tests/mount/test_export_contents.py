@@ -170,6 +170,19 @@ def test_a_journal_may_change_while_sqlite_looks_at_it(play: Play) -> None:
     """)
 
 
+@pytest.mark.parametrize("one_has_read", [False, True])
+def test_programs_that_open_a_busy_database_together_read_its_header(play: Play, one_has_read: bool) -> None:
+    play(f"""
+        fill("f", b"SQLite format 3" + bytes(1))
+        one, other = (os.open(here / "f", os.O_RDWR) for _ in range(2))
+        if {one_has_read}:
+            os.pread(one, 100, 0)
+        os.truncate(there / "f", FAR)
+        os.open(here / "f", os.O_RDWR)
+        assert read(other, 0) == b"S"
+    """)
+
+
 def test_a_database_is_written_in_turns(play: Play) -> None:
     play("""
         both = [sqlite3.connect(folder / "db", isolation_level=None) for folder in (there, here)]

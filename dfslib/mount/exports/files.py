@@ -385,8 +385,8 @@ class ExportedFiles:
         is_same, place.cached = place.has_pages, place.contents if self._uses_pages else 0
         # The kernel has one set of pages for all who have it open: who has read some would read on in the new ones.
         direct = not self._uses_pages or self._files.are_behind(place)
-        shares_pages = not direct and not place.was_locked and flags & os.O_ACCMODE != os.O_WRONLY
-        place.is_read |= is_same and shares_pages
+        shares_pages = not direct and flags & os.O_ACCMODE != os.O_WRONLY
+        place.is_read |= is_same and shares_pages and place.is_written
         file = OpenFile(place, Reading(fetch, attr.size, content), shares_pages=shares_pages)
         # Of what goes through its pages it may make two requests, and between two appends comes somebody else's.
         appends = flags & (os.O_ACCMODE | os.O_APPEND) == os.O_WRONLY | os.O_APPEND
@@ -408,7 +408,7 @@ class ExportedFiles:
                 if version == file.place.version:
                     await self._renew(file.place)
             else:
-                file.note_read()
+                file.note_read(data)
                 return data
         raise Stale
 
@@ -419,7 +419,7 @@ class ExportedFiles:
             return False
         file.catch_up()
         if (data := file.reading.at_hand(offset, size)) is not None:
-            file.note_read()
+            file.note_read(data)
             done(data)
             return True
         if file.reading.goes_on(offset) or size > wire.SHORT_MAX:
@@ -431,7 +431,7 @@ class ExportedFiles:
             if data is None or version != place.version or len(data) > size:
                 done(None)
             else:
-                file.note_read()
+                file.note_read(data)
                 done(data)
 
         short_reads = self._connection(place.root).short_reads
@@ -443,6 +443,7 @@ class ExportedFiles:
         place = file.place
         operation = wire.Write(place.path, place.theirs, None if append else offset, bytes(data))
         await self._change_file(place, operation, file.require_usable)
+        place.is_written = True
         return len(data)
 
     async def fsync(self, handle: Handle) -> None:

@@ -5,12 +5,16 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from dfslib.errors import BadHandle, LockLost
 from dfslib.mount.exports.places import Place
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.filesystem import Handle
 from dfslib.wire.exports import FIRST_INODE, WATCHED_S
+
+_SQLITE: Final = b"SQLite format 3\0"
+"""How a database begins. Each program reads that before its first lock, and gives up at an error."""
 
 
 class OpenFile:
@@ -26,7 +30,9 @@ class OpenFile:
         self.has_lost = False
         """A lock on it: what it would write may be somebody else's turn."""
 
-    def note_read(self) -> None:
+    def note_read(self, data: bytes) -> None:
+        if data.startswith(_SQLITE):
+            self.place.gets_locked = True
         self._was_read = self.place.is_read = True
 
     @property
@@ -35,7 +41,7 @@ class OpenFile:
         place = self.place
         if self._contents == place.contents:
             return False
-        return self._was_read or (self._shares_pages and self._contents <= place.last_read)
+        return self._was_read or (self._shares_pages and not place.gets_locked and self._contents <= place.last_read)
 
     def catch_up(self) -> None:
         """The present content is read from now on."""
@@ -90,7 +96,7 @@ class OpenFiles:
         """A program has got a lock through it."""
         before, self._lockers[file] = self._lockers.get(file), directory
         self._leave(before)
-        file.place.was_locked = True
+        file.place.gets_locked = True
         directory.locked_until_s = math.inf
 
     def _leave(self, directory: Place | None) -> None:

@@ -37,9 +37,11 @@ class Place:
         "asked",
         "cached",
         "contents",
+        "gets_locked",
         "hidden",
         "ino",
         "is_read",
+        "is_written",
         "last_read",
         "locked_until_s",
         "name",
@@ -50,7 +52,6 @@ class Place:
         "theirs",
         "until_s",
         "version",
-        "was_locked",
     )
 
     def __init__(self, root: InodeId, parent: Place | None, name: bytes, theirs: InodeId) -> None:
@@ -74,8 +75,8 @@ class Place:
         """Programs here lock files that are in it: until then none of its names is remembered."""
         self.opened = 0
         """As many handles of it are there."""
-        self.was_locked = False
-        """A program here has had a lock on it."""
+        self.gets_locked = False
+        """A program here has had a lock on it, or it is a database of SQLite."""
         self.contents = 0
         """How often others have been found to have changed it."""
         self.cached = 0
@@ -84,6 +85,8 @@ class Place:
         """Names that it has until it is closed, in place of those that were removed."""
         self.is_read = False
         """Some of the present content has been given to the kernel."""
+        self.is_written = False
+        """By this mount, since others last did: the kernel may have pages that nobody has read."""
         self.last_read = -1
         """`contents` of the last one before that of which some was."""
         self._turn: asyncio.Lock | None = None
@@ -99,7 +102,7 @@ class Place:
     def has_pages(self) -> bool:
         """Whether what the kernel has of it may stay when it is opened. Not of a database: SQLite reads its beginning
         before it locks, which has to count as a first read."""
-        return 0 < self.cached == self.contents and not self.was_locked
+        return 0 < self.cached == self.contents and not self.gets_locked
 
     def found(self, version: int) -> None:
         """It has this version, whoever has written that."""
@@ -107,6 +110,7 @@ class Place:
             self.version = version
             if self.is_read:
                 self.last_read, self.is_read = self.contents, False
+            self.is_written = False
             self.contents += 1
 
     def changed(self, before: int, after: int) -> None:
