@@ -131,7 +131,10 @@ class ExporterConnection:
     async def _send_all(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         """For as long as it is the connection."""
         with suppress(ConnectionError):  # `_receive` ends, and tells those who wait
-            while await self._has_asks.wait() and self._socket is socket:
+            while True:
+                await self._has_asks.wait()
+                if self._socket is not socket:
+                    return
                 self._has_asks.clear()
                 asks, self._to_send = self._to_send, []
                 for frame in _frames(asks):

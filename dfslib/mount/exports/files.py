@@ -496,7 +496,7 @@ class ExportedFiles:
         contents = place.contents
         if self._uses_pages and (is_first or place.cached != contents) and self._notifier is not None:
             await self._notifier.invalidate_inode(place.ino)  # behind what it is told of the names
-            place.cached = contents
+            place.cached = max(place.cached, contents)
 
     async def _renew(self, place: Place) -> None:
         """Find out what it has now. Raises Stale where its name leads to another file."""
