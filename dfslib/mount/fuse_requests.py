@@ -151,7 +151,7 @@ class Requests:
         if request.op == Op.WRITE:  # what a program wrote into memory before, the kernel brings now
             return not fuse.WRITE_IN.unpack_from(request.data)[3] & fuse.WRITE_CACHE
         if request.op == Op.GETXATTR:
-            return request.data[fuse.TWO.size : -1] != FLUSH_XATTR
+            return request.data[fuse.TWO.size : -1].tobytes() != FLUSH_XATTR
         return request.op not in _GIVES_UP
 
     def handle(self, request: Request) -> Awaitable[Answer]:

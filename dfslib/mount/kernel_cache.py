@@ -22,10 +22,10 @@ _TAKEN_S: Final = (0.05, 1.0)
 
 
 class KernelCache:
-    """`monotonic`: seconds."""
+    """`monotonic`: seconds. `names`: see Names."""
 
-    def __init__(self, tasks: Tasks, monotonic: Callable[[], float]) -> None:
-        self.names = Names(monotonic)
+    def __init__(self, tasks: Tasks, monotonic: Callable[[], float], names: int = 0) -> None:
+        self.names = Names(monotonic, names)
         self._tasks = tasks
         self._monotonic = monotonic
         self._notifier: Notifier | None = None

@@ -17,7 +17,7 @@ _SETTLING_S: Final = 1.0
 _FORGOTTEN_S: Final = 5.0
 """By then no program is on its way through a name that was forgotten, and nobody has kept what it led to from it."""
 _KEPT: Final = 1 << 16
-"""Some 350 bytes each."""
+"""At least; some 350 bytes each."""
 
 Name = tuple[InodeId, bytes]
 
@@ -34,9 +34,10 @@ class _Suspicion:
 
 
 class Names:
-    """`monotonic`: seconds."""
+    """`monotonic`: seconds. `limit`: of names."""
 
-    def __init__(self, monotonic: Callable[[], float]) -> None:
+    def __init__(self, monotonic: Callable[[], float], limit: int = 0) -> None:
+        self._limit = max(_KEPT, limit)
         self._monotonic = monotonic
         self._leads_to: OrderedDict[Name, InodeId] = OrderedDict()
         self._names: dict[InodeId, tuple[Name, ...]] = {}
@@ -59,10 +60,20 @@ class Names:
             self._leads_to[key] = ino
             self._below.setdefault(parent, set()).add(name)
             self._names[ino] = (*self._names.get(ino, ()), key)
-            if len(self._leads_to) > _KEPT:
-                self.remove(*next(iter(self._leads_to)))
-                self._evicted = True
-        self._leads_to.move_to_end(key)
+            if len(self._leads_to) > self._limit:
+                self._evict()
+        else:
+            self._leads_to.move_to_end(key)
+
+    def _evict(self) -> None:
+        """The oldest one that leads to no others: all that lies in a directory is relied on by its name."""
+        for _ in range(len(self._leads_to)):
+            oldest, ino = next(iter(self._leads_to.items()))
+            if ino not in self._below:
+                break
+            self._leads_to.move_to_end(oldest)
+        self.remove(*oldest)
+        self._evicted = True
 
     def find(self, parent: InodeId, name: bytes) -> InodeId | None:
         """Where the kernel has been told that it leads."""

@@ -103,7 +103,7 @@ class VFS:
         )  # fmt: skip
         self._tree = KnownTree(options.names, lambda ino: self._forgetting.remembers_no_more(ino))
         self._invalidations = Invalidations(lambda ino: self._leaves.changed(ino))
-        self._kernel = KernelCache(self._tasks, clock.monotonic_s)
+        self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names)
         self._names = self._kernel.names
         self._leaves = Leaves(self._session, self._tree, self._names)
         self._client = BlockClient(tls)

@@ -73,7 +73,7 @@ def refused_while_it_has_something_open(mount: Mount, revoke: Callable[[], objec
         ):  # fmt: skip
             assert is_refused(mount, command), command
         said, _ = holder.communicate("go on\n", timeout=DEADLINE_S)
-    return said.splitlines()
+    return str(said).splitlines()
 
 
 def test_one_without_a_good_token_ends_with_a_line_that_says_so(

@@ -139,3 +139,12 @@ def test_of_names_that_were_too_many_the_forgotten_ones_are_reckoned_with(
     assert names.are_suspect(X)
     assert not names.are_suspect(Y)
     assert names.are_suspect(Y, links=2)
+
+
+def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
+    names = Names(lambda: 0.0)
+    names.learn(ROOT, b"d", D)
+    for number in range(100, 70_000):
+        names.learn(D, b"%d" % number, InodeId(number))
+    assert not names.are_all
+    assert names.leads_to(InodeId(number), names.find)
