@@ -17,8 +17,8 @@ from dfslib.errors import DfsError, InvalidArgument, NotFound, Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
-from tests.cluster.vfs_and_directory import CALLER
 from tests.simulation.cluster import Died, Mount, World
+from tests.simulation.kernel import caller
 from tests.simulation.processes import Process
 
 T = TypeVar("T")
@@ -138,13 +138,13 @@ class MountFiles:
             new = f".{self.name}-{next(self._numbers)}"
             name = new.encode()
             self.begun.add(path.rpartition("/")[0] + f"/{new}")
-            _, opened = await vfs.create(CALLER, folder, name, 0o644, os.O_WRONLY | os.O_CREAT)
+            _, opened = await vfs.create(caller(), folder, name, 0o644, os.O_WRONLY | os.O_CREAT)
             try:
-                await vfs.write(CALLER, opened.handle, 0, data, append=False)
+                await vfs.write(caller(), opened.handle, 0, data, append=False)
                 await vfs.fsync(opened.handle, data_only=False)
             finally:
                 await close(vfs, opened.handle)
-            await vfs.rename(CALLER, folder, name, folder, _name(path), 0)
+            await vfs.rename(caller(), folder, name, folder, _name(path), 0)
             self._mount.kernel.renamed((folder, name), (folder, _name(path)))
             self.begun.remove(path.rpartition("/")[0] + f"/{new}")
 
@@ -159,7 +159,7 @@ class MountFiles:
     async def delete(self, path: str) -> None:
         async def delete(vfs: VFS) -> None:
             name = await self._folder(vfs, path), _name(path)
-            await vfs.unlink(CALLER, *name)
+            await vfs.unlink(caller(), *name)
             self._mount.kernel.unlinked(name)
 
         await self.do(delete)
@@ -167,7 +167,7 @@ class MountFiles:
     async def rename(self, path: str, to: str) -> None:
         async def rename(vfs: VFS) -> None:
             folder = await self._folder(vfs, path)
-            await vfs.rename(CALLER, folder, _name(path), folder, _name(to), 0)
+            await vfs.rename(caller(), folder, _name(path), folder, _name(to), 0)
             self._mount.kernel.renamed((folder, _name(path)), (folder, _name(to)))
 
         await self.do(rename)
@@ -177,7 +177,7 @@ class MountFiles:
 
         async def exchange(vfs: VFS) -> None:
             folder = await self._folder(vfs, path)
-            await vfs.rename(CALLER, folder, _name(path), folder, _name(other), _EXCHANGE)
+            await vfs.rename(caller(), folder, _name(path), folder, _name(other), _EXCHANGE)
             for name in (path, other):
                 self._mount.kernel.unlinked((folder, _name(name)))
 
@@ -207,7 +207,7 @@ class MountFiles:
         if not slash:
             return ROOT
         if name not in self._folders:
-            self._folders[name] = (await vfs.lookup(CALLER, ROOT, name.encode())).ino
+            self._folders[name] = (await vfs.lookup(caller(), ROOT, name.encode())).ino
         self.works_in(self._folders[name])
         return self._folders[name]
 

@@ -5,17 +5,31 @@ As fs/fuse does: what is invalidated while an answer is on its way is not kept w
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 import os
 import time
 from collections import Counter
 from collections.abc import Sequence
+from typing import Final
+from weakref import WeakKeyDictionary
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import InodeId
+from dfslib.mount.filesystem import Caller
 from dfslib.mount.vfs import VFS
-from tests.cluster.vfs_and_directory import CALLER
 
 Name = tuple[InodeId, bytes]
+_thread_ids: Final[WeakKeyDictionary[object, int]] = WeakKeyDictionary()
+_unused_ids: Final = itertools.count(1)
+
+
+def caller(uid: int = 0) -> Caller:
+    """Each task is a thread of its own: a mount knows the second attempt of a system call by its thread."""
+    task = asyncio.current_task()
+    if task not in _thread_ids:
+        _thread_ids[task] = next(_unused_ids)
+    return Caller(uid, 0, _thread_ids[task])
 
 
 class Kernel:
@@ -77,17 +91,17 @@ class Kernel:
         """open(2), all of the file, close(2). Where the open is refused as stale, the name is looked up anew."""
         ino = await self._lookup(vfs, name)
         try:
-            opened = await vfs.open(CALLER, ino, os.O_RDONLY)
+            opened = await vfs.open(caller(), ino, os.O_RDONLY)
         except Stale:
             self._names.pop(name, None)
             ino = await self._lookup(vfs, name)
-            opened = await vfs.open(CALLER, ino, os.O_RDONLY)
+            opened = await vfs.open(caller(), ino, os.O_RDONLY)
         if not opened.keep_cache:
             self.written(ino)
         try:
             if ino not in self._pages:
                 mark = self._dropped["pages", ino]
-                size = (await vfs.getattr(CALLER, ino, opened.handle)).size
+                size = (await vfs.getattr(caller(), ino, opened.handle)).size
                 data = b"".join(bytes(piece) for piece in await vfs.read(opened.handle, 0, size + 1))
                 if mark != self._dropped["pages", ino]:
                     return data
@@ -101,9 +115,9 @@ class Kernel:
         if until_s > time.monotonic():
             return ino
         mark = self._dropped[name]
-        if vfs.is_missing(CALLER, *name):
+        if vfs.is_missing(caller(), *name):
             raise NotFound
-        attr = vfs.find_name(CALLER, *name) or await vfs.lookup(CALLER, *name)
+        attr = vfs.find_name(caller(), *name) or await vfs.lookup(caller(), *name)
         if mark == self._dropped[name]:
             self._names[name] = attr.ino, time.monotonic() + vfs.cache_s(attr.ino)
         return attr.ino

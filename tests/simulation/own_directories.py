@@ -10,10 +10,9 @@ from typing import Any, Final, TypeVar
 
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import Caller
-from tests.cluster.vfs_and_directory import CALLER
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Cluster, Mount, World
+from tests.simulation.kernel import caller
 
 T = TypeVar("T")
 _FOLDER: Final = b"own"
@@ -41,17 +40,17 @@ class Program:
 
     async def make(self, name: bytes, owner: int) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-        made = self._mount.vfs.create(Caller(owner, 0, 1), self._directory, name, 0o666, flags)
+        made = self._mount.vfs.create(caller(owner), self._directory, name, 0o666, flags)
         _, opened = await self._run(made)
         await self._run(self._mount.vfs.release(opened.handle))
 
     async def remove(self, name: bytes) -> None:
-        await self._run(self._mount.vfs.unlink(CALLER, self._directory, name))
+        await self._run(self._mount.vfs.unlink(caller(), self._directory, name))
 
     async def owner(self, name: bytes) -> int:
         """0 where it is not there."""
         with suppress(NotFound):
-            return (await self._run(self._mount.vfs.lookup(CALLER, self._directory, name))).uid
+            return (await self._run(self._mount.vfs.lookup(caller(), self._directory, name))).uid
         return 0
 
     async def _run(self, work: Coroutine[Any, Any, T]) -> T:
@@ -64,7 +63,7 @@ async def part(world: World, cluster: Cluster) -> bool:
     for mount in (own, other):
         await mount.start()
     try:
-        directory = (await world.run(own.process, own.vfs.mkdir(CALLER, ROOT, _FOLDER, 0o777))).ino
+        directory = (await world.run(own.process, own.vfs.mkdir(caller(), ROOT, _FOLDER, 0o777))).ino
         first, second = Program(world, own, directory), Program(world, other, directory)
         for number in range(_FILES):
             await first.make(b"%d" % number, 1)

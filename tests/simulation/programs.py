@@ -12,9 +12,9 @@ from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.wire.session import LOCK_END
-from tests.cluster.vfs_and_directory import CALLER
 from tests.simulation.clients import Broken, Files, Missing, MountFiles, Unknown, again_where_stale, close
 from tests.simulation.cluster import World
+from tests.simulation.kernel import caller
 
 _PAUSE_S: Final = 2.0
 _LENGTHS: Final = (10, 10, 10, 3000, 30_000)
@@ -50,9 +50,9 @@ class Log:
 
     async def _append(self, vfs: VFS, files: MountFiles, line: bytes) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
-        attr, opened = await again_where_stale(lambda: vfs.create(CALLER, ROOT, self.name.encode(), 0o644, flags))
+        attr, opened = await again_where_stale(lambda: vfs.create(caller(), ROOT, self.name.encode(), 0o644, flags))
         try:
-            await vfs.write(CALLER, opened.handle, attr.size, line + b"\n", append=True)
+            await vfs.write(caller(), opened.handle, attr.size, line + b"\n", append=True)
             files.written(attr.ino)
         finally:
             await close(vfs, opened.handle)
@@ -113,12 +113,12 @@ class Counter:
         """What is behind the number is cut off again."""
         owner = LockOwner(next(self._owners))
         flags = os.O_RDWR | os.O_CREAT
-        attr, opened = await again_where_stale(lambda: vfs.create(CALLER, ROOT, self.name.encode(), 0o644, flags))
+        attr, opened = await again_where_stale(lambda: vfs.create(caller(), ROOT, self.name.encode(), 0o644, flags))
         try:
             await vfs.set_lock(opened.handle, owner, _WHOLE, flock=False, wait=True)
             number = 1 + int(b"".join(bytes(one) for one in await vfs.read(opened.handle, 0, _DIGITS)) or b"0")
-            await vfs.write(CALLER, opened.handle, 0, f"{number:0{_DIGITS}}".encode() + tail, append=False)
-            await vfs.setattr(CALLER, attr.ino, AttrUpdate(size=_DIGITS), opened.handle)
+            await vfs.write(caller(), opened.handle, 0, f"{number:0{_DIGITS}}".encode() + tail, append=False)
+            await vfs.setattr(caller(), attr.ino, AttrUpdate(size=_DIGITS), opened.handle)
             files.written(attr.ino)
             await vfs.fsync(opened.handle, data_only=False)
         finally:

@@ -7,9 +7,9 @@ from typing import Any
 
 from dfslib.model import ROOT
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from tests.cluster.vfs_and_directory import CALLER
 from tests.simulation import threads
 from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program, part
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -37,7 +37,7 @@ async def test_what_a_mount_has_told_is_seen_though_the_disk_takes_its_time(scen
     own, other = (Mount(world, number, completes=completes) for number, completes in ((4, True), (5, False)))
     for mount in (own, other):
         await mount.start()
-    directory = (await world.run(own.process, own.vfs.mkdir(CALLER, ROOT, b"own", 0o777))).ino
+    directory = (await world.run(own.process, own.vfs.mkdir(caller(), ROOT, b"own", 0o777))).ino
     first, second = Program(world, own, directory), Program(world, other, directory)
     for number in range(5):
         await first.make(b"%d" % number, 1)

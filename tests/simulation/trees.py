@@ -17,11 +17,10 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import Caller
 from dfslib.mount.vfs import VFS
-from tests.cluster.vfs_and_directory import CALLER
 from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown, again_where_stale
 from tests.simulation.cluster import World
+from tests.simulation.kernel import caller
 from tests.simulation.linearizability import Operation, first_wrong
 from tests.simulation.registers import describe, explain
 
@@ -155,14 +154,14 @@ class Trees:
         return [] if wrong is None else [f"{told}{describe(wrong)}\n{explain(self.history, wrong)}"]
 
     async def _work(self, vfs: VFS, files: MountFiles, home: str, chance: random.Random) -> None:
-        top = (await vfs.lookup(CALLER, ROOT, FOLDER.encode())).ino
+        top = (await vfs.lookup(caller(), ROOT, FOLDER.encode())).ino
         files.works_in(top)
         name, other = chance.sample(DIRECTORIES, 2)
         kind = chance.choice(("mkdir", "rmdir", "move", "files", "files", "files", "files"))
         if kind == "rmdir":
-            await self._do(files, kind, (name,), vfs.rmdir(CALLER, top, name.encode()))
+            await self._do(files, kind, (name,), vfs.rmdir(caller(), top, name.encode()))
         elif kind == "move":
-            await self._do(files, kind, (name, other), vfs.rename(CALLER, top, name.encode(), top, other.encode(), 0))
+            await self._do(files, kind, (name, other), vfs.rename(caller(), top, name.encode(), top, other.encode(), 0))
         elif kind == "mkdir":
             await self._make(vfs, files, top, name)
         else:
@@ -174,7 +173,7 @@ class Trees:
 
     async def _make(self, vfs: VFS, files: MountFiles, top: InodeId, name: str) -> None:
         owner = next(self._owners)
-        made = vfs.mkdir(Caller(owner, 0, 1), top, name.encode(), 0o777)
+        made = vfs.mkdir(caller(owner), top, name.encode(), 0o777)
         await self._do(files, "mkdir", (name, str(owner)), made)
 
     async def _stay(self, vfs: VFS, files: MountFiles, chance: random.Random, directory: str, ino: InodeId) -> None:
@@ -197,14 +196,14 @@ class Trees:
             owner = next(self._owners)
             await self._do(files, kind, (directory, name, str(owner)), _new_file(vfs, owner, ino, name.encode()))
         elif kind == "unlink":
-            await self._do(files, kind, (directory, name), vfs.unlink(CALLER, ino, name.encode()))
+            await self._do(files, kind, (directory, name), vfs.unlink(caller(), ino, name.encode()))
         else:
-            attr = await vfs.lookup(CALLER, ino, name.encode())
+            attr = await vfs.lookup(caller(), ino, name.encode())
             arguments = str(attr.uid), directory, other
-            await self._do(files, kind, arguments, vfs.link(CALLER, attr.ino, ino, other.encode()))
+            await self._do(files, kind, arguments, vfs.link(caller(), attr.ino, ino, other.encode()))
 
     async def _read(self, vfs: VFS, files: MountFiles, name: str) -> None:
-        top = (await vfs.lookup(CALLER, ROOT, FOLDER.encode())).ino
+        top = (await vfs.lookup(caller(), ROOT, FOLDER.encode())).ino
         if (found := await self._enter(vfs, files, top, name)) is None:
             return
         directory, ino = found
@@ -219,7 +218,7 @@ class Trees:
         found: list[InodeId] = []
 
         async def look() -> str:
-            attr = await vfs.lookup(CALLER, top, name.encode())
+            attr = await vfs.lookup(caller(), top, name.encode())
             found.append(attr.ino)
             return str(attr.uid)
 
@@ -252,19 +251,19 @@ class Trees:
 
 async def _new_file(vfs: VFS, owner: int, directory: InodeId, name: bytes) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-    _, opened = await vfs.create(Caller(owner, 0, 1), directory, name, 0o666, flags)
+    _, opened = await vfs.create(caller(owner), directory, name, 0o666, flags)
     await vfs.release(opened.handle)
 
 
 async def _owner_and_links(vfs: VFS, directory: InodeId, name: bytes) -> str:
-    attr = await vfs.lookup(CALLER, directory, name)
+    attr = await vfs.lookup(caller(), directory, name)
     return f"{attr.uid} has {attr.nlink}"
 
 
 async def _names(vfs: VFS, directory: InodeId) -> str:
-    opened = await again_where_stale(lambda: vfs.opendir(CALLER, directory))
+    opened = await again_where_stale(lambda: vfs.opendir(caller(), directory))
     try:
-        entries = await vfs.readdir(CALLER, opened.handle, 0)
+        entries = await vfs.readdir(caller(), opened.handle, 0)
         return " ".join(sorted(entry.name.decode() for entry in entries if entry.name not in (b".", b"..")))
     finally:
         vfs.releasedir(opened.handle)

@@ -16,10 +16,10 @@ from typing import Final
 
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from tests.cluster.vfs_and_directory import CALLER
 from tests.simulation import registers
 from tests.simulation.clients import Broken, Files, HttpFiles, Missing, MountFiles, Unknown, again_where_stale, close
 from tests.simulation.cluster import World
+from tests.simulation.kernel import caller
 from tests.simulation.linearizability import Operation, doubt
 from tests.simulation.programs import Counter, Log
 from tests.simulation.registers import MISSING, NAMES, Histories
@@ -169,12 +169,12 @@ class SharedFile:
 
     async def _change(self, vfs: VFS, files: MountFiles, changes: list[int], syncs: list[bool]) -> None:
         name = self.name.encode()
-        attr, opened = await again_where_stale(lambda: vfs.create(CALLER, ROOT, name, 0o644, os.O_RDWR | os.O_CREAT))
+        attr, opened = await again_where_stale(lambda: vfs.create(caller(), ROOT, name, 0o644, os.O_RDWR | os.O_CREAT))
         try:
             for piece, sync in zip(changes, syncs, strict=True):
                 self._written[piece] += 1
                 data = _numbered(self._written[piece]) * (self._size // 16)
-                await vfs.write(CALLER, opened.handle, piece * self._size, data, append=False)
+                await vfs.write(caller(), opened.handle, piece * self._size, data, append=False)
                 files.written(attr.ino)
                 if sync:
                     written = list(self._written)
