@@ -25,7 +25,7 @@ from tests.simulation.processes import CURRENT
 from tests.simulation.threads import Scheduler, ThreadPoolExecutor
 
 _COLLECT_S: Final = 300.0
-_STUCK_S: Final = int(os.environ.get("STUCK", 600))
+_STUCK_S: Final = 600
 """A seed takes seconds, on a busy machine some more."""
 _IN_MEMORY: Final = Path("/dev/shm")
 """Nothing here is to survive, and syncs are simulated."""
