@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from pathlib import Path
 from typing import Final
 
 from dfslib.runtime.checkout import command_of
@@ -34,3 +35,13 @@ def test_new_seeds_find_nothing() -> None:
     command = [*command_of("tests.simulation"), "--seeds", "1000", "--seconds", str(_NEW_SEEDS_S), "--jobs", "1"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=10 * DEADLINE_S)
     assert done.returncode == 0, done.stdout[-10_000:] + done.stderr
+
+
+def test_a_planted_fault_is_found(tmp_path: Path) -> None:
+    """Seeds that find nothing mean something only while they can fail. This ends at the first one that does."""
+    command = [*command_of("tests.simulation"), "--plant", "second-clone", "--first", "1", "--jobs", "1"]
+    done = subprocess.run(
+        command, capture_output=True, text=True, timeout=10 * DEADLINE_S, env=os.environ | {"TMPDIR": str(tmp_path)}
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "have taken turns" in done.stdout
