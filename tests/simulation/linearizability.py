@@ -48,7 +48,7 @@ def first_wrong(
     known = sum(1 << number for number, one in enumerate(operations) if one.is_known)
     seen: set[tuple[int, State]] = set()
     stack = [(0, initial)]
-    furthest = -1
+    furthest = (-math.inf, 0)
     while stack:
         done, state = stack.pop()
         if done & known == known:
@@ -67,12 +67,12 @@ def first_wrong(
             if not done >> number & 1:
                 following.append(number)
                 earliest = min(earliest, one.returned)
-        furthest = max(furthest, next(number for number in following if operations[number].returned == earliest))
+        furthest = max(furthest, min((operations[number].returned, number) for number in following))
         for number in reversed(following):
             after, result = do(state, operations[number])
             if not operations[number].is_known or result == operations[number].result:
                 stack.append((done | 1 << number, after))
-    return operations[furthest]
+    return operations[furthest[1]]
 
 
 def _first_left(done: int) -> int:

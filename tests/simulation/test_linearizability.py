@@ -46,3 +46,8 @@ def test_a_rename_takes_a_content_from_one_name_to_the_other() -> None:
 def test_it_names_the_operation_that_cannot_be() -> None:
     wrong = get(2, 3, MISSING)
     assert first_wrong([put(0, 1, "1"), wrong, put(4, 5, "2")], EMPTY, do) == wrong
+
+
+def test_it_names_a_slow_operation_that_cannot_be_and_not_the_last_one_meanwhile() -> None:
+    wrong = get(0, 9, "written by nobody")
+    assert first_wrong([wrong, put(1, 2, "1"), get(3, 4, "1")], EMPTY, do) == wrong
