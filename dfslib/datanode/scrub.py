@@ -119,6 +119,8 @@ class Scrubber:
                     self._place = Place(self._now(), self._place.finished_s)
                 try:
                     self.run_once()
+                except _Stopped:
+                    raise
                 except Exception as error:
                     told = event("scrubbing failed", reason=repr(error), action="trying again")
                     log.exception(told, exc_info=traceback_of(error))

@@ -132,7 +132,7 @@ def test_bad_metadata_is_found(disk: Disk, at: int) -> None:
     assert [file.name for file in disk.metadata.all()] == ["journal-1"]
 
 
-def test_a_pass_goes_on_where_it_was_stopped(disk: Disk) -> None:
+def test_a_pass_goes_on_where_it_was_stopped(disk: Disk, caplog: pytest.LogCaptureFixture) -> None:
     """With a period this long it reads 1 MiB a second, and is stopped in the middle."""
     place = disk.root / "scrub.json"
 
@@ -143,6 +143,7 @@ def test_a_pass_goes_on_where_it_was_stopped(disk: Disk) -> None:
                     await asyncio.sleep(0.001)
 
     asyncio.run(some())
+    assert "scrubbing failed" not in caplog.text
     done = disk.metric("scrubbed_blocks_total")
     assert done is not None
     assert 0 < done < len(SIZES) + 1
