@@ -50,3 +50,17 @@ async def test_garbage_of_a_datanode_that_was_away_is_deleted(scene: Scene) -> N
     away.start()
     await sleep(10)
     assert len(blocks(away)) == 1
+
+
+@scenario(DFS_REPLICATION="2", DFS_SUSPECT_AFTER="2", DFS_DEAD_AFTER="3")
+async def test_no_copy_is_left_over_where_a_dead_datanode_goes_on_without_joining(scene: Scene) -> None:
+    """Its heartbeat was only late, so it knows of no reason to report."""
+    await scene.write("/file", b"x" * 500_000)
+    await sleep(30)
+    scene.cluster.cut_off(next(one for one in scene.datanodes if blocks(one)))
+    await sleep(7)
+    assert all(blocks(one) for one in scene.datanodes)
+    scene.world.network.mend()
+    await sleep(60)
+    assert sum(len(blocks(one)) for one in scene.datanodes) == 2
+    assert await scene.is_healthy()

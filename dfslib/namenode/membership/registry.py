@@ -80,7 +80,7 @@ class Datanode:
     lost: bool = False
     """Its connection broke, and nothing was heard since."""
     unsure: bool = False
-    """A write to it was given up: it may have stored the block all the same, later. Its next report tells."""
+    """A write to it was given up, or its copies were: it may have the blocks all the same. Its next report tells."""
     unsure_for_s: float = 0.0
     """How long it has been heard of regularly since."""
     report_began_s: float = float("-inf")
@@ -268,7 +268,7 @@ class Registry:
         return True
 
     def gave_up(self, node_id: NodeId) -> None:
-        """A write to it was given up, and nobody knows what it did with what it was sent."""
+        """A write to it was given up, or its copies were: it may have blocks that the metadata does not say it has."""
         if node := self._nodes.get(node_id):
             node.unsure, node.unsure_for_s = True, 0.0
 
