@@ -138,7 +138,8 @@ class MountFiles:
             new = f".{self.name}-{next(self._numbers)}"
             name = new.encode()
             self.begun.add(path.rpartition("/")[0] + f"/{new}")
-            _, opened = await vfs.create(caller(), folder, name, 0o644, os.O_WRONLY | os.O_CREAT)
+            flags = os.O_WRONLY | os.O_CREAT
+            _, opened = await again_where_stale(lambda: vfs.create(caller(), folder, name, 0o644, flags))
             try:
                 await vfs.write(caller(), opened.handle, 0, data, append=False)
                 await vfs.fsync(opened.handle, data_only=False)

@@ -88,9 +88,9 @@ class Kernel:
         self._names.pop(name, None)
 
     async def read(self, vfs: VFS, name: Name) -> bytes:
-        """open(2), all of the file, close(2). Where the open is refused as stale, the name is looked up anew."""
-        ino = await self._lookup(vfs, name)
+        """open(2), all of the file, close(2). Where lookup or open is refused as stale, both are done anew."""
         try:
+            ino = await self._lookup(vfs, name)
             opened = await vfs.open(caller(), ino, os.O_RDONLY)
         except Stale:
             self._names.pop(name, None)

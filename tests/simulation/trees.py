@@ -198,7 +198,7 @@ class Trees:
         elif kind == "unlink":
             await self._do(files, kind, (directory, name), vfs.unlink(caller(), ino, name.encode()))
         else:
-            attr = await vfs.lookup(caller(), ino, name.encode())
+            attr = await again_where_stale(lambda: vfs.lookup(caller(), ino, name.encode()))
             arguments = str(attr.uid), directory, other
             await self._do(files, kind, arguments, vfs.link(caller(), attr.ino, ino, other.encode()))
 
@@ -218,7 +218,7 @@ class Trees:
         found: list[InodeId] = []
 
         async def look() -> str:
-            attr = await vfs.lookup(caller(), top, name.encode())
+            attr = await again_where_stale(lambda: vfs.lookup(caller(), top, name.encode()))
             found.append(attr.ino)
             return str(attr.uid)
 
@@ -251,12 +251,12 @@ class Trees:
 
 async def _new_file(vfs: VFS, owner: int, directory: InodeId, name: bytes) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-    _, opened = await vfs.create(caller(owner), directory, name, 0o666, flags)
+    _, opened = await again_where_stale(lambda: vfs.create(caller(owner), directory, name, 0o666, flags))
     await vfs.release(opened.handle)
 
 
 async def _owner_and_links(vfs: VFS, directory: InodeId, name: bytes) -> str:
-    attr = await vfs.lookup(caller(), directory, name)
+    attr = await again_where_stale(lambda: vfs.lookup(caller(), directory, name))
     return f"{attr.uid} has {attr.nlink}"
 
 
