@@ -24,6 +24,8 @@ _DEFAULT_MIN_REPLICAS: Final = 2
 _LOOK_S: Final = 0.05
 _LOOKS: Final = 100
 """While datanodes may come back: five seconds, by whatever clock."""
+_FAILED: Final = -1
+"""In place of the count of a datanode's joins, and equal to none: it did not acknowledge the block."""
 _GONE: Final = (NodeState.SUSPECT, NodeState.DEAD)
 
 
@@ -206,7 +208,8 @@ class BlockWriter:
 
     def _doubt_successors(self, sent_to: Mapping[NodeId, int]) -> None:
         """What a process had acknowledged before it ended, its successor may lack: it may have been in memory only,
-        or the volume is a copy. No report told that while the block was in flight, so the next one has to."""
+        or the volume is a copy. No report told that while the block was in flight, so the next one has to. The same
+        holds for a datanode that failed, and may have the block all the same."""
         for node, joins in sent_to.items():
             if (datanode := self._registry.get(node)) is not None and datanode.joins != joins:
                 self._registry.gave_up(node)
@@ -290,6 +293,8 @@ class BlockWriter:
             if node not in result.slow:
                 self._note(node, error)
             self._registry.gave_up(node)
+            if result.block in self._sent_to:
+                self._sent_to[result.block][node] = _FAILED
         for node in result.slow:
             self._registry.slowed(node, self._monotonic())
         required = self.required(copies)

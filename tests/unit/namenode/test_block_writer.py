@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from dfslib.errors import Unavailable
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.discarding import Discarding
 from dfslib.namenode.blocks.in_flight import InFlight
@@ -14,6 +15,7 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.runtime.tasks import Tasks
+from dfslib.transfer.fan_out import FanOutResult
 from dfslib.wire.messages import JoinRequest
 from tests.unit.namenode.nobody import NOBODY
 
@@ -65,3 +67,14 @@ def test_the_process_that_took_the_block_is_believed(registry: Registry, writer:
     later, _ = writer.grant(1)
     writer.release(later, [NODE], used=True)
     assert not is_doubted(registry)
+
+
+def test_a_datanode_that_failed_reports_again_when_the_block_is_in_flight_no_more(
+    registry: Registry, writer: BlockWriter
+) -> None:
+    block, _ = writer.grant(1)
+    other = NodeId("b")
+    writer.accept(FanOutResult(block, 1, 0, (other,), {NODE: Unavailable("too slow")}, (NODE,)), 1)
+    registry.joined(NODE, "first").unsure = False  # it has reported the block, which was left alone
+    writer.release(block, [other], used=True)
+    assert is_doubted(registry)
