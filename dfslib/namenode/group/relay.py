@@ -86,8 +86,9 @@ class Relay:
             cookie_jar=aiohttp.DummyCookieJar(),
             skip_auto_headers=_NOT_OURS,
         )
-        self._asked: set[_Asked] = set()
-        self._sockets: set[web.WebSocketResponse] = set()
+        self._asked: dict[_Asked, None] = {}
+        self._sockets: dict[web.WebSocketResponse, None] = {}
+        """Both in the order of their coming: that of a set differs between two runs of a simulated seed."""
         self._ends_s = math.inf
         """From then on nothing waits for a leader."""
         self._looking = asyncio.create_task(self._look_for_others(), name="relay")
@@ -113,7 +114,7 @@ class Relay:
             for asked in list(self._asked):
                 was_late, asked.is_late = asked.is_late, leader not in (None, asked.url)
                 if was_late and asked.is_late:
-                    self._asked.remove(asked)
+                    self._asked.pop(asked, None)
                     asked.limit.reschedule(0)
 
     @contextlib.asynccontextmanager
@@ -121,11 +122,11 @@ class Relay:
         """Raises TimeoutError once another one has led for a moment."""
         async with asyncio.timeout(None) as limit:
             asked = _Asked(url, limit)
-            self._asked.add(asked)
+            self._asked[asked] = None
             try:
                 yield
             finally:
-                self._asked.discard(asked)
+                self._asked.pop(asked, None)
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """The leader's answer. Raises Unavailable where there is none."""
@@ -212,7 +213,7 @@ class Relay:
                 return await self._relay(request, url)
             raise _NotYet(why_no_answer(error)) from error
         ours = web.WebSocketResponse(max_msg_size=FRAME_MAX, compress=False, autoclose=False, autoping=False)
-        self._sockets.add(ours)
+        self._sockets[ours] = None
         try:
             await ours.prepare(request)
             both = [asyncio.create_task(_carry(theirs, ours)), asyncio.create_task(_carry(ours, theirs))]
@@ -223,7 +224,7 @@ class Relay:
                     task.cancel()
                 await asyncio.gather(*both, return_exceptions=True)
         finally:
-            self._sockets.discard(ours)
+            self._sockets.pop(ours, None)
             await theirs.close()
             if ours.prepared:  # else who asked has gone, or asked for no WebSocket that there is
                 await ours.close()
