@@ -108,7 +108,8 @@ class Lookups:
                 return await self._find(caller, parent, name)
             except NotFound:
                 # the directory may have been moved away, and another one with the name be in its place
-                way = self._names.only_way_to(parent) if self._names.are_suspect(parent) else []
+                is_suspect = self._names.are_suspect(parent) and not self._retries.begins_again(caller)
+                way = self._names.only_way_to(parent) if is_suspect else []
                 is_in_place = way is not None and await self._leads_there(way)
                 if way and is_in_place and any(self._invalidations.name_has_changed(*one, mark) for one, _ in way):
                     continue  # which was in its place when this was asked is not known

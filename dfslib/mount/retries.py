@@ -32,8 +32,10 @@ class Found(NamedTuple):
 
 
 class _Retry:
-    def __init__(self, refused: InodeId, until_s: float) -> None:
+    def __init__(self, refused: InodeId, until_s: float, *, opens: bool) -> None:
         self.refused = refused
+        self.opens = opens
+        """It is sure to come again, as a refused fstat(2) is not."""
         self.until_s = until_s
         self.found: dict[InodeId, Found] = {}
         self.credits: Counter[InodeId] = Counter()
@@ -61,7 +63,7 @@ class Retries:
             retry.refused, retry.until_s = ino, max(retry.until_s, self._monotonic() + life_s)
             return True
         self.end(caller)
-        self._retries[caller] = _Retry(ino, self._monotonic() + life_s)
+        self._retries[caller] = _Retry(ino, self._monotonic() + life_s, opens=life_s == OPEN_S)
         return True
 
     def _is_second(self, retry: _Retry, caller: Caller, ino: InodeId, *, is_open: bool, making: bool) -> bool:
@@ -79,6 +81,12 @@ class Retries:
         """Whether a lookup may be on the second way of a call."""
         retry = self._find(caller)
         return retry is not None and retry.may_make_in is None
+
+    def begins_again(self, caller: Caller) -> bool:
+        """Whether a lookup is the first one on the second way of an open. Then it is in a working directory, or an open
+        one, to which no name has led."""
+        retry = self._find(caller) if caller.pid else None
+        return retry is not None and retry.opens and not retry.found and retry.may_make_in is None
 
     def found(self, caller: Caller, found: Found) -> None:
         """A lookup led to this."""

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from dfslib.errors import NotFound, Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.vfs import VFS
@@ -91,6 +92,22 @@ def test_what_another_mount_has_closed_is_seen_by_the_next_open() -> None:
         for number in range(1, 20):
             await write(one, b"f", b"%d" % number)
             assert await read(other, ino) == b"%d" % number
+
+    with_two_mounts(run)
+
+
+def test_who_opens_a_removed_file_in_a_working_directory_that_was_moved_is_refused_once() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = (await one.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
+        ino = (await one.mknod(PROGRAM, directory, b"f", 0o644, 0)).ino
+        await other.lookup(PROGRAM, ROOT, b"d")
+        await other.lookup(PROGRAM, directory, b"f")
+        await one.rename(PROGRAM, ROOT, b"d", ROOT, b"moved", 0)
+        await one.unlink(PROGRAM, directory, b"f")
+        with pytest.raises(Stale):
+            await other.open(PROGRAM, ino, os.O_RDONLY)
+        with pytest.raises(NotFound):
+            await other.lookup(PROGRAM, directory, b"f")
 
     with_two_mounts(run)
 
