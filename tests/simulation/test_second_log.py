@@ -90,7 +90,7 @@ async def test_writes_go_on_while_no_datanode_follows(scene: Scene) -> None:
     assert (await scene.status()).metadata.log_alone
     for datanode in scene.datanodes:
         datanode.start()
-    await sleep(10)
+    await sleep(35)  # one that has failed is left alone for 30 s
     assert not (await scene.status()).metadata.log_alone
     scene.restart_on()
     await scene.until(scene.all_alive, "the metadata is restored")
