@@ -16,6 +16,7 @@ from typing import Final
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, format_block
+from dfslib.runtime.huge_pages import HUGE_PAGE_BYTES, huge_page
 from dfslib.transfer.block_file import (
     BadBlock,
     Footer,
@@ -31,6 +32,9 @@ _HOT_BYTES: Final = 256 << 10
 """The same, where the data is kept: it takes twice the room."""
 _SCATTERED_BYTES: Final = 32 << 10
 """A read this short is of a reader who wants no more: those who read in order ask for more at a time."""
+_DIRECT_BYTES: Final = 512 << 10
+"""Reads this long come several at a time, and keep a disk busy without the kernel's reading ahead."""
+_SECTOR_BYTES: Final = 4096
 ROTTEN: Final = frozenset({errno.EIO, errno.EUCLEAN})
 """Errors of a read that say the disk lost the data, and not that the process lacks something."""
 
@@ -78,10 +82,9 @@ class OpenBlock:
         """The file's own number, to tell it from another one that took its name meanwhile."""
         return os.fstat(self.file.fileno()).st_ino
 
-    def descriptor(self) -> int:
-        """Another one of the same file, for another process: whatever that does to it changes nothing here. Raises
-        OSError."""
-        return os.open(f"/proc/self/fd/{self.file.fileno()}", os.O_RDONLY | os.O_CLOEXEC)
+    def descriptor(self, flags: int = 0) -> int:
+        """Another one of the same file: whatever is done to it changes nothing here. Raises OSError."""
+        return os.open(f"/proc/self/fd/{self.file.fileno()}", os.O_RDONLY | os.O_CLOEXEC | flags)
 
     def check(self, start: int, end: int) -> None:
         """Read and check all slices that [start, end) touches, so that they may be sent with sendfile."""
@@ -110,8 +113,9 @@ class OpenBlock:
         """`use` is called with the checked bytes of [start, end), and has them no longer than it runs: so they are
         passed on while the core has them in its cache."""
         low, high = aligned_range(self.footer, start, end)
-        view = _thread_buffer(high - low)[: high - low]
-        self._read_into(view, low)
+        if (view := self._read_past_cache(low, high)) is None:
+            view = _thread_buffer(high - low)[: high - low]
+            self._read_into(view, low)
         check_slices(self.footer, low, view)
         use(view[start - low : end - low])
 
@@ -158,6 +162,29 @@ class OpenBlock:
                 done += count
         except OSError as error:
             raise self._meaning(error, position + done) from error
+
+    def _read_past_cache(self, start: int, end: int) -> memoryview | None:
+        """A long range that is not in memory, with O_DIRECT: the kernel keeps it as pages of the mount's file, and need
+        not find pages for the block's, too. None where it is to be read as any other."""
+        if not _DIRECT_BYTES <= end - start <= HUGE_PAGE_BYTES or self._is_in_memory(start):
+            return None
+        if not hasattr(_local, "page"):
+            _local.page = huge_page()
+        page = memoryview(_local.page)
+        try:
+            with io.FileIO(self.descriptor(os.O_DIRECT)) as direct:
+                count = os.preadv(direct.fileno(), [page[: end - start + -end % _SECTOR_BYTES]], start)
+        except OSError:  # the volume does not take it, or the other way finds out what is wrong
+            return None
+        return page[: end - start] if count >= end - start else None
+
+    def _is_in_memory(self, position: int) -> bool:
+        """The kernel fetches the page that is asked for: so what is read a second time gets into its memory."""
+        self._advise(1)
+        try:
+            return os.preadv(self.file.fileno(), [bytearray(1)], position, os.RWF_NOWAIT) == 1
+        except OSError as error:
+            return error.errno != errno.EAGAIN
 
     def _read_new(self, start: int, end: int) -> bytes:
         """Into memory of its own, which nobody has to fill with zeros first."""

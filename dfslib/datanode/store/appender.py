@@ -15,11 +15,11 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from dfslib.runtime.huge_pages import HUGE_PAGE_BYTES, huge_page
+
 Bytes = bytes | bytearray | memoryview
 
 _DIRECT_FROM_BYTES: Final = 4 << 20
-_BUFFER_BYTES: Final = 1 << 20
-"""A multiple of every disk's block; large enough that a disk is kept busy by one write at a time."""
 _WRITEBACK_BYTES: Final = 8 << 20
 """The disk starts on every 8 MiB while the next arrive, so that the final fsync has little left to wait for."""
 _SYNC_FILE_RANGE_WRITE: Final = 2
@@ -62,12 +62,12 @@ class Appender:
     def _append_direct(self, view: memoryview) -> bool:
         """False where the file system turns out not to take direct writes: all of `view` is cached then."""
         while len(view) and self._buffer is not None:
-            part = view[: _BUFFER_BYTES - self._pending]
+            part = view[: HUGE_PAGE_BYTES - self._pending]
             self._buffer[self._pending : self._pending + len(part)] = part
             self._pending += len(part)
             self.size += len(part)
             view = view[len(part) :]
-            if self._pending == _BUFFER_BYTES:
+            if self._pending == HUGE_PAGE_BYTES:
                 self._write_buffer()
         if len(view):
             self._append_cached([view])
@@ -82,7 +82,7 @@ class Appender:
                 raise
             self.finish()
             return
-        if written != _BUFFER_BYTES:  # a direct write is cut short by nothing but the disk's end
+        if written != HUGE_PAGE_BYTES:  # a direct write is cut short by nothing but the disk's end
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._pending = 0
 
@@ -103,7 +103,7 @@ def _direct_buffer(fd: int) -> mmap.mmap | None:
         fcntl.fcntl(fd, fcntl.F_SETFL, fcntl.fcntl(fd, fcntl.F_GETFL) | os.O_DIRECT)
     except OSError:
         return None
-    return mmap.mmap(-1, _BUFFER_BYTES)
+    return huge_page()
 
 
 def _find_sync_file_range() -> Callable[[int, int, int, int], int] | None:

@@ -144,6 +144,24 @@ def test_what_lies_behind_small_reads_is_read_ahead(tmp_path: Path) -> None:
     run(test())
 
 
+def test_long_reads_of_what_is_not_in_memory_are_right_and_checked(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with host(tmp_path) as (made, here):
+            with made.path(BLOCK).open("r+b", buffering=0) as file:
+
+                async def cold(start: int, end: int) -> bytes | None:
+                    os.fsync(file.fileno())
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+                    return await here.borrow(start, end)
+
+                for start, end in ((0, 1 << 20), (12_345, 1_000_000), (2_000_000, len(DATA)), (0, len(DATA))):
+                    assert await cold(start, end) == DATA[start:end]
+                os.pwrite(file.fileno(), b"rotten", 500_000)
+                assert await cold(0, 1 << 20) is None
+
+    run(test())
+
+
 def test_a_file_that_is_given_is_read_after_its_deletion_and_not_given_again(tmp_path: Path) -> None:
     async def test() -> None:
         async with host(tmp_path) as (made, here):
