@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from aiohttp import web
 
 from dfslib.datanode.trust import Trust
-from dfslib.errors import NotFound, ReadOnly
+from dfslib.errors import ExporterAway, NotFound, ReadOnly
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
 from dfslib.export.locks import Clients
@@ -53,10 +53,12 @@ class Services:
     names of files that are not whole yet."""
 
     def export(self, ino: str) -> Export:
-        """Raises NotFound."""
+        """Raises NotFound, and ExporterAway until the namenode has told the numbers."""
         for export in self.exports:
             if export.folder.ino and str(export.folder.ino) == ino:
                 return export
+        if not all(export.folder.ino for export in self.exports):
+            raise ExporterAway("the machine that has this file is starting")
         raise NotFound("nothing is exported under this number here")
 
 

@@ -117,7 +117,8 @@ def test_a_folder_is_exported_by_its_owner_to_be_changed(image: str, tmp_path: P
         try:
             for content in (b"first", b"second"):
                 engine.run([*compose, "up", "-d", "--force-recreate"], env=variables)
-                wait_until(lambda: any(one.state != "away" for one in dfs.status().exports), "it is offered")
+                wait_until(lambda: " exported path=" in engine.run([*compose, "logs"], env=variables), "it is offered")
+                wait_until(lambda: any(one.state != "away" for one in dfs.status().exports), "it is there")
                 dfs.tee("/alice/file", content)
                 assert dfs.cat("/alice/file") == (tmp_path / "file").read_bytes() == content
             assert (tmp_path / "file").stat().st_uid == 1234
