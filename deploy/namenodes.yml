@@ -3,6 +3,7 @@
 # first; `name` stays where its volume is:
 #   docker node update --label-add dfs.namenode=1 HOST        and 2 and 3 for the others
 #   docker stack deploy -c <(DATA_HOST=... docker-compose -f docker-compose.yml -f deploy/namenodes.yml config) dfs
+# Where `name` ends within 20 s of that, swarm goes back to the single one, which refuses a group's folder: deploy again.
 version: "3.8"
 
 x-group: &group

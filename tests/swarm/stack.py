@@ -129,6 +129,15 @@ class Stack:
         )
         assert status()["State"] == state, f"{status()}\n{done.stdout}\n{done.stderr}"
 
+    def wait_updated(self, service: str) -> None:
+        """Swarm has replaced the tasks of a service, and watches no more whether they stay."""
+
+        def is_completed() -> bool:
+            found = engine.client().services.get(f"{self.name}_{service}").attrs
+            return bool(found.get("UpdateStatus", {}).get("State") == "completed")
+
+        wait_until(is_completed, f"{service} is updated", _DEADLINE_S, 0.3)
+
     def client(self) -> Container:
         """The container of the service that is a client on the stack's network."""
         wait_until(lambda: self.containers("client"), "the client runs", _DEADLINE_S, 0.3)

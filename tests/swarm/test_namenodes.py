@@ -86,6 +86,8 @@ def group(on_swarm: str, tmp_path: Path) -> Iterator[Group]:
 def test_one_becomes_three_and_goes_on_while_any_of_them_ends(group: Group) -> None:
     group.overlays = ["host-ports", "replicas", "namenodes", _ONE_HOST, INSIDE]
     group.deploy(2)
+    for service in ("name", "data"):  # else swarm takes the kill for a failed update, and goes back to one namenode
+        group.wait_updated(service)
     leader = group.leader()
     group.python(_READ, _INSIDE_URL)
     with load(group, url=_INSIDE_URL):
