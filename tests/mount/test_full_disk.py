@@ -123,7 +123,7 @@ def leave(cluster: Small, mount: Mount, mib: int) -> None:
         if attempt(f"head -c {ballast} /dev/zero | tr '\\0' b > ballast", mount.path).returncode == 0:
             return True
         run("rm ballast", mount.path)
-        wait_until(cluster.is_empty, "the disks are empty")
+        wait_until(lambda: cluster.free() > ballast, "the ballast is gone")
         return False
 
     def is_full() -> bool:
@@ -262,9 +262,7 @@ assert told
 
 def test_where_new_bytes_do_not_fit_the_old_ones_stay(small: Small, mount: Mount, other: Mount) -> None:
     run("head -c 32M /dev/zero | tr '\\0' o > x", mount.path)
-    wait_until(lambda: small.room() < 90 * MIB, "the namenode has heard of it")
-    run(f"head -c {small.room() - 10 * MIB} /dev/zero | tr '\\0' b > ballast", mount.path)
-    wait_until(lambda: small.room() < 12 * MIB, "the namenode has heard that the disks are full")
+    leave(small, mount, 10)
     run_python(OVERWRITER, mount.path)
     assert run("tr -s no < x", other.path) in ("no", "o"), "first new ones, then old ones"
     assert (mount.path / "x").stat().st_size == 32 * MIB
