@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from dfslib.errors import InvalidArgument
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount import fuse_protocol as fuse
 from dfslib.mount.filesystem import (
@@ -36,14 +37,6 @@ from dfslib.mount.xattrs import require_possible
 _NS: Final = 1_000_000_000
 _LOCK_KINDS: Final = {0: LockKind.READ, 1: LockKind.WRITE, 2: LockKind.UNLOCK}
 _LOCK_TYPES: Final = {kind: number for number, kind in _LOCK_KINDS.items()}
-
-
-class Errno(Exception):
-    """The answer is this error."""
-
-    def __init__(self, code: int) -> None:
-        super().__init__(errno.errorcode.get(code, str(code)))
-        self.code = code
 
 
 class Malformed(Exception):
@@ -85,7 +78,7 @@ _GIVES_UP: Final = frozenset({Op.FORGET, Op.BATCH_FORGET, Op.FLUSH, Op.RELEASE, 
 
 
 class Requests:
-    """`handle` raises Errno, Malformed, and what the file system raises."""
+    """`handle` raises Malformed, and what the file system raises."""
 
     def __init__(self, filesystem: FileSystem, owners: Owners) -> None:
         self._fs = filesystem
@@ -471,12 +464,12 @@ def _sized(value: bytes, size: int) -> Answer:
     if not size:
         return Answer([fuse.TWO.pack(len(value), 0)])
     if len(value) > size:
-        raise Errno(errno.ERANGE)
+        return Answer(error=errno.ERANGE)
     return Answer([value])
 
 
 def _lock(data: memoryview) -> tuple[Handle, LockOwner, Lock, bool]:
     handle, owner, start, end, kind, pid, flags, _ = fuse.LOCK_IN.unpack_from(data)
     if kind not in _LOCK_KINDS:
-        raise Errno(errno.EINVAL)
+        raise InvalidArgument(f"no kind of lock has the number {kind}")
     return Handle(handle), LockOwner(owner), Lock(_LOCK_KINDS[kind], start, end, pid), bool(flags & fuse.LOCK_FLOCK)

@@ -25,7 +25,7 @@ from dfslib.mount.filesystem import Buffer, Caller, FileSystem, Handle
 from dfslib.mount.fuse_mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
 from dfslib.mount.fuse_notify import KernelBackings, KernelNotifier
 from dfslib.mount.fuse_protocol import Init, Op
-from dfslib.mount.fuse_requests import Answer, Errno, Malformed, Owners, Request, Requests
+from dfslib.mount.fuse_requests import Answer, Malformed, Owners, Request, Requests
 from dfslib.mount.guard import Guard, open_abort
 from dfslib.runtime.eager_tasks import EagerTasks
 from dfslib.runtime.logs import event
@@ -335,8 +335,6 @@ class LinuxBinding:
             self._answer(unique, answer)
         except DfsError as error:
             self._reply_error(unique, error.errno)
-        except Errno as error:
-            self._reply_error(unique, error.code)
         except (Malformed, struct.error) as error:
             log.error(event("malformed request", operation=request.op, reason=error))  # noqa: TRY400
             self._reply_error(unique, errno.EIO)
