@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from dfslib.model import ROOT, InodeId
+from dfslib.model import InodeId
 from dfslib.mount.filesystem import Notifier
 from dfslib.mount.names import Names
 from dfslib.runtime.tasks import Tasks
@@ -50,7 +50,7 @@ class KernelCache:
 
     def others_changed(self, push: Invalidate) -> None:
         for ino in push.contents:
-            if ino == ROOT or self.knows(ino):  # it has forgotten most of what it removed, before that is freed
+            if self.knows(ino):  # it has forgotten most of what it removed, before that is freed
                 self.drop_inode(ino)
             else:
                 self._forget_pages(ino)

@@ -146,11 +146,11 @@ class ExporterConnection:
         if self._socket is not None:
             await self._socket.close()
 
-    async def _connected(self) -> aiohttp.ClientWebSocketResponse:
+    async def _connected(self) -> None:
         """Raises ExporterAway, and what `address` does."""
         async with self._turn:
             if self._socket is not None and not self._socket.closed:
-                return self._socket
+                return
             until_s, reason = self._away
             if self._monotonic_s() < until_s:
                 raise ExporterAway(reason)
@@ -165,7 +165,6 @@ class ExporterConnection:
                 raise ExporterAway(text) from error
             self._socket, self._to_send = socket, []  # a write that was not sent may have lost its lock since
             self._tasks.spawn(self._receive(socket), "exporter's answers")
-            return socket
 
     async def _connect(self, url: str) -> aiohttp.ClientWebSocketResponse:
         url += f"{'&' if '?' in url else '?'}{routes.CLIENT}={self._name}"

@@ -261,7 +261,7 @@ class ExportedFiles:
                 until_s, turn = listing.told(entry, is_watched=found.is_watched)
                 attr = self._places.enter(directory, entry.name, entry.attr, until_s)
                 told.append(Told(attr, entry.attr.ino, until_s, turn))
-            self._told.add(directory, directory.ino, after, found, told, listing)
+            self._told.add(directory, after, found, told, listing)
         return [Entry(entry.name, one.attr) for entry, one in zip(found.entries, told, strict=True)], found.more
 
     def _listed(self, directory: Place, after: bytes, limit: int) -> tuple[list[Entry], bool] | None:

@@ -145,12 +145,10 @@ class ToldNames:
             if not self._listings[key]:
                 del self._listings[key]
 
-    def add(
-        self, directory: Place, ino: InodeId, after: bytes, found: Entries, told: Sequence[Told], listing: Listing
-    ) -> None:
-        """`found`: what is behind the name `after`; `told`: the same. `ino`: the kernel's, of the directory."""
+    def add(self, directory: Place, after: bytes, found: Entries, told: Sequence[Told], listing: Listing) -> None:
+        """`found`: what is behind the name `after`; `told`: the same."""
         key = directory.root, directory.theirs
-        known = self._directories.setdefault(key, _Directory(ino))
+        known = self._directories.setdefault(key, _Directory(directory.ino))
         self._directories.move_to_end(key)
         self._count -= len(known.names)
         names, dropped = [entry.name for entry in found.entries], list[Dropped]()

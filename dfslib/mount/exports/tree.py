@@ -39,7 +39,6 @@ class TreeWithExports:
         """To be made in the event loop, and closed before `vfs` is. `uses_pages`: the kernel may keep contents of
         exports. Not behind libfuse, which cannot drop them, and has one set for all files that have had a path."""
         self._vfs = vfs
-        self._notifier: Notifier | None = None
         self._exports = ExportedFiles(self._address, clock, chance, uses_pages=uses_pages)
         self._roots: dict[InodeId, Place] = {}
         """Directories of the tree that are exports."""
@@ -70,7 +69,6 @@ class TreeWithExports:
     # -------------------------------------------------------------------------------------- names, attributes
 
     def attach(self, notifier: Notifier) -> None:
-        self._notifier = notifier
         self._exports.attach(notifier)
         self._vfs.attach(notifier)
 

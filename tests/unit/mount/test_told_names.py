@@ -29,7 +29,7 @@ class Mount:
             if meanwhile != ():
                 self.told.changed(ROOT, ROOT, meanwhile)
             told = [Told(entry.attr, entry.attr.ino, *listing.told(entry, is_watched=True)) for entry in entries]
-            self.told.add(self.place, ROOT, b"", Entries(entries, False, ROOT, is_watched=True), told, listing)
+            self.told.add(self.place, b"", Entries(entries, False, ROOT, is_watched=True), told, listing)
 
     def knows(self, name: bytes) -> bool:
         return self.told.find(self.place, name) is not None
