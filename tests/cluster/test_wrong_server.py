@@ -18,7 +18,7 @@ from dfslib.cli.main import main
 from dfslib.cli.session import Session
 from dfslib.wire import routes
 from http_client import HttpDataNode, HttpNameNode
-from tests.cluster.real_cluster import ROOT, Cluster, free_ports
+from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports
 
 LONG_S = 3600
 """Nothing here is to be waited for."""
@@ -114,8 +114,9 @@ def test_a_namenode_of_the_version_before(cluster: Cluster) -> None:
         assert not HttpNameNode(url, LONG_S).exists("/f")
 
 
-def test_every_answer_says_who_gives_it(cluster: Cluster) -> None:
+def test_every_answer_says_who_gives_it(make_cluster: MakeCluster) -> None:
     """Also those that no handler of ours has seen."""
+    cluster = make_cluster(1, DFS_BODY_TIMEOUT="1")  # the body of the PUT never comes
     for server, role in ((cluster.namenode, b"namenode/"), (cluster.datanodes[0], b"datanode/")):
         for request in (
             b"GET /healthz HTTP/1.1\r\nHost: x\r\n",
@@ -123,7 +124,7 @@ def test_every_answer_says_who_gives_it(cluster: Cluster) -> None:
             b"BREW / HTTP/1.1\r\nHost: x\r\n",
             b"GET /healthz HTTP/1.1\r\n",
             b"GET /fs/ HTTP/1.1\r\nHost: \r\n",
-            b"PUT /fs/x HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nRange: x\r\n",
+            b"PUT /fs/x HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nRange: x\r\n",
             b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: many\r\n",
             b"no request\r\n",
         ):
