@@ -6,6 +6,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any, Final
 
 from tests.deadline import DEADLINE_S
@@ -27,6 +28,11 @@ def child(command: Any, **named: Any) -> Iterator[subprocess.Popen[Any]]:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(_STOP_S)
             process.kill()
+
+
+def peak_rss(pid: int) -> int:
+    """The most bytes that the process has had in memory: VmHWM of proc(5)."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
 
 
 def hear_signals() -> None:

@@ -275,7 +275,6 @@ def test_an_interrupted_backup_leaves_nothing(make_cluster: MakeCluster, tmp_pat
     out = tmp_path / "out"
     out.mkdir()
     cluster.namenode.pause()
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it, and all they start
     with child([*DFS, "--url", cluster.url, "backup", str(out / "backup")], stderr=subprocess.PIPE) as process:
         wait_until(lambda: any(out.iterdir()) or process.poll() is not None, "the part appears")
         process.send_signal(signal.SIGINT)

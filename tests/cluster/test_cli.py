@@ -291,7 +291,6 @@ def test_an_interrupted_get_leaves_nothing(cluster: Cluster, dfs: Dfs, tmp_path:
     cut = {"op": "truncate", "size": str(8 << 30)}  # zeros for several seconds, whatever the disk does
     requests.post(f"{cluster.url}fs/interrupted", params=cut, timeout=DEADLINE_S).raise_for_status()
     (tmp_path / "out").mkdir()
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it, and all they start
     with child(
         [*DFS, "--url", cluster.url, "get", "/interrupted", str(tmp_path / "out")], stderr=subprocess.PIPE
     ) as process:

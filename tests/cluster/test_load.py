@@ -10,16 +10,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from tests.children import peak_rss
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import Cluster, Server, wait_until
 
 GIB = 1 << 30
 PATTERN = random.Random(1).randbytes(1 << 20)
-
-
-def peak_rss_mib(server: Server) -> float:
-    status = Path(f"/proc/{server.pid}/status").read_text()
-    return int(next(line for line in status.splitlines() if line.startswith("VmHWM")).split()[1]) / 1024
 
 
 def block_files(server: Server) -> set[str]:
@@ -90,9 +86,9 @@ def test_a_gibibyte_in_constant_memory(cluster: Cluster) -> None:
         expected.update(PATTERN)
     assert size == GIB
     assert digest.digest() == expected.digest()
-    assert peak_rss_mib(cluster.namenode) < 250
+    assert peak_rss(cluster.namenode.pid) < 250 << 20
     for datanode in cluster.datanodes:
-        assert peak_rss_mib(datanode) < 250
+        assert peak_rss(datanode.pid) < 250 << 20
     wait_everywhere(cluster)
     assert call(cluster.url, "DELETE", "/fs/gib").status == 204
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.conftest import cluster, make_cluster
+from tests.cluster.exporter import Exporter
 from tests.cluster.real_cluster import Cluster
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount
 
@@ -50,6 +51,15 @@ def mount(make_shared_mount: MakeSharedMount) -> Mount:
 def other_mount(mount: Mount, make_shared_mount: MakeSharedMount) -> Mount:
     """A second mount of the same tree."""
     return make_shared_mount()
+
+
+@pytest.fixture(scope="module")
+def exporter(cluster: Cluster) -> Iterator[Exporter]:
+    """Exports a folder as /alice, to be written."""
+    made = Exporter(cluster, "/alice:rw")
+    made.start()
+    yield made
+    made.stop()
 
 
 @pytest.fixture

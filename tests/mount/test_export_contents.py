@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from tempfile import mkdtemp
 from textwrap import dedent
@@ -11,7 +11,6 @@ from textwrap import dedent
 import pytest
 
 from tests.cluster.exporter import Exporter
-from tests.cluster.real_cluster import Cluster
 from tests.mount.real_mount import MakeSharedMount, run
 
 Play = Callable[[str], None]
@@ -35,14 +34,6 @@ def read(file, at):
 
 fill("f", b"a")
 """
-
-
-@pytest.fixture(scope="module")
-def exporter(cluster: Cluster) -> Iterator[Exporter]:
-    made = Exporter(cluster, "/alice:rw")
-    made.start()
-    yield made
-    made.stop()
 
 
 @pytest.fixture(scope="module", params=["linux", "fusepy", "mfusepy"])

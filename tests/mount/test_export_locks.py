@@ -5,10 +5,10 @@ from __future__ import annotations
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Iterator
 
 import pytest
 
+from tests.children import child
 from tests.cluster.exporter import Exporter
 from tests.cluster.gate import Gate
 from tests.cluster.real_cluster import Cluster, free_ports, wait_until
@@ -17,14 +17,6 @@ from tests.mount.real_mount import MakeMount, Mount, run
 from tests.mount.test_locks import Hold, hold
 
 __all__ = ["hold"]
-
-
-@pytest.fixture(scope="module")
-def exporter(cluster: Cluster) -> Iterator[Exporter]:
-    made = Exporter(cluster, "/alice:rw")
-    made.start()
-    yield made
-    made.stop()
 
 
 INSERT = """
@@ -130,7 +122,7 @@ def test_who_lost_a_lock_writes_nothing_more(cluster: Cluster, mount: Mount, hol
     exporter.start()
     path = mount.path / "carol/f"
     command = [sys.executable, "-c", WRITE, str(path)]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+    with child(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
         assert program.stdin is not None
         assert program.stdout is not None
         assert program.stdout.readline() == "locked\n"

@@ -13,6 +13,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from dfslib.wire.exports import WATCHED_S
+from tests.children import peak_rss
 from tests.cluster.exporter import Exporter
 from tests.cluster.gate import Gate
 from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
@@ -257,10 +258,6 @@ def test_an_owner_that_does_not_answer_is_an_error_and_holds_nothing_else_up(
             owner.kill()
 
 
-def peak_mib(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) >> 10
-
-
 def test_100_000_entries_are_listed_in_bounded_memory(cluster: Cluster, mount: Mount) -> None:
     with TemporaryDirectory(dir="/dev/shm") as root:  # where they are made in a second
         for number in range(100_000):
@@ -268,10 +265,10 @@ def test_100_000_entries_are_listed_in_bounded_memory(cluster: Cluster, mount: M
         owner = Exporter(cluster, "/many", "many", DFS_EXPORT_ROOT=root)
         owner.start()
         try:
-            mount_mib, owner_mib = peak_mib(mount.pid), peak_mib(owner.pid)
+            mount_before, owner_before = peak_rss(mount.pid), peak_rss(owner.pid)
             run(f"ls -U {mount.path}/many | cmp - <(seq -f %06g 0 99999)")
-            assert peak_mib(mount.pid) - mount_mib < 64
-            assert peak_mib(owner.pid) - owner_mib < 48
+            assert peak_rss(mount.pid) - mount_before < 64 << 20
+            assert peak_rss(owner.pid) - owner_before < 48 << 20
         finally:
             owner.stop()
 

@@ -11,6 +11,7 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.runtime.system import CHANCE, CLOCK
+from tests.children import peak_rss
 from tests.cluster.real_cluster import MakeCluster, wait_until
 from tests.mount.real_mount import MakeMount, Mount, run, run_python
 
@@ -22,28 +23,21 @@ PER_NAME = 2048
 """What a mount may keep of a name that the kernel knows, twice over: listed again, the inodes are new ones."""
 
 
-def peak_rss(mount: Mount) -> int:
-    for line in Path(f"/proc/{mount.pid}/status").read_text().splitlines():
-        if line.startswith("VmHWM:"):
-            return int(line.split()[1]) * 1024
-    raise AssertionError("no VmHWM")
-
-
 def test_memory_is_bounded_while_much_is_written_and_read(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
     cluster = make_cluster(1)
     mount = make_mount(cluster.url, "-o", "cache=64")
     run("head -c 600000000 /dev/zero | tr '\\0' x > big", mount.path)
-    assert peak_rss(mount) < 64 * MIB + BESIDE_CACHE
+    assert peak_rss(mount.pid) < 64 * MIB + BESIDE_CACHE
     run("echo 3 > /proc/sys/vm/drop_caches")
     run("cmp big <(head -c 600000000 /dev/zero | tr '\\0' x)", mount.path)
-    assert peak_rss(mount) < 64 * MIB + BESIDE_CACHE
+    assert peak_rss(mount.pid) < 64 * MIB + BESIDE_CACHE
     run_python(
         "import os, random\nf = os.open('scattered', os.O_RDWR | os.O_CREAT)\n"
         "for n in range(20_000): os.pwrite(f, b'x' * 4096, random.randrange(1 << 20) * 4096)\n"
         "os.fsync(f)",
         mount.path,
     )
-    assert peak_rss(mount) < 64 * MIB + BESIDE_CACHE
+    assert peak_rss(mount.pid) < 64 * MIB + BESIDE_CACHE
 
 
 def test_a_directory_of_100000_entries(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
@@ -62,10 +56,10 @@ def test_a_directory_of_100000_entries(make_cluster: MakeCluster, make_mount: Ma
     cluster.namenode.start()
     cluster.wait_alive()
     mount = make_mount(cluster.url, "-o", "cache=32")
-    before = peak_rss(mount)
+    before = peak_rss(mount.pid)
     assert run("ls -f many | wc -l", mount.path) == f"{ENTRIES + 2}\n"
     assert run("find many -size 0 -type f | sort | uniq | wc -l", mount.path) == f"{ENTRIES}\n"
-    assert peak_rss(mount) - before < ENTRIES * PER_NAME
+    assert peak_rss(mount.pid) - before < ENTRIES * PER_NAME
     run_python(
         "import os\nseen = set()\n"
         "for number, entry in enumerate(os.scandir('many')):\n"
