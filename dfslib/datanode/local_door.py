@@ -2,7 +2,7 @@
 
 What is said is in wire/local.py. A descriptor cannot be taken back, and shows all of a block: it is for who shows the
 pass for reading blocks, which a mount that is bound to a directory has not. What is deleted or in quarantine is not
-given any more.
+given any more, and mounts are told of the quarantine.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from dfslib.datanode.store.block_writer import NewBlock
 from dfslib.datanode.store.plain_copy import plain_copy
 from dfslib.datanode.web.relaying import relay_block
 from dfslib.errors import AccessDenied, DfsError, IncompleteBody, InputOutput, InvalidArgument
+from dfslib.model import BlockId
 from dfslib.runtime.audit import audit
 from dfslib.runtime.local_sockets import listening, peer_user
 from dfslib.runtime.logs import event, traceback_of
@@ -51,6 +52,7 @@ class LocalDoor:
     def __init__(self, services: Services) -> None:
         self.services = services
         self._store = services.store
+        self._loop = asyncio.get_running_loop()
         self.tasks = Tasks()
         self._guests: dict[Guest, int] = {}
         """With the user of each."""
@@ -68,11 +70,10 @@ class LocalDoor:
                 except OSError as error:
                     log.info(event("no local socket", folder=folder, reason=error, reads="over HTTP"))
                 else:
-                    loop = asyncio.get_running_loop()
-                    loop.add_reader(listener, self._accept, listener)
+                    self._loop.add_reader(listener, self._accept, listener)
                     stack.push_async_callback(self.tasks.close)
                     stack.callback(self._close)
-                    stack.callback(loop.remove_reader, listener)
+                    stack.callback(self._loop.remove_reader, listener)
             yield
 
     def _close(self) -> None:
@@ -96,6 +97,15 @@ class LocalDoor:
     def left(self, guest: Guest) -> None:
         self._guests.pop(guest, None)
 
+    def withdraw(self, block: BlockId) -> None:
+        """Tell the mounts that this block's file is not to be read any more. For any thread."""
+        if self._guests:
+            self._loop.call_soon_threadsafe(self._withdraw, block)
+
+    def _withdraw(self, block: BlockId) -> None:
+        for guest in list(self._guests):
+            guest.withdraw(block)
+
     def require_pass(self, shown: str) -> None:
         if not self.services.trust.may_read(shown):
             raise AccessDenied("this takes a pass for reading blocks")
@@ -113,7 +123,7 @@ class LocalDoor:
         """As `_do`, in a thread."""
         is_long = isinstance(question, local.Get) and question.plain
         pool = self._copies if is_long else self.services.pool
-        return asyncio.get_running_loop().run_in_executor(pool, self._do, question, is_wanted)
+        return self._loop.run_in_executor(pool, self._do, question, is_wanted)
 
     def _do(self, question: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> int | None:
         """The descriptor that was asked for. Waits for the disk. Raises NotFound, InputOutput, NoSpace,
@@ -168,6 +178,8 @@ class Guest:
         self._connection = connection
         self._loop = asyncio.get_running_loop()
         self._under_way = 0
+        self._hears = False
+        """It has shown its pass, and knows `Withdrawn`."""
 
     def begin(self) -> None:
         self._connection.setblocking(False)
@@ -179,6 +191,10 @@ class Guest:
             self._loop.remove_reader(self._connection)
             self._connection.close()
             self._door.left(self)
+
+    def withdraw(self, block: BlockId) -> None:
+        if self._hears:
+            self._send(local.encode(local.Withdrawn(block)))
 
     def _is_here(self) -> bool:
         return self._connection.fileno() >= 0
@@ -239,6 +255,7 @@ class Guest:
         except AccessDenied as error:
             self._refuse(question, error)
             return
+        self._hears |= isinstance(question, local.Get) and question.hears
         self._begin()
         self._door.begin(question, self._is_here).add_done_callback(partial(self._answer, question))
 

@@ -175,8 +175,11 @@ class DataNode:
             stack.callback(volume.close)
 
             losses = Losses()
+            door: LocalDoor | None = None
 
             def on_finding(block: BlockId, finding: Finding) -> None:
+                if door is not None and finding is not Finding.UNEXPECTED:
+                    door.withdraw(block)  # first: whoever else hears of it finds the mounts told
                 metrics.findings[finding].inc()
                 if finding is not Finding.UNEXPECTED:
                     losses.add(block)
@@ -259,7 +262,8 @@ class DataNode:
                 is_member=self._is_registered,
                 new_boundary=lambda: CHANCE.randbytes(16).hex(),
             )
-            await stack.enter_async_context(LocalDoor(self._running).open_in(settings.local_folder))
+            door = LocalDoor(self._running)
+            await stack.enter_async_context(door.open_in(settings.local_folder))
             yield self._running
 
     def _forget_registration(self) -> None:

@@ -64,11 +64,14 @@ class LocalFiles:
     """`folders`: where datanodes of this host have their sockets. `monotonic`: seconds. For one event loop."""
 
     def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float]) -> None:
-        self.neighbours: Final = Neighbours(folders, self._left)
+        self.neighbours: Final = Neighbours(folders)
+        self.neighbours.on_withdrawal(self._withdrawn)
         self._monotonic = monotonic
         self._files: OrderedDict[BlockId, LocalFile] = OrderedDict()
         """The one used last at the end."""
         self._asked: dict[BlockId, list[Use]] = {}
+        self._unwanted: set[BlockId] = set()
+        """Those of `_asked` that were withdrawn meanwhile."""
         self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="local disk")
         self._done: deque[tuple[LocalFile, Callable[[Any], None], Any]] = deque()
         """By threads."""
@@ -104,7 +107,7 @@ class LocalFiles:
 
     def _opened(self, block: BlockId, node: NodeId, opening: asyncio.Future[OpenBlock | None]) -> None:
         opened = None if opening.cancelled() else opening.result()
-        if opened is not None and self.neighbours.nearest([node]) is None:  # it has left meanwhile
+        if opened is not None and (block in self._unwanted or self.neighbours.nearest([node]) is None):
             opened.close()
             opened = None
         if opened is None:
@@ -116,6 +119,7 @@ class LocalFiles:
         self._tell(block, file)
 
     def _tell(self, block: BlockId, file: LocalFile | None) -> None:
+        self._unwanted.discard(block)
         for use in self._asked.pop(block, ()):
             use(file)
 
@@ -157,9 +161,11 @@ class LocalFiles:
         file.is_kept = False
         file.close_if_unused()
 
-    def _left(self, node: NodeId) -> None:
-        """Its volume may be about to be taken off, which open files would forbid."""
-        for file in [file for file in self._files.values() if file.node == node]:
+    def _withdrawn(self, node: NodeId, block: BlockId | None) -> None:
+        """Where it is all of them, the volume may be about to be taken off, which open files would forbid."""
+        if block is not None and block in self._asked:
+            self._unwanted.add(block)
+        for file in [file for one, file in self._files.items() if file.node == node and block in (one, None)]:
             self.drop(file)
 
     def tick(self) -> None:

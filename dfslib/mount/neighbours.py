@@ -37,25 +37,33 @@ Given = Callable[[int | DfsError], None]
 """Is given the descriptor of a block's file, which is its own from then on, or why there is none."""
 Stored = Callable[[GrantedBody | DfsError], None]
 """Is told what became of a new block."""
+Withdrawal = Callable[[NodeId, BlockId | None], None]
+"""Is told that a datanode's file of a block is not to be read any more; None: all of its files, since it is drained or
+has gone."""
 
 
 class Neighbours:
-    """`left` is told of each that has gone."""
-
-    def __init__(self, folders: Sequence[Path], left: Callable[[NodeId], None]) -> None:
+    def __init__(self, folders: Sequence[Path]) -> None:
         self._folders = folders
-        self._left = left
+        self._listeners: list[Withdrawal] = []
+        self._drained: set[NodeId] = set()
         self._known: dict[NodeId, str] = {}
         """All datanodes, with the passes for reading their blocks."""
         self._connections: dict[tuple[Path, str], _Connection] = {}
         self._here: dict[NodeId, _Connection] = {}
 
+    def on_withdrawal(self, listener: Withdrawal) -> None:
+        self._listeners.append(listener)
+
     def use(self, nodes: Sequence[Node]) -> None:
         """The datanodes that there are now, on any host."""
         self._known = {node.id: node.reading for node in nodes}
+        self._drained = {node.id for node in nodes if node.drained}
         for node, connection in list(self._here.items()):
             if node not in self._known:
                 connection.close()
+            elif node in self._drained:  # the connection stays, for blocks that are on their way
+                self._withdrawn(connection, None)
         self.look()
 
     def look(self) -> None:
@@ -68,24 +76,29 @@ class Neighbours:
                     except OSError as error:
                         log.debug(event("datanode of this host not reached", folder=folder, node=name, reason=error))
                         continue
-                    self._connections[folder, name] = _Connection(connected, self._introduced, self._ended)
+                    self._connections[folder, name] = _Connection(
+                        connected, self._introduced, self._withdrawn, self._ended
+                    )
 
     def nearest(self, holders: Sequence[NodeId]) -> NodeId | None:
-        """One of them that is here, and answers."""
+        """One of them that is here, answers, and is not drained."""
         for node in holders if self._here else ():
-            if (connection := self._here.get(node)) is not None and not connection.is_silent:
+            connection = self._here.get(node)
+            if connection is not None and not connection.is_silent and node not in self._drained:
                 return node
         return None
 
     def ask(self, node: NodeId, block: BlockId, given: Given) -> None:
         """`given` is called later, and once."""
-        self._here[node].ask(partial(local.Get, block=block, reading=self._known[node]), given)
+        self._here[node].ask(self._get(node, block), given)
 
     def copy(self, node: NodeId, blocks: Sequence[local.WholeBlock], given: Given) -> None:
         """As `ask`, for a file that has the bytes of these, one behind the other, and nothing else."""
         first, *behind = blocks
-        question = partial(local.Get, block=first.block, reading=self._known[node], plain=first.size, behind=behind)
-        self._here[node].ask(question, given, _COPY_S)
+        self._here[node].ask(partial(self._get(node, first.block), plain=first.size, behind=behind), given, _COPY_S)
+
+    def _get(self, node: NodeId, block: BlockId) -> partial[local.Get]:
+        return partial(local.Get, block=block, reading=self._known[node], hears=True)
 
     def put(self, node: NodeId, question: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
         """Have a block stored that is in `memory`, a descriptor. `stored` is called later, and once, however long that
@@ -108,12 +121,15 @@ class Neighbours:
         self._here[node] = connection
         log.info(event("reads blocks from the disk", node=node))
 
+    def _withdrawn(self, connection: _Connection, block: BlockId | None) -> None:
+        for node in [node for node, one in self._here.items() if one is connection]:
+            for listener in self._listeners:
+                listener(node, block)
+
     def _ended(self, connection: _Connection) -> None:
+        self._withdrawn(connection, None)
         self._connections = {place: one for place, one in self._connections.items() if one is not connection}
-        for node, one in list(self._here.items()):
-            if one is connection:
-                del self._here[node]
-                self._left(node)
+        self._here = {node: one for node, one in self._here.items() if one is not connection}
 
 
 class _Connection:
@@ -121,10 +137,12 @@ class _Connection:
         self,
         connected: socket.socket,
         introduced: Callable[[_Connection, NodeId], None],
+        withdrawn: Callable[[_Connection, BlockId], None],
         ended: Callable[[_Connection], None],
     ) -> None:
         self._socket = connected
         self._introduced = introduced
+        self._withdrawn = withdrawn
         self._ended = ended
         self._numbers = count(1)
         self._asked: dict[int, tuple[Given, asyncio.TimerHandle]] = {}
@@ -190,6 +208,9 @@ class _Connection:
     def _take(self, said: local.FromDatanode, descriptors: list[int]) -> None:
         if isinstance(said, local.Here):
             self._introduced(self, said.node)
+            return
+        if isinstance(said, local.Withdrawn):
+            self._withdrawn(self, said.block)
             return
         if (stored := self._stores.pop(said.number, None)) is not None:
             if isinstance(said, local.Stored):

@@ -7,6 +7,9 @@ is done for those that are opened more than once, and no program waits for it: u
 The kernel has rules (fs/fuse/iomode.c), and answers EIO where they are broken: while a file is open in this way, it is
 opened in no other, and with no other bytes; and while it is open in another way, not in this one. So each open of a
 file comes by here, and counts until the kernel has released it.
+
+A copy is withdrawn with any of its blocks: it may share their place on the disk, and their rot. Where programs still
+have it open, the next ones get it with FOPEN_DIRECT_IO, so that their reads come here; mmap(2) alone shows the copy.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InUse, NotPermitted, ReadOnly
-from dfslib.model import InodeId, NodeId
+from dfslib.model import BlockId, InodeId, NodeId
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Backings, Handle, Opened
 from dfslib.mount.kernel_cache import KernelCache
@@ -51,13 +54,26 @@ class FileVersion(NamedTuple):
     version: int
 
 
+class Source:
+    """The blocks of a datanode that a copy is made of."""
+
+    def __init__(self, node: NodeId, blocks: list[WholeBlock]) -> None:
+        self.node = node
+        self.blocks = blocks
+        self.is_withdrawn = False
+
+    def withdraw(self, node: NodeId, block: BlockId | None) -> None:
+        """As neighbours.Withdrawal."""
+        self.is_withdrawn |= node == self.node and any(block in (one.block, None) for one in self.blocks)
+
+
 class Copy:
     """`number`: the kernel's. `handles`: by whom it is open."""
 
-    def __init__(self, content: FileVersion, size: int, node: NodeId, number: int, now_s: float) -> None:
+    def __init__(self, content: FileVersion, size: int, source: Source, number: int, now_s: float) -> None:
         self.content = content
         self.size = size
-        self.node = node
+        self.source = source
         self.number = number
         self.used_s = now_s
         self.handles: set[OpenFile] = set()
@@ -87,6 +103,9 @@ class Passthrough:
         """Opened once, the last one at the end."""
         self._asked: FileVersion | None = None
         """Being copied; one at a time."""
+        self._source: Source | None = None
+        """Of that one, once the datanode is asked."""
+        local.neighbours.on_withdrawal(self._withdrawn)
 
     def attach(self, backings: Backings | None) -> None:
         self._backings = backings
@@ -113,19 +132,19 @@ class Passthrough:
         NotPermitted, and then it is not open."""
         handle = self._files.get(number)
         try:
-            backing = self._open(handle, flags)
+            copy = self._open(handle, flags)
         except (InUse, NotPermitted):
             self._files.release(number)
             raise
-        if not backing:
+        if copy is None:
             return Opened(number, keep_cache=self._kernel.opened(handle.file.ino, handle.file.attr.version))
         self._files.accesses.note(handle)  # nobody tells when it is read
         # The disk may have its own rules for O_DIRECT: such reads come here.
-        return Opened(number, direct=bool(flags & os.O_DIRECT), backing=backing)
+        return Opened(number, direct=bool(flags & os.O_DIRECT) or copy.source.is_withdrawn, backing=copy.number)
 
-    def _open(self, handle: OpenFile, flags: int) -> int:
-        """What the kernel is to read in place of a file: see `Opened.backing`. Raises InUse where it would refuse, and
-        NotPermitted as open(2)."""
+    def _open(self, handle: OpenFile, flags: int) -> Copy | None:
+        """What the kernel is to read in place of a file. Raises InUse where it would refuse, and NotPermitted as
+        open(2)."""
         file, is_writer = handle.file, writes(flags)
         if is_writer and file.attr.immutable:
             raise NotPermitted
@@ -135,13 +154,13 @@ class Passthrough:
             if is_writer or copy.content != content:
                 raise InUse(_IN_USE)
         elif is_writer or not (self.unchanging or file.attr.immutable) or not file.fresh or len(file.handles) > 1:
-            return 0
+            return None
         elif copy is None or copy.content != content:
             self._want(file, content)
-            return 0
+            return None
         copy.handles.add(handle)
         copy.used_s = self._monotonic()
-        return copy.number
+        return copy
 
     def released(self, number: Handle) -> None:
         """By the kernel. To be told before it is closed."""
@@ -150,6 +169,16 @@ class Passthrough:
         if copy is not None and handle in copy.handles:
             copy.handles.remove(handle)
             copy.used_s = self._monotonic()
+            if copy.source.is_withdrawn and not copy.handles:
+                self._drop(copy)
+
+    def _withdrawn(self, node: NodeId, block: BlockId | None) -> None:
+        if self._source is not None:
+            self._source.withdraw(node, block)
+        for copy in list(self._copies.values()):
+            copy.source.withdraw(node, block)
+            if copy.source.is_withdrawn and not copy.handles:
+                self._drop(copy)
 
     def changed(self, ino: InodeId) -> None:
         """The file's content, by others: what nobody has open any more is of no use."""
@@ -161,8 +190,7 @@ class Passthrough:
         """To be called each second or so."""
         old_s = self._monotonic() - _UNUSED_S
         for copy in list(self._copies.values()):
-            has_left = self._local.neighbours.nearest([copy.node]) is None  # and its volume may have to be taken off
-            if not copy.handles and (has_left or copy.used_s < old_s):
+            if not copy.handles and copy.used_s < old_s:
                 self._drop(copy)
 
     def _want(self, file: File, content: FileVersion) -> None:
@@ -192,9 +220,10 @@ class Passthrough:
             if found is None:
                 self._asked = None
         if found is not None:
-            self._local.neighbours.copy(*found, partial(self._given, content, size, found[0]))
+            self._source = found
+            self._local.neighbours.copy(found.node, found.blocks, partial(self._given, content, size, found))
 
-    async def _find(self, content: FileVersion, size: int) -> tuple[NodeId, list[WholeBlock]] | None:
+    async def _find(self, content: FileVersion, size: int) -> Source | None:
         """The blocks whose bytes are those of the file, in order, where a datanode of this host has all of them."""
         blocks: list[WholeBlock] = []
         holders: set[NodeId] = set()
@@ -220,22 +249,22 @@ class Passthrough:
                 blocks.append(WholeBlock(extent.block, extent.length))
             position = extent.end
         node = self._local.neighbours.nearest(sorted(holders))
-        return None if node is None else (node, blocks)
+        return None if node is None else Source(node, blocks)
 
-    def _given(self, content: FileVersion, size: int, node: NodeId, descriptor: int | DfsError) -> None:
-        self._asked = None
+    def _given(self, content: FileVersion, size: int, source: Source, descriptor: int | DfsError) -> None:
+        self._asked = self._source = None
         if isinstance(descriptor, DfsError):
             log.debug(event("no copy for the kernel", inode=content.ino, reason=descriptor))
             return
         try:
             if os.fstat(descriptor).st_size == size:  # else a datanode of before has given something else
-                self._add(content, size, node, descriptor)
+                self._add(content, size, source, descriptor)
         finally:
             os.close(descriptor)
 
-    def _add(self, content: FileVersion, size: int, node: NodeId, descriptor: int) -> None:
+    def _add(self, content: FileVersion, size: int, source: Source, descriptor: int) -> None:
         old = self._copies.get(content.ino)
-        if self._backings is None or (old is not None and old.handles):
+        if self._backings is None or source.is_withdrawn or (old is not None and old.handles):
             return
         if old is not None:
             self._drop(old)
@@ -245,7 +274,7 @@ class Passthrough:
             log.info(event("the kernel reads no files itself", reason=error))
             self._is_refused = True
             return
-        self._copies[content.ino] = Copy(content, size, node, number, self._monotonic())
+        self._copies[content.ino] = Copy(content, size, source, number, self._monotonic())
         log.info(event("the kernel reads a file itself", inode=content.ino))
 
     def _drop(self, copy: Copy) -> None:

@@ -6,6 +6,7 @@
       │ ◄──── Given(number), with the block's file    │   in any order
       │       or Refused(number, ...)                 │
       │ Suspect(block, start, end) ─────────────────► │   without an answer
+      │ ◄─────────────────────────── Withdrawn(block) │   at any time, to who `hears` it
       │ Put(number, grant), with a block's bytes ───► │
       │ ◄──────────────────── Stored(number) / Refused│
 
@@ -47,13 +48,15 @@ class WholeBlock(msgspec.Struct, frozen=True, array_like=True):
 class Get(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """`reading`: the pass for blocks, as with requests over HTTP. `plain`: where that is not 0, a copy is asked for, of
     a block of so many bytes, with nothing behind them but the bytes of `behind`, in their order. Datanodes of before
-    give the block's own file, or a copy of the first block alone: its length tells."""
+    give the block's own file, or a copy of the first block alone: its length tells. `hears`: the mount knows
+    `Withdrawn`."""
 
     number: _Number
     block: _Block
     reading: _Shown = ""
     plain: _Position = 0
     behind: Annotated[list[WholeBlock], msgspec.Meta(max_length=BLOCKS_MAX - 1)] = []
+    hears: bool = False
 
 
 class Suspect(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -104,7 +107,14 @@ class Stored(msgspec.Struct, frozen=True, array_like=True, tag=4):
     granted: GrantedBody
 
 
-FromDatanode = Here | Given | Refused | Stored
+class Withdrawn(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """The block's file is in quarantine, or has vanished: no program is to be given it any more, nor a copy of it. This
+    may overtake the answer to a `Get`."""
+
+    block: _Block
+
+
+FromDatanode = Here | Given | Refused | Stored | Withdrawn
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_from_mount: Final = msgspec.msgpack.Decoder(FromMount).decode

@@ -116,11 +116,13 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
 
 class Node(msgspec.Struct, frozen=True, array_like=True):
     """A datanode that can be read from: where clients reach it. `reading`: the pass that is to be shown there, for all
-    blocks; a mount that is bound to a directory has none."""
+    blocks; a mount that is bound to a directory has none. `drained`: it is to be taken away, and a mount of its host
+    leaves its disk alone."""
 
     id: NodeId
     public_url: str
     reading: str = ""
+    drained: bool = False
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):

@@ -138,6 +138,10 @@ class Server:
         assert self.process is not None
         self.process.send_signal(signal.SIGCONT)
 
+    def metric(self, name: str) -> float:
+        lines = requests.get(f"{self.url}/metrics", timeout=DEADLINE_S).text.splitlines()
+        return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
+
     def running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 

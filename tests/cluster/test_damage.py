@@ -45,11 +45,6 @@ def is_good(path: Path | None) -> bool:
         return False
 
 
-def metric(server: Server, name: str) -> float:
-    lines = call(server.url, "GET", "/metrics").body.decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
-
-
 def read_at(cluster: Cluster, server: Server) -> bytes:
     location = call(cluster.url, "GET", "/fs/file?redirect=false").json()["location"]
     return call(server.url, "GET", "/" + location.split("/", 3)[3]).body
@@ -67,7 +62,7 @@ def test_the_next_read_is_right_and_the_copy_comes_back(make_cluster: MakeCluste
     DAMAGES[damage](path)
     assert read_at(cluster, victim) == DATA
     name = "missing" if damage == "deleted" else "bad"
-    assert metric(victim, f"dfs_datanode_{name}_blocks_total") == 1
+    assert victim.metric(f"dfs_datanode_{name}_blocks_total") == 1
     wait_until(lambda: is_good(block_file(victim)), "a good copy is back")
     wait_until(lambda: call(cluster.url, "GET", "/cluster/fsck").json()["healthy"], "the namenode knows")
     assert read_at(cluster, victim) == DATA

@@ -36,11 +36,6 @@ def block_file(server: Server) -> Path:
     return found
 
 
-def metric(server: Server, name: str) -> float:
-    lines = call(server.url, "GET", "/metrics").body.decode().splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(f"dfs_datanode_{name} "))
-
-
 def is_good(server: Server) -> bool:
     return [path.read_bytes()[: len(DATA)] for path in root(server).glob("blocks/*/*")] == [DATA]
 
@@ -55,23 +50,23 @@ def test_what_nobody_reads_is_found_and_replaced(scrubbed: Cluster) -> None:
         file.seek(1_000_000)
         file.write(bytes([byte[0] ^ 1]))
     block_file(deleted).unlink()
-    wait_until(lambda: metric(flipped, "scrub_bad_total") == 1, "the changed byte is found")
-    wait_until(lambda: metric(deleted, "missing_blocks_total") == 1, "the deleted file is missed")
+    wait_until(lambda: flipped.metric("dfs_datanode_scrub_bad_total") == 1, "the changed byte is found")
+    wait_until(lambda: deleted.metric("dfs_datanode_missing_blocks_total") == 1, "the deleted file is missed")
     wait_until(lambda: is_good(flipped) and is_good(deleted), "good copies are back")
     scrubbed.wait_healthy()
     assert [p.name.split(".")[0] for p in (root(flipped) / "quarantine").iterdir()] == [path.name]
-    assert metric(flipped, "bad_blocks_total") == 1
-    assert metric(good, "bad_blocks_total") == metric(good, "missing_blocks_total") == 0
-    before = metric(good, "scrub_finished_timestamp_seconds")
-    wait_until(lambda: metric(good, "scrub_finished_timestamp_seconds") > before, "it goes on")
-    assert metric(good, "scrubbed_bytes_total") >= len(DATA)
+    assert flipped.metric("dfs_datanode_bad_blocks_total") == 1
+    assert good.metric("dfs_datanode_bad_blocks_total") == good.metric("dfs_datanode_missing_blocks_total") == 0
+    before = good.metric("dfs_datanode_scrub_finished_timestamp_seconds")
+    wait_until(lambda: good.metric("dfs_datanode_scrub_finished_timestamp_seconds") > before, "it goes on")
+    assert good.metric("dfs_datanode_scrubbed_bytes_total") >= len(DATA)
 
 
 def test_a_restart_does_not_begin_anew(scrubbed: Cluster) -> None:
     server = scrubbed.datanodes[0]
-    wait_until(lambda: metric(server, "scrub_finished_timestamp_seconds") > 0, "a pass")
+    wait_until(lambda: server.metric("dfs_datanode_scrub_finished_timestamp_seconds") > 0, "a pass")
     assert server.stop() == 0
     server.env["DFS_SCRUB_EVERY"] = "1e6"
     server.start()
     scrubbed.wait_alive(3)
-    assert metric(server, "scrub_finished_timestamp_seconds") > 0
+    assert server.metric("dfs_datanode_scrub_finished_timestamp_seconds") > 0

@@ -31,14 +31,17 @@ class Mount:
         self.process: subprocess.Popen[bytes] | None = None
         self.sockets = str(LOCAL_SOCKETS)
         """Where it looks for datanodes of this host; "off": nowhere."""
+        self.command_prefix: list[str] = []
+        """What the process is started through."""
 
     def start(self) -> None:
         if not self.mounted:
             self.path.mkdir(exist_ok=True)
         before = self._times_mounted()
+        command = [sys.executable, str(ROOT / "dfs.py"), "-f", *self.arguments, str(self.path), self.url]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                [sys.executable, str(ROOT / "dfs.py"), "-f", *self.arguments, str(self.path), self.url],
+                [*self.command_prefix, *command],
                 stdout=log,
                 stderr=log,
                 cwd=ROOT,
@@ -59,6 +62,11 @@ class Mount:
     def pid(self) -> int:
         assert self.process is not None
         return self.process.pid
+
+    def bytes_given(self) -> int:
+        """All that its process has written: most of it is what programs have read."""
+        counts = dict(line.split(": ") for line in Path(f"/proc/{self.pid}/io").read_text().splitlines())
+        return int(counts["wchar"])
 
     def stop(self) -> int:
         """As an operator does it (SIGTERM); the exit status."""

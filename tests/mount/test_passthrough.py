@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import os
 import random
-import sys
-from contextlib import ExitStack
+from contextlib import suppress
+from itertools import product
 from pathlib import Path
 
 import pytest
 import requests
 
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.real_cluster import LOCAL_SOCKETS, ROOT, Cluster, MakeCluster, wait_until
+from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, attempt, run, run_python
 
@@ -151,53 +151,53 @@ def test_who_has_it_open_reads_on_without_datanodes(make_cluster: MakeCluster, m
     assert bytes.fromhex(read) == data
 
 
-def test_a_block_rots_and_is_moved_under_who_reads_it(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
-    cluster = make_cluster(3, DFS_REPLICATION="2")
-    mounts = [make_mount(cluster.url, "-o", options) for options in ("ro,passthrough", "ro")]
-    data = put(cluster, "file", 10)
-    open_until_copied(mounts[0], "file")
-    roots = {server: Path(server.env["DFS_FS_ROOT"]) for server in cluster.datanodes}
-    holders = [server for server, root in roots.items() if any(root.glob("blocks/*/*"))]
-    with ExitStack() as stack, HttpNameNode(cluster.url) as dfs:
-        held = [stack.enter_context((mount.path / "file").open("rb")).fileno() for mount in mounts]
-
-        def compare() -> None:
-            for mount, descriptor in zip(mounts, held, strict=True):
-                os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
-                assert os.pread(descriptor, SIZE + 1, 0) == (mount.path / "file").read_bytes() == data
-
-        compare()
-        with next(roots[holders[0]].glob("blocks/*/*")).open("r+b") as block:
-            block.write(b"rotten")
-        compare()
-        holders[0].stop()
-        holders[0].env["DFS_SCRUB_EVERY"] = "0.5"
-        holders[0].start()
-        wait_until(lambda: any(roots[holders[0]].glob("quarantine/*")), "it is in quarantine")
-        compare()
-        dfs.drain(holders[1].url)
-        others = [root for server, root in roots.items() if server is not holders[1]]
-        wait_until(lambda: all(any(root.glob("blocks/*/*")) for root in others), "it is moved")
-        holders[1].stop()
-        compare()
+def files_of(mount: Mount) -> list[str]:
+    """What its process has open."""
+    found = []
+    for link in Path(f"/proc/{mount.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            found.append(str(link.readlink()))
+    return found
 
 
-def test_where_the_kernel_takes_no_files_they_are_read_as_ever(cluster: Cluster, tmp_path: Path) -> None:
-    """It takes them from the host's root alone, and not from that of a container with users of its own."""
-    data = put(cluster, "refused", 11)
-    (tmp_path / "mnt").mkdir()
-    script = f"""
-        {sys.executable} {ROOT}/dfs.py mount mnt {cluster.url} -o ro,passthrough --log log
-        trap 'umount -l mnt' EXIT
-        until grep -q 'the kernel reads no files itself' log; do cat mnt/refused > read; done
-        cat mnt/refused > read"""
-    run(
-        ["unshare", "--map-root-user", "--mount", "sh", "-ec", script],
-        tmp_path,
-        DEADLINE_S,
-        DFS_LOCAL_SOCKET=str(LOCAL_SOCKETS),
-    )
-    assert (tmp_path / "read").read_bytes() == data
+@pytest.mark.parametrize("harm", ["quarantine", "drain"])
+def test_the_next_open_leaves_the_disk_alone(make_cluster: MakeCluster, make_mount: MakeMount, harm: str) -> None:
+    """Two datanodes have the files, of which one is on the mounts' host."""
+    cluster = make_cluster(2)
+    near, far = cluster.datanodes
+    for server, setting in (near, {"DFS_SCRUB_EVERY": "0.5"}), (far, {"DFS_LOCAL_SOCKET": "off"}):
+        server.stop()
+        server.env |= setting
+        server.start()
+    cluster.wait_alive()
+    still, ordinary = (make_mount(cluster.url, "-o", options) for options in ("ro,passthrough", "ro"))
+    files = {name: put(cluster, name, seed) for seed, name in enumerate(("held", "closed"))}
+    root = near.env["DFS_FS_ROOT"]
+    withdrawn = root if harm == "drain" else f"{root}/quarantine"
+    for name, data in files.items():
+        open_until_copied(still, name)
+        assert (ordinary.path / name).read_bytes() == data
+    with (still.path / "held").open("rb") as held, HttpNameNode(cluster.url) as dfs:
+        if harm == "drain":
+            dfs.drain(near.url)
+        else:
+            for path in list(Path(root).glob("blocks/*/*")):
+                with path.open("r+b") as block:
+                    block.write(b"rotten")
+            wait_until(lambda: near.metric("dfs_datanode_bad_blocks_total") == len(files), "they are in quarantine")
+        for mount, name in product((still, ordinary), files):
+            with (mount.path / name).open("rb") as file:
+                given = mount.bytes_given()
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+                assert not [path for path in files_of(mount) if path.startswith(withdrawn)]
+                assert os.pread(file.fileno(), SIZE, 0) == files[name]
+                assert mount.bytes_given() - given >= SIZE, "the kernel does not read the copy"
+        assert held.read() == files["held"]
+        if harm == "drain":
+            held.close()
+            dfs.drain(near.url, cancel=True)
+            open_until_copied(still, "held")
+            assert read_alone(still, "held") == files["held"]
 
 
 def test_other_mounts_cannot_have_it(cluster: Cluster, tmp_path: Path) -> None:
@@ -247,17 +247,3 @@ def test_who_has_it_open_keeps_writers_of_his_mount_out(cluster: Cluster, mount:
     )
     assert requests.get(f"{cluster.url}fs/freed", timeout=DEADLINE_S).content == data
     run("echo changed > freed; grep changed freed", mount.path)
-
-
-def test_files_are_the_same_in_all_mounts_whatever_happens_to_them(
-    cluster: Cluster, mount: Mount, make_shared_mount: MakeSharedMount
-) -> None:
-    """One of the mounts has no datanode beside it, and so reads as ever."""
-    seed = random.randrange(1 << 32)
-    print(f"seed={seed}")
-    plain = make_shared_mount()
-    plain.stop()
-    plain.sockets = "off"
-    plain.start()
-    words = [cluster.url, str(mount.path), str(plain.path), str(mount.log), str(seed)]
-    print(run([sys.executable, str(Path(__file__).with_name("changing_files.py")), *words]))

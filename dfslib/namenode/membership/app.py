@@ -55,8 +55,11 @@ class ClusterRoutes:
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
         on_joined: Callable[[NodeId], None],
+        on_drain: Callable[[], None],
     ) -> None:
-        """`on_joined` is told of datanodes that come anew: what was known of their state may not hold."""
+        """`on_joined` is told of datanodes that come anew: what was known of their state may not hold. `on_drain` is
+        called when a drain has begun or was taken back, before that is answered."""
+        self._on_drain = on_drain
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
@@ -110,6 +113,7 @@ class ClusterRoutes:
         node = self._registry.drain(self._named(params), not params.flag("cancel"))
         record = node.record()
         await self._engine.transact(lambda txn: holders.drain_node(txn, record))
+        self._on_drain()
         self._repair.changed()
         log.info(event("datanode drained" if node.drained else "drain taken back", node=node.id, url=node.url))
         return answer_json(self._status.cluster())

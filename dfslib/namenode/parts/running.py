@@ -78,6 +78,7 @@ class Running:
             monotonic_s,
             wall_ns,
             joined,
+            files.sessions.tell_nodes,
         )
         self.exporters: Final = ExporterRoutes(
             engine,

@@ -177,6 +177,10 @@ class Sessions:
             await self._finish(session)
         self.unsure_opens.forget_told()
         self._settle()
+        self.tell_nodes()
+
+    def tell_nodes(self) -> None:
+        """Tell all sessions where the datanodes are other than they were."""
         if (nodes := self.nodes()) != self._nodes:
             self._nodes = nodes
             for session in self._sessions.values():
@@ -195,7 +199,8 @@ class Sessions:
 
     def nodes(self) -> list[Node]:
         """The datanodes that can be read from, as clients reach them."""
-        return [Node(node.id, node.public_url, self._reading()) for node in self._registry.readable(self._monotonic())]
+        readable = self._registry.readable(self._monotonic())
+        return [Node(node.id, node.public_url, self._reading(), node.drained) for node in readable]
 
     # --------------------------------------------------------------------------------------------- open files
 
@@ -251,7 +256,7 @@ class Sessions:
 
 def seen_by(who: Principal, nodes: list[Node]) -> list[Node]:
     """Who is bound to a directory gets a pass for each part of a block that he may read, and none for all."""
-    return [Node(node.id, node.public_url) for node in nodes] if who.is_bound else nodes
+    return [Node(node.id, node.public_url, drained=node.drained) for node in nodes] if who.is_bound else nodes
 
 
 def _forget(session_id: str, txn: Txn) -> None:

@@ -225,6 +225,44 @@ def test_a_disk_that_hangs_is_left_alone_until_it_answers(
     run(test())
 
 
+def test_a_file_is_closed_when_somebody_else_finds_it_bad(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with host(tmp_path) as (made, here):
+            assert await here.read(0, 10) == DATA[:10]
+            assert await here.read(0, 5, SMALL) == OTHER
+            with made.path(BLOCK).open("r+b") as file:
+                os.pwrite(file.fileno(), b"rotten", 1_000_000)
+            with local_sockets.connect(tmp_path / "sockets", here.holders[0]) as older:
+                older.send(local.encode(local.Suspect(BLOCK, 0, len(DATA))))
+                await until(lambda: here.blocks.find(BLOCK, 0, 10) is None)
+                assert isinstance(local.decode_from_datanode(older.recv(local.PACKET_MAX)), local.Here)
+                with pytest.raises(BlockingIOError):  # who has not said that he hears of it is told nothing
+                    older.recv(local.PACKET_MAX)
+            assert await here.read(0, 10) is None
+            assert here.blocks.find(SMALL, 0, 5) == OTHER
+
+    run(test())
+
+
+def test_a_file_that_is_withdrawn_on_its_way_is_not_read(tmp_path: Path, liar: socket.socket) -> None:
+    async def test() -> None:
+        here = Here(tmp_path / "sockets", "liar")
+        with liar.accept()[0] as connection:
+            connection.send(local.encode(local.Here(NodeId("liar"))))
+            await here.connected()
+            reading = asyncio.create_task(here.read(0, 10))
+            question = local.decode_from_mount(await asyncio.to_thread(connection.recv, local.PACKET_MAX))
+            assert isinstance(question, local.Get)
+            connection.send(local.encode(local.Withdrawn(BLOCK)))
+            descriptor = block_file(tmp_path, BLOCK, DATA)
+            socket.send_fds(connection, [local.encode(local.Given(question.number))], [descriptor])
+            os.close(descriptor)
+            assert await reading is None
+            here.blocks.close()
+
+    run(test())
+
+
 def test_nothing_is_read_here_once_the_datanode_has_gone(tmp_path: Path) -> None:
     async def test() -> None:
         async with contextlib.AsyncExitStack() as stack:
