@@ -18,7 +18,7 @@ from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.short_reads import PendingRead
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.reads import BlockRange
-from dfslib.wire.session import Grant, Node
+from dfslib.wire.session import NEAR_MAX, Grant, Node
 
 log = logging.getLogger("dfs.datanodes")
 
@@ -238,6 +238,10 @@ class Datanodes:
         if (part := self._parts.find(block)) is None:
             raise NotFound("nobody remembers this part of a block")
         return await self._client.read_part(url, part.path, part.shown, start, end)
+
+    def near(self) -> list[NodeId]:
+        """Those of this host that take blocks as memory."""
+        return [] if self._local is None else self._local.near()[:NEAR_MAX]
 
     async def put(self, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         """Store a block on the grant's targets by way of one of them. Raises NoSpace, Unavailable and what else

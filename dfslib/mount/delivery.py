@@ -7,16 +7,15 @@ never when that one was lost. What fails for a reason that may pass is tried aga
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-from collections.abc import Coroutine, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from dfslib.errors import BlockGone, ChecksumMismatch, ConditionFailed, DfsError, InputOutput, LockLost, SessionLost
-from dfslib.model import BlockId, BlockRef, Extent, InodeId, NodeId, parse_block
+from dfslib.model import BlockRef, Extent, InodeId, NodeId, parse_block
 from dfslib.mount.batch import Batch
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.file import File
+from dfslib.mount.grants import Grants
 from dfslib.mount.session import Session
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -25,8 +24,6 @@ from dfslib.wire.features import LOST_REQUESTS
 
 log = logging.getLogger("dfs.writer")
 
-_UPLOADS: Final = 2
-"""Of one file at a time: while one is committed, the next is on its way."""
 _RETRY_FIRST_S: Final = 0.1
 _RETRY_MOST_S: Final = 5.0
 _KNOWN_S: Final = 570.0
@@ -79,8 +76,7 @@ class Delivery:
         self._clock = clock
         self._session = session
         self._datanodes = datanodes
-        self._uploads = asyncio.Semaphore(_UPLOADS)
-        self._abandoning: set[asyncio.Task[None]] = set()
+        self._grants = Grants(file.ino, session, datanodes)
         self.last_error: DfsError | None = None
         """Why something is still not written."""
 
@@ -116,18 +112,14 @@ class Delivery:
         return answer
 
     async def close(self) -> None:
-        """What is not given up yet goes with the session."""
-        for task in self._abandoning:
-            task.cancel()
-        await asyncio.gather(*self._abandoning, return_exceptions=True)
+        await self._grants.close()
 
     async def _try(self, batch: Batch, before: asyncio.Future[DfsError | None] | None) -> Delivered:
         stored: Stored | None = None
         committed = False
         try:
             if not batch.fits_inline:
-                async with self._uploads:
-                    stored = await self._store(batch)
+                stored = await self._store(batch)
             if before is not None:
                 await asyncio.wait([before])  # not the future itself: cancelled here, it would be for all
                 if (lost := before.result()) is not None:
@@ -137,56 +129,17 @@ class Delivery:
             return Delivered(answer, stored)
         finally:
             if stored is not None and not committed:
-                self._abandon(stored.ref.block)
+                self._grants.abandon(stored.ref.block)
 
     async def _store(self, batch: Batch) -> Stored:
         """Bring the bytes to the datanodes, as one block. Raises what may pass, and NoSpace."""
-        grant = await self._allocate()
-        taken = False
-        try:
+        async with self._grants.turn() as grant:
             done = await self._datanodes.put(grant, batch.buffers(), sync=batch.sync)
             nodes = tuple(NodeId(node) for node in done.nodes)
             ref = BlockRef(parse_block(done.block), done.size, int(done.crc32c, 16), nodes)
             if ref.block != grant.block or ref.size != batch.size_bytes:
                 raise InputOutput(f"a datanode stored {ref.size} bytes of {batch.size_bytes}")
-            taken = True
-        finally:
-            if not taken:
-                self._abandon(grant.block, self._datanodes.suspects())
         return Stored(list(batch.extents(grant.block)), ref)
-
-    async def _allocate(self) -> wire.Grant:
-        """A block that is ours until it is committed or given up, also where nobody waits for it any more."""
-        asking = asyncio.ensure_future(self._session.call(wire.Allocate(self._ino)))
-        try:
-            answer = await asyncio.shield(asking)
-        except asyncio.CancelledError:
-            self._spawn(self._abandon_unused(asking))
-            raise
-        assert isinstance(answer, wire.Grants)
-        return answer.grants[0]
-
-    async def _abandon_unused(self, asking: asyncio.Future[wire.Result]) -> None:
-        with contextlib.suppress(DfsError):
-            answer = await asking
-            assert isinstance(answer, wire.Grants)
-            for grant in answer.grants:
-                self._abandon(grant.block)
-
-    def _abandon(self, block: BlockId, failed: Sequence[NodeId] = ()) -> None:
-        """The block is not going to be committed; the next one had better not go to those that failed. Nobody waits for
-        it; what the namenode does not hear of, it gives up itself when the session ends. Said of one that was committed
-        all the same, it changes nothing."""
-        self._spawn(self._tell_abandoned(block, failed))
-
-    async def _tell_abandoned(self, block: BlockId, failed: Sequence[NodeId]) -> None:
-        with contextlib.suppress(DfsError):
-            await self._session.call(wire.Abandon([block], list(failed)), patient=True)
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work, name="abandon")
-        self._abandoning.add(task)
-        task.add_done_callback(self._abandoning.discard)
 
     async def _commit(self, batch: Batch, stored: Stored | None) -> wire.Attributes:
         """Make the bytes part of the file. It waits for a namenode that is away, so that it is known at the end

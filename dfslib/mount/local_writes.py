@@ -30,6 +30,10 @@ class LocalWrites:
         self._spare: dict[int, asyncio.TimerHandle] = {}
         """Descriptors of memory that nobody reads any more, each with its end."""
 
+    def near(self) -> list[NodeId]:
+        """All that are here."""
+        return self._neighbours.usable()
+
     def nearest(self, grant: Grant) -> NodeId | None:
         """One of the datanodes that are to have the block that is here."""
         return self._neighbours.nearest([target.node for target in grant.targets])

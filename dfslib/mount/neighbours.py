@@ -88,6 +88,10 @@ class Neighbours:
                 return node
         return None
 
+    def usable(self) -> list[NodeId]:
+        """All that may be `nearest`."""
+        return [node for node in self._here if self.nearest([node]) is not None]
+
     def ask(self, node: NodeId, block: BlockId, given: Given) -> None:
         """`given` is called later, and once."""
         self._here[node].ask(self._get(node, block), given)

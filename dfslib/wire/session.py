@@ -77,6 +77,8 @@ __all__ = [
 SESSION_PROTOCOL: Final = 2
 """Raised when a mount of the version before could not work with this one."""
 FRAME_MAX: Final = 4 << 20
+NEAR_MAX: Final = 64
+"""Datanodes that a mount names as those of its host: one for each disk of a large one."""
 INLINE_MAX: Final = 128 << 10
 """Bytes that `Write` may carry itself; more goes to the datanodes first and is then committed."""
 RequestNames = Annotated[list[Annotated[str, msgspec.Meta(max_length=128)]], msgspec.Meta(max_length=64)]
@@ -263,10 +265,12 @@ class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """-> Grants: so many new blocks for this file, held for the session until they are committed or given up."""
+    """-> Grants: so many new blocks for this file, held for the session until they are committed or given up.
+    `near`: datanodes of the mount's host, of which one is to have the first copy."""
 
     ino: Inode
     count: int = 1
+    near: Annotated[list[NodeId], msgspec.Meta(max_length=NEAR_MAX)] = []
 
 
 class Commit(msgspec.Struct, frozen=True, array_like=True, tag=14):

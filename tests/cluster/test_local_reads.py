@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import re
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 
-import requests
+import pytest
 
 from dfslib.errors import Stale
 from dfslib.model import ROOT
@@ -19,6 +18,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import CHANCE, CLOCK
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster, MakeCluster, Server
 from tests.cluster.vfs_and_directory import CALLER, OWNER, Silent
+from tests.deadline import until
 
 NAMES = (b"a", b"b", b"c")
 LONG = 3 << 20
@@ -27,8 +27,7 @@ STEPS = 40
 
 def sent(cluster: Cluster) -> float:
     """Bytes that datanodes have given over HTTP."""
-    texts = [requests.get(f"{server.url}/metrics", timeout=20).text for server in cluster.datanodes]
-    return sum(float(re.findall(r"^dfs_datanode_sent_bytes_total (\S+)", text, re.M)[0]) for text in texts)
+    return sum(server.metric("dfs_datanode_sent_bytes_total") for server in cluster.datanodes)
 
 
 class Trial:
@@ -135,10 +134,12 @@ async def read(vfs: VFS, handle: Handle, offset: int, size: int) -> bytes:
     return b"".join(await vfs.read(handle, offset, size))
 
 
-async def with_mounts(cluster: Cluster, test: Callable[[list[VFS]], Coroutine[None, None, None]]) -> None:
+async def with_mounts(
+    cluster: Cluster, test: Callable[[list[VFS]], Coroutine[None, None, None]], sockets: Path = LOCAL_SOCKETS
+) -> None:
     mounts = [
         VFS(cluster.url, f"test{number}", Options(8 << 20, 20.0, local_folders=folders), CLOCK, CHANCE)
-        for number, folders in enumerate(((LOCAL_SOCKETS,), ()))
+        for number, folders in enumerate(((sockets,), ()))
     ]
     for vfs in mounts:
         vfs.attach(Silent())
@@ -169,6 +170,30 @@ def test_both_read_the_same_whatever_happens_to_datanodes_and_disks(make_cluster
             await trial.stop_or_start()
 
     asyncio.run(with_mounts(cluster, test))
+
+
+def test_what_a_mount_writes_is_on_the_datanode_of_its_host(
+    make_cluster: MakeCluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "dfs.datanodes")
+    cluster = make_cluster(3, DFS_REPLICATION="1")
+    near = cluster.datanodes[0]
+    near.stop()
+    near.env["DFS_LOCAL_SOCKET"] = str(tmp_path / "sockets")
+    near.start()
+    cluster.wait_alive()
+    names = [b"%d" % number for number in range(12)]
+
+    async def test(mounts: list[VFS]) -> None:
+        here, trial = mounts[0], Trial(cluster, random.Random(1), mounts)
+        await until(lambda: "reads blocks from the disk" in caplog.text)
+        for name in names:
+            handle = await trial.opened(here, name, os.O_RDWR)
+            await here.write(CALLER, handle, 0, bytes(200_000), append=False)
+            await here.fsync(handle, data_only=True)
+
+    asyncio.run(with_mounts(cluster, test, tmp_path / "sockets"))
+    assert near.metric("dfs_datanode_received_blocks_total") == len(names)
 
 
 def test_nothing_is_read_over_http_where_the_disk_has_it(make_cluster: MakeCluster) -> None:

@@ -8,7 +8,7 @@ moves only its own share.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -23,10 +23,18 @@ class Candidate(NamedTuple):
     free: int
 
 
-def place(candidates: Sequence[Candidate], block: BlockId, copies: int) -> list[NodeId]:
+def place(candidates: Sequence[Candidate], block: BlockId, copies: int, near: Collection[NodeId] = ()) -> list[NodeId]:
     """The datanodes for `copies` copies (REPLICATION_ALL: all of them), best first; fewer if there are
-    fewer. No two on one host while another host has none."""
+    fewer. No two on one host while another host has none.
+
+    The best of `near`, the writer's host, comes first: that copy crosses no network. Not one with less than half of the
+    mean free space, or one writer would fill it while the others have room."""
     ranked = sorted(candidates, key=lambda candidate: _score(candidate, block), reverse=True)
+    free = sum(candidate.free for candidate in candidates)
+    for index, candidate in enumerate(ranked if near else ()):
+        if candidate.node in near and 2 * candidate.free * len(ranked) >= free:
+            ranked.insert(0, ranked.pop(index))
+            break
     if copies == REPLICATION_ALL or copies >= len(ranked):
         return [candidate.node for candidate in ranked]
     hosts: set[str] = set()

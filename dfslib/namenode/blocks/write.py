@@ -136,10 +136,10 @@ class BlockWriter:
                     self.release(block, [target.node for target in targets], used=False)
         return ref
 
-    def grant(self, copies: int) -> tuple[BlockId, list[Target]]:
-        """A new block that somebody else is going to write, and where; held in flight. Raises NotEnoughDatanodes or
-        NoSpace."""
-        return self._start(copies, 1)
+    def grant(self, copies: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Target]]:
+        """A new block that somebody else is going to write, and where; held in flight. `near`: the datanodes of his
+        host. Raises NotEnoughDatanodes or NoSpace."""
+        return self._start(copies, 1, near)
 
     def stream(self, size: int | None, origins: Sequence[Origin], copies: int, home: NodeId | None = None) -> OpenBlock:
         """Begin a block that is sent while it arrives. Raises NotEnoughDatanodes or NoSpace.
@@ -251,19 +251,21 @@ class BlockWriter:
         datanode = self._registry.get(node)
         return datanode is None or self._registry.state(datanode, self._monotonic()) in _GONE
 
-    def _start(self, copies: int, writers: int) -> tuple[BlockId, list[Target]]:
+    def _start(self, copies: int, writers: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Target]]:
         candidates = self._candidates(copies)
         block = self._new_id()
-        targets = self._take(candidates, block, copies)
+        targets = self._take(candidates, block, copies, near)
         for _ in range(writers):
             self._in_flight.hold(block)
         return block, targets
 
-    def _take(self, candidates: Sequence[Candidate], block: BlockId, copies: int) -> list[Target]:
+    def _take(
+        self, candidates: Sequence[Candidate], block: BlockId, copies: int, near: Collection[NodeId] = ()
+    ) -> list[Target]:
         """Those that the block goes to now."""
         targets = []
         sent_to = self._sent_to.setdefault(block, {})
-        for node in place(candidates, block, copies):
+        for node in place(candidates, block, copies, near):
             datanode = self._registry.get(node)
             assert datanode is not None
             targets.append(Target(node, datanode.url, self._writing(node, block)))

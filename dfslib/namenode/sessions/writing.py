@@ -56,7 +56,7 @@ class Writing:
         copies = self._copies(session, request.ino)
         grants: list[wire.Grant] = []
         for _ in range(request.count):
-            block, targets = self._writer.grant(copies)
+            block, targets = self._writer.grant(copies, request.near)
             session.blocks[block] = [target.node for target in targets]
             wanted, required = [wire.Target(*target) for target in targets], self._writer.required(copies)
             grants.append(wire.Grant(block, wanted, required, self._sending(block, required, targets)))

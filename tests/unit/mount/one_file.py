@@ -78,9 +78,9 @@ class OneFile:
                 return wire.Attributes(self.attr)
             case wire.Allocate():
                 await self._under_way("allocate")
-                block = BlockId(next(self._ids))
-                self.granted.add(block)
-                return wire.Grants([wire.Grant(block, [wire.Target(NodeId("a"), "http://a")], 1)])
+                new = [BlockId(next(self._ids)) for _ in range(operation.count)]
+                self.granted.update(new)
+                return wire.Grants([wire.Grant(block, [wire.Target(NodeId("a"), "http://a")], 1) for block in new])
             case wire.Abandon(blocks):
                 await asyncio.sleep(0)
                 self.granted.difference_update(blocks)
@@ -122,6 +122,9 @@ class OneFile:
         return wire.Attributes(self.attr, offset=shift)
 
     # As mount.datanodes.Datanodes.
+
+    def near(self) -> list[NodeId]:
+        return []
 
     def suspects(self) -> list[NodeId]:
         return []

@@ -14,6 +14,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import (
+    AccessDenied,
     ChecksumMismatch,
     DfsError,
     FileTooLarge,
@@ -38,6 +39,7 @@ from dfslib.mount.writer import Outlets
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
+from tests.deadline import until
 from tests.unit.mount.one_file import INO, NoLocks, OneFile
 
 PROGRAM, KERNEL = Caller(0, 0, 7), Caller(0, 0, KERNEL_PID)
@@ -495,3 +497,23 @@ def test_a_sync_that_fails_is_one_for_all_who_wait_for_it() -> None:
         await opened.close()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("fault", [None, Unavailable(), AccessDenied()])
+def test_blocks_are_asked_for_all_batches_that_wait(fault: DfsError | None) -> None:
+    """The fifth batch has a grant that has waited: whatever is wrong with that, it is tried with a new one."""
+
+    async def test() -> None:
+        place = OneFile()
+        place.faults["put"] = deque([None, None, None, None, fault])
+        opened = Opened(place)
+        await opened.open(os.O_RDWR)
+        batches = [bytes([number]) * 8 * INLINE for number in range(12)]
+        for number, data in enumerate(batches):
+            await opened.write(0, number * len(data), data)
+        await opened.settle()
+        assert place.content == b"".join(batches)
+        assert place.asked["allocate"] <= len(batches) // 2
+        await until(lambda: not place.granted)  # those that were not used are given up
+
+    asyncio.run(test())

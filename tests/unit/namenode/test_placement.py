@@ -38,6 +38,15 @@ def test_hosts_are_kept_apart_while_there_are_enough() -> None:
         assert len(place(candidates, BlockId(number), 3)) == 3
 
 
+def test_the_writers_host_has_the_first_copy_while_it_has_room() -> None:
+    near = [NodeId("node0"), NodeId("node1"), NodeId("gone")]
+    placed = [place(nodes(5, 5, 9, 9, hosts="xxyz"), BlockId(number), 2, near) for number in range(100)]
+    assert {first for first, _ in placed} == {"node0", "node1"}
+    assert {second for _, second in placed} == {"node2", "node3"}
+    full = nodes(1, 1, 9, 9)
+    assert all(place(full, BlockId(number), 2, near) == place(full, BlockId(number), 2) for number in range(100))
+
+
 def test_shares_follow_free_space() -> None:
     counts = Counter(place(nodes(1, 1, 2), BlockId(number), 1)[0] for number in range(4000))
     assert 0.45 < counts[NodeId("node2")] / 4000 < 0.55
