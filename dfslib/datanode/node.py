@@ -215,6 +215,7 @@ class DataNode:
             )
             second_log = await asyncio.to_thread(SecondLog, volume.root, store.require_space, lambda: volume.epoch)
             stack.callback(second_log.close)
+            log_thread = stack.enter_context(ThreadPoolExecutor(1, thread_name_prefix="log"))
 
             def position() -> str:
                 known = metadata.position
@@ -250,6 +251,7 @@ class DataNode:
                 sync=sync,
                 metadata=metadata,
                 log=second_log,
+                log_thread=log_thread,
                 commits=commits,
                 pool=pool,
                 peers=peers,

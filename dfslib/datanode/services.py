@@ -34,6 +34,8 @@ class Services:
     sync: VolumeSync
     metadata: MetadataFiles
     log: SecondLog
+    log_thread: ThreadPoolExecutor
+    """Writes the log: every change of the cluster waits for that, and must not wait behind blocks."""
     commits: CommitQueue
     pool: ThreadPoolExecutor
     """For whatever waits for the disk."""

@@ -220,6 +220,7 @@ class Writer:
         """
         if sync and self._current is not None and not self._queue and not self.file.unsynced:
             self._current.sync = True
+            self.commit_here()  # where it can, without a task
         self.seal()
         waiting = [batch.outcome for batch in self._queue]
         if waiting:

@@ -1,0 +1,78 @@
+"""`python -m bench.fsyncs DISK NAME=FOLDER[:PID,PID...] ...`: append of 4 KiB and fsync, side by side.
+
+Beside them stands what DFS has its disks do for one, done in the folder DISK by this process alone: a commit of LMDB,
+and then a synced append. PIDs: the processes that serve the folder. Ratios are to the last folder.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import statistics
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import lmdb
+
+from bench.load import cpu_s, timed
+from bench.sequential import Served
+
+_PIECE: Final = os.urandom(4096)
+_TIMES: Final = 300
+_ROUNDS: Final = 7
+
+
+def append(file: BinaryIO) -> None:
+    file.write(_PIECE)
+    os.fsync(file.fileno())
+
+
+def disks_alone(stack: ExitStack, disk: Path) -> Callable[[], None]:
+    folder = stack.enter_context(tempfile.TemporaryDirectory(dir=disk))
+    store = stack.enter_context(lmdb.open(folder, map_size=1 << 30))
+    log = stack.enter_context((Path(folder) / "log").open("ab", buffering=0))
+    numbers = count()
+
+    def work() -> None:
+        with store.begin(write=True) as txn:
+            txn.put(b"%08d" % (next(numbers) % _TIMES), _PIECE)
+        append(log)
+
+    return work
+
+
+def measure(work: Callable[[], None], processes: tuple[int, ...]) -> tuple[float, float]:
+    """Seconds that one takes in the median, and of CPU time in the mean."""
+    before = cpu_s(*processes)
+    seconds = statistics.median(timed(work) for _ in range(_TIMES))
+    return seconds, (cpu_s(*processes) - before) / _TIMES
+
+
+def main() -> None:
+    with ExitStack() as stack:
+        works: dict[str, tuple[Callable[[], None], tuple[int, ...]]]
+        works = {"the disks' part alone": (disks_alone(stack, Path(sys.argv[1])), (os.getpid(),))}
+        for served in map(Served.parse, sys.argv[2:]):
+            stack.callback(served.file.unlink)
+            file = stack.enter_context(served.file.open("ab", buffering=0))
+            works[served.name] = partial(append, file), served.processes
+        found: dict[str, list[tuple[float, float]]] = {name: [] for name in works}
+        for _ in range(_ROUNDS):
+            for name in random.sample(list(works), len(works)):
+                found[name].append(measure(*works[name]))
+    last = list(found)[-1]
+    print(f"load {os.getloadavg()[0]:.0f}\n\n| where | ms | rate to {last} | CPU ms |\n|---|---|---|---|")
+    for name, figures in found.items():
+        ratio = statistics.median(other[0] / one[0] for one, other in zip(figures, found[last], strict=True))
+        seconds, cpu = (statistics.median(column) for column in zip(*figures, strict=True))
+        print(f"| {name} | {seconds * 1e3:.2f} | {ratio:.2f} | {cpu * 1e3:.2f} |")
+
+
+if __name__ == "__main__":
+    main()
