@@ -27,10 +27,16 @@ _ROUNDS: Final = 9
 _READS: Final = 512
 
 
-def in_order(descriptor: int) -> None:
-    buffer = bytearray(1 << 20)
-    for position in range(0, _SIZE, len(buffer)):
-        os.preadv(descriptor, [buffer], position)
+def in_order(threads: int, descriptor: int) -> None:
+    """Each thread reads a part of its own."""
+
+    def read(start: int) -> None:
+        buffer = bytearray(1 << 20)
+        for position in range(start, start + _SIZE // threads, len(buffer)):
+            os.preadv(descriptor, [buffer], position)
+
+    with ThreadPoolExecutor(threads) as pool:
+        list(pool.map(read, range(0, _SIZE, _SIZE // threads)))
 
 
 def scattered(threads: int, descriptor: int) -> None:
@@ -81,7 +87,8 @@ class Bench:
 
 def main() -> None:
     rows: tuple[tuple[str, float, Callable[[int], None]], ...] = (
-        ("in order, MB/s", _SIZE / 1e6, in_order),
+        ("in order, MB/s", _SIZE / 1e6, partial(in_order, 1)),
+        ("in order, 16 threads, MB/s", _SIZE / 1e6, partial(in_order, 16)),
         ("4 KiB all over, 1 thread, reads/s", _READS, partial(scattered, 1)),
         ("4 KiB all over, 16 threads, reads/s", _READS, partial(scattered, 16)),
     )

@@ -112,8 +112,8 @@ class ClusterRoutes:
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_DRAIN))
         node = self._registry.drain(self._named(params), not params.flag("cancel"))
         record = node.record()
+        self._on_drain()  # what that sends goes out during the commit, and so before the answer
         await self._engine.transact(lambda txn: holders.drain_node(txn, record))
-        self._on_drain()
         self._repair.changed()
         log.info(event("datanode drained" if node.drained else "drain taken back", node=node.id, url=node.url))
         return answer_json(self._status.cluster())
