@@ -76,16 +76,17 @@ class Layouts:
         self._extents_max = extents_max
         self._extents = 0
 
-    async def get(self, ino: InodeId, version: int) -> Layout:
+    async def get(self, ino: InodeId, version: int, path: bytes = b"") -> Layout:
         """The layout of this version, or of the current one where the file has been replaced since.
 
-        Raises NotFound where the file is gone, Unavailable where the namenode does not answer.
+        Raises NotFound where the file is gone, Unavailable where the namenode does not answer, and Stale where the
+        current one is not what `path` has, by which the file was found.
         """
         layout = self._kept.get((ino, version))
         if layout is not None:
             self._kept.move_to_end((ino, version))
             return layout
-        layout = Layout(await self._namenode.layout(ino))
+        layout = Layout(await self._namenode.layout(ino, version, path))
         if layout.body.version == version:
             self._keep((ino, version), layout)
         return layout
@@ -95,10 +96,10 @@ class Layouts:
         for body in bodies:
             self._keep((InodeId(body.ino), body.version), Layout(body))
 
-    async def refetch(self, ino: InodeId, version: int) -> Layout:
+    async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> Layout:
         """As `get`, without believing what is remembered."""
         self._drop((ino, version))
-        return await self.get(ino, version)
+        return await self.get(ino, version, path)
 
     def _keep(self, key: tuple[int, int], layout: Layout) -> None:
         self._drop(key)

@@ -134,9 +134,10 @@ class NamenodeClient:
             except OSError as error:  # it comes again with the next answer
                 log.warning(event("another key cannot be kept", reason=error))
 
-    async def layout(self, ino: InodeId) -> LayoutBody:
-        """Where the file's bytes lie now. Raises NotFound where there is no such file."""
-        return await self._call("GET", routes.layout(ino), LayoutBody)
+    async def layout(self, ino: InodeId, version: int, path: bytes) -> LayoutBody:
+        """Where the file's bytes lie now. Raises NotFound where there is no such file; with a `path`, Stale where it
+        has another version and is no longer there."""
+        return await self._call("GET", routes.layout(ino, version, path), LayoutBody)
 
     async def locate(self, block: BlockId) -> list[str]:
         """URLs of the datanodes that hold a block; none where it is not known."""

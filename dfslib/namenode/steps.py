@@ -15,6 +15,7 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import Attr, Entry, Extent, FileType, InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content, records
+from dfslib.namenode.namespace.sighting import Sighting
 
 T = TypeVar("T")
 
@@ -56,18 +57,25 @@ class Steps:
             limit = None if limit is None else limit - size
 
     async def read_layout(
-        self, ino: InodeId, span: range, use: Callable[[ReadTxn, list[Extent]], T], limit: int
+        self,
+        ino: InodeId,
+        span: range,
+        use: Callable[[ReadTxn, list[Extent]], T],
+        limit: int,
+        seen: Sighting | None = None,
     ) -> tuple[Attr, list[T]] | None:
         """What `use` makes of the extents of a span of bytes, `limit` of them in a step; None where the file has
         changed meanwhile. `limit`: each of LIMITS in turn, until there is an answer.
 
-        Raises NotFound, InvalidArgument for what is no regular file.
+        Raises NotFound, InvalidArgument for what is no regular file, Stale where it is not as it was `seen`.
         """
 
         def read(txn: ReadTxn) -> tuple[Attr, T, int | None]:
             attr = records.get_attr(txn, ino)
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
+            if seen is not None:
+                seen.require(txn, attr)
             found, rest = content.read_some(txn, ino, at, span.stop, limit)
             return attr, use(txn, found), rest
 

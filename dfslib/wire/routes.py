@@ -77,6 +77,9 @@ GROUP_PARTING: Final = "/group/parting"
 FILES: Final = "/files"
 DOWNLOAD: Final = "download"
 """Parameter of FILES: a browser saves the file and does not show it."""
+FOUND_AT: Final = "at"
+"""Parameter of FILES: the path that led to the file. It is base64url without padding: percent-encoded, the longest one
+would be more than clients take in a header."""
 BLOCKS: Final = "/blocks"
 TREES: Final = "/trees"
 """Directories with all that is below them, as one archive."""
@@ -184,9 +187,10 @@ def batch(within: bytes = b"") -> str:
     return f"{BATCH}?within={encode_path(within)}" if within else BATCH
 
 
-def file(ino: InodeId, version: int, name: bytes) -> str:
-    """A whole file on a datanode. The name is there for people and programs that save by it."""
-    return f"{FILES}/{ino}/{version}/{encode_name(name)}"
+def file(ino: InodeId, version: int, name: bytes, path: bytes = b"") -> str:
+    """A whole file on a datanode. The name is there for people and programs that save by it; `path`: as FOUND_AT."""
+    found_at = f"?{FOUND_AT}={urlsafe_b64encode(path).decode().rstrip('=')}" if path else ""
+    return f"{FILES}/{ino}/{version}/{encode_name(name)}{found_at}"
 
 
 def export(ino: InodeId, user: bytes = b"", asked: bytes = b"", request: str = "") -> str:
@@ -232,8 +236,9 @@ def layouts(within: bytes) -> str:
     return f"{CLUSTER_LAYOUTS}?within={encode_path(within)}" if within else CLUSTER_LAYOUTS
 
 
-def layout(ino: InodeId) -> str:
-    return f"{CLUSTER_LAYOUT}/{ino}"
+def layout(ino: InodeId, version: int = 0, path: bytes = b"") -> str:
+    """With a `path`: of the file that was found there in this version."""
+    return f"{CLUSTER_LAYOUT}/{ino}" + (f"?version={version}&path={encode_path(path)}" if path else "")
 
 
 def copies(ino: InodeId) -> str:

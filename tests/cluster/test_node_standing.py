@@ -137,9 +137,9 @@ def test_a_revoked_datanode_is_none_any_more(make_cluster: MakeCluster) -> None:
     old = reading_key(cluster)
     location = address_of(cluster.url, "/fs/f1")
     ino, version = location.split("/")[4:6]
-    passes.require_pass(old, passes.of_file(ino, version), shown.partition("?pass=")[2], time.time())
+    passes.require_pass(old, passes.of_file(ino, version), shown.partition("pass=")[2], time.time())
     with pytest.raises(AccessDenied):
-        passes.require_pass(old, passes.of_file(ino, version), location.partition("?pass=")[2], time.time())
+        passes.require_pass(old, passes.of_file(ino, version), location.partition("pass=")[2], time.time())
 
     wait_copied(cluster)
     cluster.namenode.stop()

@@ -17,7 +17,7 @@ from aiohttp import web
 from dfslib.datanode.layouts import Layout
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.archive import Archive, Member
-from dfslib.errors import DfsError, InvalidArgument, NotFound
+from dfslib.errors import DfsError, InvalidArgument, NotFound, Stale
 from dfslib.model import InodeId
 from dfslib.transfer.body import whole_body
 from dfslib.wire import tar
@@ -62,7 +62,7 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
     top = name.removesuffix(b".tar") + b"/"  # so that it is unpacked into one directory
     try:
         async for below, entry in listing.walk(first):
-            if member := await _member(request.app[SERVICES], top + below, entry):
+            if member := await _member(request.app[SERVICES], listing.path_of(below), top + below, entry):
                 await archive.add(member)
         await archive.end()
     except Exception as error:
@@ -101,6 +101,9 @@ class _Listing:
         self._namenode = request.app[SERVICES].namenode
         self._layouts = request.app[SERVICES].layouts
         self._root = root.rstrip(b"/")
+
+    def path_of(self, below: bytes) -> bytes:
+        return self._root + b"/" + below
 
     async def page(self, directory: bytes, after: bytes) -> tuple[list[AttrBody], bool]:
         listing = await self._namenode.list_directory(directory, after, self._within)
@@ -149,14 +152,15 @@ def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:
     return about
 
 
-async def _member(services: Services, path: bytes, entry: AttrBody) -> Member | None:
-    """The entry with its bytes, as they are now; None where it was removed meanwhile, or has no place in archives."""
-    about = member_of(path, entry)
+async def _member(services: Services, path: bytes, name: bytes, entry: AttrBody) -> Member | None:
+    """The entry with its bytes, as they are now; None where it was removed meanwhile, or has no place in archives.
+    `name`: in the archive."""
+    about = member_of(name, entry)
     if about is None or entry.type != "file":
         return None if about is None else Member(tar_header(about))
     try:
-        layout = await services.layouts.get(InodeId(entry.ino), entry.version)
-    except NotFound:
+        layout = await services.layouts.get(InodeId(entry.ino), entry.version, path)
+    except (NotFound, Stale):
         return None
     about.size = layout.body.size
     return Member(tar_header(about), layout, 0, layout.body.size)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import re
+from base64 import urlsafe_b64decode
 from collections.abc import Mapping
 from typing import Final
 
@@ -23,23 +25,26 @@ from dfslib.wire.paths import decode_component, display
 log = logging.getLogger("dfs.files")
 
 _NUMBER_MAX: Final = (1 << 64) - 1
+_FOUND_AT: Final = re.compile(rf"(?:^|&){routes.FOUND_AT}=([^&]*)")
+"""To parse a query costs more."""
 
 
 async def get_file(request: web.Request) -> web.StreamResponse:
-    """GET and HEAD. A file that was replaced since the redirect is served as it is now."""
+    """GET and HEAD. A file that was replaced since the redirect is served as it is now, if its path has it still."""
     ino = InodeId(_number(request, "ino"))
     version = _number(request, "version")
     encoded = request.rel_url.raw_path.split("/", 4)[4]
+    path = _found_at(request)
     layouts = request.app[SERVICES].layouts
     # A file's time may be set without a new version: a condition on it is decided by what the namenode says now.
     conditions = parse_conditions(request.headers)
     dated = conditions.if_modified_since or conditions.if_unmodified_since
-    layout = await (layouts.refetch(ino, version) if dated else layouts.get(ino, version))
+    layout = await (layouts.refetch if dated else layouts.get)(ino, version, path)
     try:
         return await _answer(request, layout, encoded)
     except (NotFound, InputOutput) as error:
         # A block may be gone because the namenode has moved its bytes to another one.
-        again = await layouts.refetch(ino, layout.body.version)
+        again = await layouts.refetch(ino, layout.body.version, path)
         if again.body == layout.body:
             raise InputOutput(f"file {display(encoded)!r} (inode {ino}): {error}") from error
         log.info(event("layout has changed", ino=ino, name=display(encoded), reason=error))
@@ -79,6 +84,15 @@ def _replan(services: Services, layout: Layout, start: int, end: int) -> Replan:
         return again.pieces(start + sent, end)
 
     return replan
+
+
+def _found_at(request: web.Request) -> bytes:
+    """Nothing where the URL does not tell."""
+    found = _FOUND_AT.search(request.rel_url.raw_query_string)
+    try:
+        return urlsafe_b64decode(found[1] + "==") if found else b""
+    except ValueError:
+        raise InvalidArgument(f"parameter {routes.FOUND_AT} is no base64url", request.path) from None
 
 
 def _number(request: web.Request, name: str) -> int:

@@ -30,6 +30,7 @@ from dfslib.namenode.files.storing import Storing
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
+from dfslib.namenode.namespace.sighting import Sighting
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.queries import ListXattrs
 from dfslib.namenode.operations.service import Service
@@ -178,8 +179,9 @@ class FileRoutes:
             require(who_asks(request).user, attr, READ)
         await self._limits.send(payer_of(request), attr.size, request.headers.get("Range"))
         if elsewhere is None and params.flag("redirect", True):
+            seen, to_be_saved = Sighting(target.path, attr.version), params.flag("download")
             with naming(target.text):
-                kept = await self._kept.answer(request, attr.ino, _name(target), to_be_saved=params.flag("download"))
+                kept = await self._kept.answer(request, attr.ino, seen, _name(target), to_be_saved=to_be_saved)
             if kept is not None:
                 return kept
         with naming(target.text):
@@ -201,7 +203,7 @@ class FileRoutes:
             lambda txn: choose_source(txn, attr, alive, request.remote or "", popular, self._chance)
         )
         self._readers.sent(attr.ino)
-        return source.public_url.rstrip("/") + self._trust.file(attr.ino, attr.version, _name(target))
+        return source.public_url.rstrip("/") + self._trust.file(attr.ino, attr.version, _name(target), target.raw)
 
     async def _get_xattrs(
         self, request: web.Request, target: Target, attr: Attr, elsewhere: Elsewhere | None, params: Params

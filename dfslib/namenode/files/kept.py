@@ -19,6 +19,7 @@ from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.deferred import find_deferred
+from dfslib.namenode.namespace.sighting import Sighting
 from dfslib.transfer.content_answer import plan
 from dfslib.wire.content_types import sent_headers
 from dfslib.wire.ranges import ByteRange
@@ -37,16 +38,14 @@ class KeptFiles:
         self._new_boundary = new_boundary
 
     async def answer(
-        self, request: web.Request, ino: InodeId, name: bytes, *, to_be_saved: bool
+        self, request: web.Request, ino: InodeId, seen: Sighting, name: bytes, *, to_be_saved: bool
     ) -> web.Response | None:
-        """To GET and HEAD; None where the file is for datanodes to send. Raises ConditionFailed."""
+        """To GET and HEAD; None where the file is for datanodes to send. Raises ConditionFailed, Stale."""
         is_alone = self._deferral.is_alone
         if request.headers.get("User-Agent") == _FOLLOWS_ONLY or not (is_alone or self._deferral.has_any):
             return None
-        if is_alone:
-            found = await asyncio.to_thread(self._engine.read, partial(_find, ino=ino, extents=range(sys.maxsize)))
-        else:
-            found = self._engine.read(partial(_find, ino=ino, extents=_EXTENTS))
+        find = partial(_find, ino=ino, seen=seen, extents=range(sys.maxsize) if is_alone else _EXTENTS)
+        found = await asyncio.to_thread(self._engine.read, find) if is_alone else self._engine.read(find)
         if found is None:
             return None
         attr, data = found
@@ -59,11 +58,12 @@ class KeptFiles:
         return web.Response(status=answer.status, headers=answer.headers, body=body)
 
 
-def _find(txn: ReadTxn, ino: InodeId, extents: range) -> tuple[Attr, bytes] | None:
+def _find(txn: ReadTxn, ino: InodeId, seen: Sighting, extents: range) -> tuple[Attr, bytes] | None:
     """A small file with its bytes; None where any of them are on datanodes, or it has more or fewer extents."""
     attr = records.find_attr(txn, ino)
     if attr is None or attr.type is not FileType.FILE or attr.size > DEFERRED_MAX:
         return None
+    seen.require(txn, attr)
     found, _ = content.read_some(txn, ino, 0, attr.size, extents.stop)
     if len(found) not in extents:
         return None

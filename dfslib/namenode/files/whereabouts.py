@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, IsADirectory, NotFound
+from dfslib.errors import InvalidArgument, IsADirectory, NotFound, Stale
 from dfslib.model import FILE_SIZE_MAX, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.permissions import READ, require
@@ -23,7 +24,8 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.content import read_some
 from dfslib.namenode.namespace.deferred import find_deferred
-from dfslib.namenode.namespace.lookup import Neighbours
+from dfslib.namenode.namespace.lookup import Neighbours, Path
+from dfslib.namenode.namespace.sighting import Sighting
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal, on_behalf
@@ -47,6 +49,7 @@ _SHORT_EXTENTS: Final = 16
 _LOCATED: Final = 200
 """Blocks that are looked up in one step of the event loop."""
 _ENTRIES_MAX: Final = 10_000
+_VERSION_MAX: Final = (1 << 64) - 1
 _ALL: Final = range(FILE_SIZE_MAX)
 
 
@@ -98,7 +101,11 @@ class WhereaboutsRoutes:
         return answer_json(messages.ListingBody(listed, len(found) > limit))
 
     async def layout(self, said: Said) -> web.Response:
-        return web.Response(body=await self._layout_of(_ino(said.request)), content_type="application/json")
+        params = Params(said.request.rel_url.raw_query_string, {"path", "version"})
+        path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
+        names = [name for name in (path or b"").split(b"/") if name]  # in an archive it may be longer than PATH_MAX
+        seen = Sighting(Path(names), version) if names and version is not None else None
+        return web.Response(body=await self._layout_of(_ino(said.request), seen), content_type="application/json")
 
     async def copies(self, request: web.Request) -> web.Response:
         """For clients, who may read every file."""
@@ -127,19 +134,20 @@ class WhereaboutsRoutes:
         step = _BATCH_STEP
         while some := targets[len(found) : len(found) + step]:
             began_s = self._monotonic()
-            for ino, layout in self._engine.read(partial(_short_layouts, targets=some, who=who)):
-                found.append(layout or await self._layout_of(ino))
+            with suppress(Stale):  # its path is looked up again in the next step
+                for ino, seen, layout in self._engine.read(partial(_short_layouts, targets=some, who=who)):
+                    found.append(layout or await self._layout_of(ino, seen))
             step = _BATCH_STEP if self._monotonic() - began_s < _SLOW_S else 1
             await asyncio.sleep(0)
         return web.Response(body=b'{"layouts":[%b]}\n' % b",".join(found), content_type="application/json")
 
-    async def _layout_of(self, ino: InodeId) -> bytes:
-        """Of which datanodes have all bytes."""
+    async def _layout_of(self, ino: InodeId, seen: Sighting | None = None) -> bytes:
+        """Of which datanodes have all bytes. Raises as Steps.read_layout."""
         for limit in LIMITS:
-            found = await self._steps.read_layout(ino, _ALL, _encode_if_stored, limit)
+            found = await self._steps.read_layout(ino, _ALL, _encode_if_stored, limit, seen)
             if found is not None and None in found[1]:
                 async with self._deferral.none_of(ino):  # it holds for a version, if for no longer
-                    found = await self._steps.read_layout(ino, _ALL, _encode_if_stored, limit)
+                    found = await self._steps.read_layout(ino, _ALL, _encode_if_stored, limit, seen)
             if found is not None:
                 attr, parts = found
                 stored = [part for part in parts if part is not None]
@@ -168,7 +176,7 @@ def _encode_if_stored(txn: ReadTxn, extents: list[Extent]) -> bytes | None:
     return messages.encode_part(extents) if _is_stored(txn, extents) else None
 
 
-def _short_layouts(txn: ReadTxn, targets: Sequence[Target], who: Principal) -> list[tuple[InodeId, bytes]]:
+def _short_layouts(txn: ReadTxn, targets: Sequence[Target], who: Principal) -> list[tuple[InodeId, Sighting, bytes]]:
     """Of files with few extents, all on datanodes; nothing for the others."""
     found = []
     neighbours = Neighbours(txn if who.user is None else ReadView(txn, who.user, by_number=False))
@@ -183,7 +191,7 @@ def _short_layouts(txn: ReadTxn, targets: Sequence[Target], who: Principal) -> l
         extents, rest = read_some(txn, attr.ino, 0, attr.size, _SHORT_EXTENTS)
         layout = messages.LayoutBody(attr.ino, attr.version, attr.size, attr.mtime_ns, extents)
         is_whole = rest is None and _is_stored(txn, extents)
-        found.append((attr.ino, messages.encode_part(layout) if is_whole else b""))
+        found.append((attr.ino, Sighting(target.path, attr.version), messages.encode_part(layout) if is_whole else b""))
     return found
 
 

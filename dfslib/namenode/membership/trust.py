@@ -233,10 +233,10 @@ class Trust:
         shown = self._pass_of(exporter, passes.of_export(export, user, writes=writes))
         return routes.with_pass(routes.export(export, user), shown)
 
-    def file(self, ino: InodeId, version: int, name: bytes) -> str:
-        """Where a file is at any datanode, with the pass for it."""
+    def file(self, ino: InodeId, version: int, name: bytes, path: bytes) -> str:
+        """Where a file is at any datanode, with the pass for it. `path`: by which it was found."""
         shown = passes.make_pass(self.readings.used.key, passes.of_file(ino, version), self.now_s)
-        return routes.with_pass(routes.file(ino, version, name), shown)
+        return routes.with_pass(routes.file(ino, version, name, path), shown)
 
     def tree(self, path: bytes, within: bytes) -> str:
         """Where a directory is, as an archive. `within`: what bounds who asks (Principal.bounds)."""
