@@ -164,7 +164,7 @@ class ClusterStatus:
 
     def fsck(self) -> FsckBody:
         """Check every invariant of the metadata and every block's copies. Not for the event loop's thread."""
-        return self._engine.read(self._fsck)
+        return self._engine.read_long(self._fsck)
 
     def _fsck(self, txn: ReadTxn) -> FsckBody:
         lost: list[ProblemBody] = []

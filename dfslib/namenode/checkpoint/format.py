@@ -228,10 +228,9 @@ def check_records(file: BinaryIO, header: Header, wanted: Collection[bytes] = ()
     digest = Digest()
     found: dict[bytes, bytes] = {}
     for records in read_records(file):
-        for key, value in records:
-            digest.change(key, None, value)
-            if key in wanted:
-                found[key] = value
+        digest.add_records(records)
+        if wanted:
+            found.update((key, value) for key, value in records if key in wanted)
     if header.head is not None and digest.value != header.head.digest:
         raise Damaged("its keys do not add up to what they did")
     return found

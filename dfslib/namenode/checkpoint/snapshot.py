@@ -36,7 +36,6 @@ def write_snapshot(txn: ReadTxn, about: Header, path: Path) -> Header:
 def _encoded(txn: ReadTxn, header: Header) -> Iterator[bytes]:
     encoder = Encoder()
     yield encoder.header(header)
-    found = ((bytes(key), bytes(value)) for key, value in txn.scan(b"", b"\xff" * KEY_MAX))
-    for some in in_frames(found, lambda record: len(record[0]) + len(record[1])):
+    for some in in_frames(txn.scan(b"", b"\xff" * KEY_MAX), lambda record: len(record[0]) + len(record[1])):
         yield encoder.records(some)
     yield encoder.end()

@@ -203,7 +203,7 @@ class Feed:
     def _run(self, kept: Kept, began: asyncio.Future[None] | None) -> None:
         try:
             if began is not None:
-                self._engine.read(lambda txn: self._index(txn, kept, began))
+                self._engine.read_long(lambda txn: self._index(txn, kept, began))
                 self._wake()
             while commits := self._changes.take(_ROUND):
                 if kept.add(commits):

@@ -173,7 +173,7 @@ class Acceptance:
         if datanode is not None and not by_force:
             datanode.avoided = True  # nothing new gets there meanwhile
             try:
-                alone = await asyncio.to_thread(self._engine.read, lambda txn: self._count_alone(txn, node))
+                alone = await asyncio.to_thread(self._engine.read_long, lambda txn: self._count_alone(txn, node))
             finally:
                 datanode.avoided = False
             if alone:

@@ -104,6 +104,10 @@ class MetadataReader(Protocol):
 
 
 class MetadataEngine(MetadataReader, Protocol):
+    def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
+        """As `read`, for a thread that goes through much of the store: that does not grow for it meanwhile."""
+        ...
+
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
         """`fn`'s result, once its writes are durable. Serializable, in the order in which one event loop asks: whoever
         asks after another's call, answered or not, sees what that one's did, or it is never done. `by` is for who

@@ -10,7 +10,7 @@ begun anew.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
@@ -45,6 +45,8 @@ class Step(NamedTuple):
     records: dict[bytes, bytes]
 
 
+_new_hasher = blake2b(digest_size=HASH_BYTES).copy
+"""To set one up takes as long as to hash a record."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode_lineage = msgspec.msgpack.Decoder(Lineage).decode
 _decode_runs = msgspec.msgpack.Decoder(tuple[Run, ...]).decode
@@ -94,6 +96,10 @@ class Digest:
         if new is not None:
             self._total += _number_of(_hash(key, new))
 
+    def add_records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """As `change`, of keys that were not there: for scans."""
+        self._total += sum([_number_of(_hash(key, value)) for key, value in records if key not in OWN_KEYS])
+
     def add(self, other: bytes) -> None:
         """What other keys add up to."""
         self._total += _number_of(other)
@@ -115,7 +121,9 @@ def scan_digest(txn: ReadTxn, rest: Callable[[], object] = lambda: None) -> byte
 
 
 def _hash(key: bytes, value: bytes) -> bytes:
-    return blake2b(b"%d:%b%b" % (len(key), key, value), digest_size=HASH_BYTES).digest()
+    hasher = _new_hasher()
+    hasher.update(b"%d:%b%b" % (len(key), key, value))
+    return hasher.digest()
 
 
 def _number_of(digest: bytes) -> int:

@@ -43,6 +43,7 @@ from dfslib.namenode.metadata.fixed_commit import FixedCommit
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import RUN_BYTES, Recorder, Step
 from dfslib.namenode.metadata.listeners import Listeners
+from dfslib.namenode.metadata.undo import UndoLog, past_commit
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -152,6 +153,8 @@ class LmdbEngine:
         self._written_ns: int | None = None
         """When this engine has written last; None while it writes, and once somebody else has."""
         self._listeners = Listeners()
+        self.undo: Final = UndoLog(path)
+        """For long reads of other processes, too."""
         self._full = False
         """The writer's: whether the last commit found no room."""
         self._writer = threading.Thread(target=self._write_loop, name="metadata-writer", daemon=True)
@@ -188,14 +191,22 @@ class LmdbEngine:
             if self._opened and not self._closed:
                 self._env.reader_check()
 
-    def read(self, fn: Callable[[ReadTxn], T]) -> T:
+    def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
+        with self.undo.kept() as undo:
+            return self.read(fn, undo)
+
+    def read(self, fn: Callable[[ReadTxn], T], undo: int | None = None) -> T:
         with self._turn:  # not the condition, which takes ten times as long
             self._require_open()
             self._readers += 1
         try:
             self._require_untouched()
-            with self._env.begin() as txn:
-                result = fn(LmdbTxn(txn))
+            if undo is None:
+                with self._env.begin() as txn:
+                    result = fn(LmdbTxn(txn))
+            else:
+                with past_commit(self._env, undo) as commit:
+                    result = fn(commit)
             self._require_untouched()  # what was read may have been written meanwhile
             if self._may_read is not None:  # asked afterwards: this process may have been stopped since it began
                 self._require_newest()
@@ -417,7 +428,9 @@ class LmdbEngine:
                     for key, record in step.records.items():
                         txn.put(key, record)
                     transactions = [writes for _, writes in each]
-                    self._listeners.prepare(Upcoming(self.history.head, step.history.head, transactions, before))
+                    upcoming = Upcoming(self.history.head, step.history.head, transactions, before)
+                    self.undo.note(upcoming)
+                    self._listeners.prepare(upcoming)
                     if self._agree is not None:
                         if size > _AGREED_BYTES:
                             raise InputOutput(f"a change of {size} bytes is more than a group's log takes at a time")

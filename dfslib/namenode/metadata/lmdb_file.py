@@ -9,6 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +17,8 @@ import lmdb
 import lmdb.verify
 
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn
-from dfslib.namenode.metadata.environment import DATA, MAP_BYTES, LmdbTxn
+from dfslib.namenode.metadata.environment import DATA, MAP_BYTES
+from dfslib.namenode.metadata.undo import past_commit
 from dfslib.runtime.durable_files import sync_file
 
 _META: Final = struct.Struct("=II16xIH42xIH50xQ")
@@ -28,6 +30,8 @@ _META_AT: Final = 16
 _FREE_FLAGS: Final = 8
 """MDB_INTEGERKEY. The other tree has no flags: with any, keys would be sorted or values kept in another way."""
 _READ_BYTES: Final = 1 << 20
+_KEYS_TOGETHER: Final = 100
+"""A value may have half a megabyte."""
 
 
 class DamagedStore(Exception):
@@ -78,8 +82,9 @@ def _check_metas(path: Path) -> None:
 
 
 @contextmanager
-def reading(folder: Path) -> Iterator[ReadTxn]:
+def reading(folder: Path, undo: int | None = None) -> Iterator[ReadTxn]:
     """The last commit of a store, while others may go on with it. Not in a process that has the store open (lmdb.open).
+    `undo`: the file of `past_commit`.
 
     Raises DamagedStore for what LMDB finds wrong, also while the snapshot is read. Where the file is cut off, or a
     page leads nowhere, the process may end instead, by SIGBUS or SIGSEGV.
@@ -87,8 +92,8 @@ def reading(folder: Path) -> Iterator[ReadTxn]:
     try:
         env = lmdb.open(str(folder), map_size=MAP_BYTES, readonly=True, create=False, max_spare_txns=1)
         try:
-            with env.begin() as txn:
-                yield LmdbTxn(txn)
+            with past_commit(env, undo) as commit:
+                yield commit
         finally:
             env.close()
     except lmdb.Error as error:
@@ -110,14 +115,15 @@ def copy_pages(folder: Path, path: Path) -> None:
         sync_file(file.fileno())
 
 
-def scan_checked(txn: ReadTxn) -> Iterator[tuple[bytes, bytes]]:
-    """Every key and value, in order. Raises DamagedStore where a key is out of order, or is not found where it is
-    looked for: no scan shows that a page on the way to it has changed."""
-    last = b""
-    for key, value in txn.scan(b"", b"\xff" * KEY_MAX):
-        if key <= last:
-            raise DamagedStore(f"key {key!r} comes behind {last!r}")
-        if txn.get(key) != value:
-            raise DamagedStore(f"key {key!r} is not found where it is looked for")
-        last = key
-        yield key, value
+def scan_checked(txn: ReadTxn) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Every key and value, in order, some at a time. Raises DamagedStore where a key is out of order, or is not found
+    where it is looked for: no scan shows that a page on the way to it has changed."""
+    last, scan, get = b"", txn.scan(b"", b"\xff" * KEY_MAX), txn.get
+    while some := list(islice(scan, _KEYS_TOGETHER)):
+        for key, value in some:
+            if key <= last:
+                raise DamagedStore(f"key {key!r} comes behind {last!r}")
+            if get(key) != value:
+                raise DamagedStore(f"key {key!r} is not found where it is looked for")
+            last = key
+        yield some

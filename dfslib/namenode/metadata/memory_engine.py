@@ -112,6 +112,9 @@ class MemoryEngine:
             with self._lock:
                 self._readers -= 1
 
+    def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
+        return self.read(fn)
+
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
         loop = asyncio.get_running_loop()
         request = _Request(fn, by, loop, loop.create_future())

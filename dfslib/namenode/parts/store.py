@@ -34,7 +34,7 @@ class Store:
         # These two know one another: the guard opens the engine, which tells it of damage.
         self.guard: Final = Guard(
             folder,
-            Checker(folder, lambda: self.engine.forget_dead_readers()),
+            Checker(folder, lambda: self.engine.forget_dead_readers(), lambda: self.engine.undo.kept()),
             self.crashes.told(),
             lambda: self.engine.open(),
             clock.wall_ns,

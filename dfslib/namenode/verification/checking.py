@@ -33,9 +33,15 @@ class CheckFailed(Exception):
 
 
 class Checker:
-    def __init__(self, folder: Path, after_end: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        after_end: Callable[[], object] = lambda: None,
+        undo: Callable[[], contextlib.AbstractContextManager[int | None]] = contextlib.nullcontext,
+    ) -> None:
         """`folder` is the store's. `after_end` is called when a check's process has ended, however that came: it may
-        have left a snapshot open, which the engine is to give up."""
+        have left a snapshot open, which the engine is to give up. `undo`: the engine's `UndoLog.kept`."""
+        self._undo = undo
         self._folder = folder
         self._after_end = after_end
 
@@ -51,7 +57,9 @@ class Checker:
         """As `store_check.check_store`, or `look_at_store` where not `whole`. `in_turn`: others are served meanwhile,
         and come first. Raises CheckFailed."""
         header, path = checkpoint if checkpoint is not None else (None, "")
-        return await self._ask(Order(str(self._folder), whole, at_rest, in_turn, str(path), header), progress)
+        with self._undo() if whole and not at_rest else contextlib.nullcontext() as undo:
+            order = Order(str(self._folder), whole, at_rest, in_turn, str(path), header, undo=undo)
+            return await self._ask(order, progress)
 
     async def copy(self, path: Path) -> Verdict:
         """As `store_check.copy_store`. Raises CheckFailed."""
@@ -74,6 +82,7 @@ class Checker:
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             limit=_LINE_BYTES,
+            pass_fds=() if order.undo is None else (order.undo,),
             start_new_session=True,  # Ctrl-C is for this process
         )
         verdict: Verdict | None = None

@@ -27,7 +27,7 @@ _READ_BYTES: Final = 1 << 16
 class Order(msgspec.Struct, frozen=True):
     """What is to be checked; not `whole`: what is read to open it. `checkpoint` is where a file of it is to be made,
     about which `header` tells; `copy`, where the store itself is copied to, and checked there; `in_turn`: others are
-    served meanwhile, and come first."""
+    served meanwhile, and come first; `undo`: a descriptor that the process is started with (metadata/undo.py)."""
 
     folder: str
     whole: bool
@@ -36,6 +36,7 @@ class Order(msgspec.Struct, frozen=True):
     checkpoint: str = ""
     header: Header | None = None
     copy: str = ""
+    undo: int | None = None
 
 
 class Progress(msgspec.Struct, frozen=True, tag=True):
@@ -79,7 +80,7 @@ def carry_out(order: Order, progress: Callable[[int], None]) -> Verdict:
     if not order.whole:
         return look_at_store(folder)
     checkpoint = (order.header, Path(order.checkpoint)) if order.header is not None else None
-    return check_store(folder, progress, at_rest=order.at_rest, checkpoint=checkpoint)
+    return check_store(folder, progress, at_rest=order.at_rest, checkpoint=checkpoint, undo=order.undo)
 
 
 def _read_line() -> bytes:

@@ -12,7 +12,7 @@ import errno
 import shutil
 import struct
 from collections.abc import Callable, Iterator
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -87,12 +87,14 @@ class _Summed:
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """All of it, whatever is asked for."""
-        for key, value in scan_checked(self._txn):
-            self.digest.change(key, None, value)
-            self.keys += 1
-            if self.keys % PROGRESS_KEYS == 0:
-                self._progress(self.keys)
-            yield key, value
+        return chain.from_iterable(map(self._added, scan_checked(self._txn)))
+
+    def _added(self, some: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        self.digest.add_records(some)
+        before, self.keys = self.keys, self.keys + len(some)
+        if before // PROGRESS_KEYS != self.keys // PROGRESS_KEYS:
+            self._progress(self.keys)
+        return some
 
 
 def check_store(
@@ -101,8 +103,10 @@ def check_store(
     *,
     at_rest: bool,
     checkpoint: tuple[Header, Path] | None = None,
+    undo: int | None = None,
 ) -> Verdict:
     """Check all of a store's last commit; `at_rest`: nobody has it open, so that its pages are checked, too.
+    Else `undo` keeps it from growing meanwhile (metadata/undo.py).
 
     `checkpoint` asks for a file of it, about which the header tells: durable when this returns, and there only where
     the verdict names no damage. Some 13 s for a million files. Raises OSError for what the disk refuses, but for
@@ -117,7 +121,7 @@ def check_store(
     try:
         if at_rest:
             verify_at_rest(folder)
-        with reading(folder) as txn:
+        with reading(folder, undo) as txn:
             return _check(txn, progress, checkpoint)
     except DamagedStore as error:
         return Verdict(str(error))

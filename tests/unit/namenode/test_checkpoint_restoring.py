@@ -67,6 +67,9 @@ class Mortal:
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
         return self._engine.read(fn)
 
+    def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
+        return self._engine.read_long(fn)
+
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
         if self.left == 0:
             raise Ended
