@@ -33,7 +33,7 @@ def request(method: str, path: str, body: bytes | None = None, token: str = "") 
     return f"{method} {path} HTTP/1.1\r\nHost: bench\r\n{shown}{length}\r\n".encode() + (body or b"")
 
 
-class _Connections:
+class Connections:
     """One client's keep-alive connections, one an address."""
 
     def __init__(self) -> None:
@@ -75,15 +75,15 @@ def run(address: Address, messages: Sequence[bytes], clients: int) -> float:
     todo = list(reversed(messages))
 
     async def client() -> None:
-        connections = _Connections()
+        connections = Connections()
         while todo:
-            status, head, _ = await connections.ask(address, todo.pop())
+            status, head, body = await connections.ask(address, todo.pop())
             if status == 307:
                 location = _location(head)
                 path = location[location.index("/", 8) :]
-                status, head, _ = await connections.ask(Address.of(location), request("GET", path))
+                status, head, body = await connections.ask(Address.of(location), request("GET", path))
             if status >= 300:
-                raise RuntimeError(head.decode())
+                raise RuntimeError((head + body).decode())
         connections.close()
 
     async def all_clients() -> float:

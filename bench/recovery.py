@@ -1,7 +1,7 @@
 """`python -m bench.recovery`: how long it takes until a broken cluster is whole again, in one run.
 
 A datanode with an empty volume, beside a plain copy of the same bytes; a datanode that is killed, as plain clients see
-it; a namenode with a large namespace that is killed, and one that has lost all it had.
+it. scale.py has a namenode that is killed, and one that has lost all it had.
 """
 
 from __future__ import annotations
@@ -9,8 +9,6 @@ from __future__ import annotations
 import argparse
 import os
 import shutil
-import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -22,18 +20,15 @@ from tests.cluster.real_cluster import Cluster, wait_until
 
 MIB = 1 << 20
 FILE_BYTES = 4 * MIB
-FOLDERS = 1000
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mib", type=int, default=1024, help="how much a datanode is filled with (default: 1024)")
-    parser.add_argument("--files", type=int, default=1_000_000, help="files in the namespace (default: 1,000,000)")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
         repair(Path(folder), args.mib)
         failover(Path(folder))
-        namespace(Path(folder), args.files)
 
 
 def started(folder: Path, **settings: str) -> Cluster:
@@ -127,79 +122,6 @@ def failover(folder: Path) -> None:
         )
     finally:
         cluster.stop()
-
-
-_MAKE_FILES = """
-import asyncio, sys
-from pathlib import Path
-from dfslib.runtime.system import CHANCE, CLOCK
-from dfslib.model import ROOT, FileType
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.namespace.content import share_content
-from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.namenode.namespace.lookup import Path as Names, find
-
-async def main(folder, files, folders):
-    engine = LmdbEngine(Path(folder), CLOCK, CHANCE)
-    seed = engine.read(lambda txn: find(txn, Names([b"seed"])).ino)
-    new, directory = NewInode(type=FileType.FILE, mode=0o644), NewInode(type=FileType.DIRECTORY, mode=0o755)
-    for number in range(folders):
-        def fill(txn):
-            parent = create(txn, ROOT, b"d%d" % number, directory, 1).ino
-            for name in range(files // folders):
-                share_content(txn, seed, create(txn, parent, b"file-%d" % name, new, 1).ino, 2)
-        await engine.transact(fill)
-    engine.close()
-
-asyncio.run(main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3])))
-"""
-
-
-def namespace(folder: Path, files: int) -> None:
-    """Seconds until a namenode with so many files serves again: after SIGKILL, and from the datanodes' copies."""
-    cluster = started(folder / "namespace", DFS_CHECKPOINT_EVERY="1")
-    try:
-        requests.put(f"{cluster.url}fs/seed", b"x" * 1000, timeout=60).raise_for_status()
-        cluster.namenode.stop()
-        own = cluster.namenode.env["DFS_DB_PATH"]
-        subprocess.run([sys.executable, "-c", _MAKE_FILES, own, str(files), str(FOLDERS)], check=True)
-        size = (Path(own) / "data.mdb").stat().st_size
-        cluster.namenode.start()
-        cluster.wait_alive()
-        cluster.namenode.kill()
-        print(f"{files} files: SIGKILL, serving again after {seconds_to_serve(cluster):.1f} s")
-        url = f"{cluster.url}cluster"
-        wait_until(
-            lambda: requests.get(url, timeout=60).json()["metadata"]["copied_until"], "the metadata is copied", 900
-        )
-        copies = sum(path.stat().st_size for path in (cluster.folder / "data1" / "metadata").iterdir())
-        cluster.namenode.kill()
-        shutil.rmtree(own)
-        del cluster.namenode.env["DFS_NEW_CLUSTER"]
-        took = seconds_to_serve(cluster)
-        found = requests.get(f"{cluster.url}cluster/df", timeout=60).json()["files"]
-        assert found == files + 1, f"{found} files are restored"
-        print(
-            f"{files} files ({size / MIB:.0f} MiB in LMDB, {copies / MIB:.0f} MiB as a checkpoint): folder lost, "
-            f"serving again after {took:.1f} s, {files / took:.0f} files/s"
-        )
-    finally:
-        cluster.stop()
-
-
-def seconds_to_serve(cluster: Cluster) -> float:
-    """From the start of the namenode until a file can be read."""
-    cluster.namenode.start()
-    began = time.perf_counter()
-    wait_until(lambda: reads(cluster), "a file can be read", 900)
-    return time.perf_counter() - began
-
-
-def reads(cluster: Cluster) -> bool:
-    try:
-        return requests.get(f"{cluster.url}fs/d{FOLDERS - 1}/file-0", timeout=30).content == b"x" * 1000
-    except requests.RequestException:
-        return False
 
 
 if __name__ == "__main__":

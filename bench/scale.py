@@ -1,0 +1,223 @@
+"""`python -m bench.scale`: a namenode with millions of files, beside the same one while it has none.
+
+The files are written straight into the store of a stopped cluster: copies of one small file, a thousand in a directory.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import itertools
+import random
+import shutil
+import statistics
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import lmdb
+import requests
+import uvloop
+from msgspec.structs import replace
+
+from bench.load import Address, Connections, cpu_s, request, run
+from dfslib.model import ROOT, FileType, InodeId
+from dfslib.namenode.metadata.engine import ReadTxn
+from dfslib.namenode.metadata.environment import DATA, MAP_BYTES, LmdbTxn
+from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage
+from dfslib.namenode.namespace import keys, lookup, records
+from dfslib.namenode.namespace.records import Dentry, Totals, encode
+from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until
+
+CONTENT: Final = b"x" * 1000
+IN_DIRECTORY: Final = 1000
+CLIENTS: Final = 16
+_BATCH: Final = 1_000_000
+_LOOKUPS: Final = 3000
+_WORK_S: Final = 10.0
+_BESIDE_S: Final = 120.0
+"""So long clients work beside a checkpoint at most."""
+_PATIENCE_S: Final = 3600.0
+_names = itertools.count()
+
+
+def path_of(number: int) -> str:
+    return f"/fs/d{number // IN_DIRECTORY:06}/file-{number % IN_DIRECTORY:03}"
+
+
+def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
+    """The keys that so many copies of `/seed` add or change, each kind in its order."""
+    root, seed = records.get_attr(txn, ROOT), lookup.find(txn, lookup.Path([b"seed"]))
+    chunk = records.get_chunk(txn, seed.ino, 0)
+    block, totals = chunk[0].block, records.get_totals(txn)
+    record, first = records.used_block(txn, block), records.last_inode(txn) + 1
+    directories = [InodeId(ino) for ino in range(first, first + files // IN_DIRECTORY)]
+    inodes = range(directories[-1] + 1, directories[-1] + 1 + files)
+    changed = {
+        keys.inode(ROOT): encode(replace(root, nlink=root.nlink + len(directories))),
+        keys.block(block): encode(replace(record, live=record.live + files * seed.size)),
+        keys.TOTALS: encode(
+            Totals(totals.files + files, totals.directories + len(directories), totals.bytes + files * seed.size)
+        ),
+        keys.LAST_INODE: encode(inodes[-1]),
+    }
+    extents = encode(chunk)
+    return itertools.chain(
+        changed.items(),
+        (
+            (keys.dentry(ROOT, b"d%06d" % number), encode(Dentry(ino, FileType.DIRECTORY)))
+            for number, ino in enumerate(directories)
+        ),
+        (
+            (
+                keys.dentry(directories[number // IN_DIRECTORY], b"file-%03d" % (number % IN_DIRECTORY)),
+                encode(Dentry(InodeId(ino), FileType.FILE)),
+            )
+            for number, ino in enumerate(inodes)
+        ),
+        ((keys.chunk(InodeId(ino), 0), extents) for ino in inodes),
+        ((keys.inode(ino), encode(replace(root, ino=ino, nlink=2))) for ino in directories),
+        ((keys.inode(InodeId(ino)), encode(replace(seed, ino=InodeId(ino)))) for ino in inodes),
+        ((keys.reference(block, InodeId(ino), 0), b"") for ino in inodes),
+    )
+
+
+def fill(folder: Path, files: int) -> None:
+    """As commits of the store's last run, so that nothing tells it from one that clients have filled."""
+    with lmdb.open(str(folder), map_size=MAP_BYTES, sync=False) as env:
+        with env.begin() as txn:
+            head, rest = decode_lineage(txn.get(LINEAGE)), copies_of_seed(LmdbTxn(txn), files)
+        digest = Digest(head.digest)
+        while batch := list(itertools.islice(rest, _BATCH)):
+            with env.begin(write=True) as txn:
+                cursor = txn.cursor()
+                for key, value in batch:
+                    digest.change(key, cursor.replace(key, value), value)
+                txn.put(LINEAGE, encode(replace(head, number=txn.id(), digest=digest.value)))
+        env.sync(True)
+
+
+class Waits(NamedTuple):
+    """Of requests: how many in a second, and seconds that half of them and 99 of 100 took at most."""
+
+    rate: float
+    median_s: float
+    p99_s: float
+
+    def __str__(self) -> str:
+        return f"{self.rate:,.0f}/s, median {self.median_s * 1e3:.1f} ms, p99 {self.p99_s * 1e3:.1f} ms"
+
+
+def work(cluster: Cluster, files: int, goes_on: Callable[[], bool]) -> Waits:
+    """Each client looks three files up, and makes a directory beside the last one."""
+    address, waits = Address.of(cluster.url), []
+
+    async def client() -> None:
+        connections = Connections()
+        while goes_on():
+            paths = [path_of(random.randrange(files)) for _ in range(3)]
+            made = request("POST", f"{paths[-1]}-{next(_names)}?op=mkdir", b"")
+            for message in (*(request("HEAD", path) for path in paths), made):
+                began_s = time.perf_counter()
+                status, head, _ = await connections.ask(address, message)
+                assert status < 300, head
+                waits.append(time.perf_counter() - began_s)
+        connections.close()
+
+    async def all_clients() -> None:
+        await asyncio.gather(*(client() for _ in range(CLIENTS)))
+
+    began_s = time.perf_counter()
+    uvloop.run(all_clients())
+    shares = statistics.quantiles(waits, n=100)
+    return Waits(len(waits) / (time.perf_counter() - began_s), shares[49], shares[98])
+
+
+def lookups(cluster: Cluster, path: Callable[[], str]) -> str:
+    pid = cluster.namenode.process.pid
+    before_s = cpu_s(pid)
+    took_s = run(Address.of(cluster.url), [request("HEAD", path()) for _ in range(_LOOKUPS)], CLIENTS)
+    return f"{_LOOKUPS / took_s:,.0f}/s, {(cpu_s(pid) - before_s) / _LOOKUPS * 1e6:.0f} µs of CPU time each"
+
+
+def seconds_to_serve(cluster: Cluster, path: str) -> float:
+    """From the start of the namenode until a file can be read."""
+
+    def reads() -> bool:
+        try:
+            return requests.get(cluster.namenode.url + path, timeout=30).content == CONTENT
+        except requests.RequestException:
+            return False
+
+    began_s = time.perf_counter()
+    cluster.namenode.start()
+    wait_until(reads, "a file can be read", _PATIENCE_S, pause_s=0.2)
+    return time.perf_counter() - began_s
+
+
+def anonymous_mib(cluster: Cluster) -> int:
+    """The map of the store counts as resident, too, and is no memory of the process."""
+    status = Path(f"/proc/{cluster.namenode.process.pid}/status").read_text()
+    return int(status.partition("RssAnon:")[2].split()[0]) >> 10
+
+
+def measure(cluster: Cluster, files: int) -> None:
+    folder, last = Path(cluster.namenode.env["DFS_DB_PATH"]), path_of(files - 1)
+
+    def checkpoints() -> set[Path]:
+        return set((cluster.folder / "data1" / "metadata").glob("checkpoint-*[0-9]"))
+
+    def store_mib() -> int:
+        return (folder / DATA).stat().st_size >> 20
+
+    for path in ("seed", "few/file?parents=true"):
+        requests.put(f"{cluster.url}fs/{path}", CONTENT, timeout=60).raise_for_status()
+    print("lookups among two files:", lookups(cluster, lambda: "/fs/few/file"))
+    cluster.namenode.stop()
+    del cluster.namenode.env["DFS_LOG_COPIES"], cluster.namenode.env["DFS_NEW_CLUSTER"]
+    began_s, before = time.perf_counter(), checkpoints()
+    fill(folder, files)
+    print(f"{files:,} files written in {time.perf_counter() - began_s:.0f} s: {store_mib():,} MiB")
+    print(f"start: {seconds_to_serve(cluster, last):.1f} s")
+    began_s = time.perf_counter()
+    beside = work(cluster, files, lambda: time.perf_counter() < began_s + _BESIDE_S and checkpoints() <= before)
+    wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
+    (made,) = checkpoints() - before
+    print(f"checkpoint of {made.stat().st_size >> 20} MiB on a datanode after {time.perf_counter() - began_s:.0f} s")
+    print(f"{CLIENTS} clients meanwhile: {beside}; the store has {store_mib():,} MiB")
+    end_s = time.perf_counter() + _WORK_S
+    print(f"{CLIENTS} clients afterwards: {work(cluster, files, lambda: time.perf_counter() < end_s)}")
+    print("lookups among all:", lookups(cluster, lambda: path_of(random.randrange(files))))
+    print(f"RssAnon: {anonymous_mib(cluster)} MiB")
+    cluster.namenode.kill()
+    print(f"start after SIGKILL: {seconds_to_serve(cluster, last):.1f} s")
+    cluster.namenode.kill()
+    shutil.rmtree(folder)
+    took_s = seconds_to_serve(cluster, last)
+    used_s = cpu_s(cluster.namenode.process.pid)
+    found = requests.get(f"{cluster.url}cluster/df", timeout=60).json()["files"]
+    assert found == files + 2, f"{found} files are restored"
+    print(f"restore: {took_s:.1f} s, {files / took_s:,.0f} files/s; {used_s:.1f} s of CPU time; {store_mib():,} MiB")
+    print(f"RssAnon: {anonymous_mib(cluster)} MiB")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--thousands", type=int, default=20_000, help="of files (default: 20,000, some 10 GB of disk)")
+    files = parser.parse_args().thousands * IN_DIRECTORY
+    with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
+        cluster = Cluster(Path(folder), 3, **AT_ONCE)
+        cluster.start()
+        try:
+            measure(cluster, files)
+        except BaseException:
+            print(cluster.logs())
+            raise
+        finally:
+            cluster.stop()
+
+
+if __name__ == "__main__":
+    main()
