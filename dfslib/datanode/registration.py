@@ -88,6 +88,8 @@ class Registration:
         self._on_registered = on_registered
         self._incarnation = incarnation.NONE
         self._backoff_s = 0.0
+        self._was_heard = False
+        """A heartbeat was answered since the last failure."""
         self._told_of: dict[str, tuple[str, bool]] = {}
         """Why the namenode is waited for, by its URL: as the log has it, and whether it takes long."""
         self._waits_since_s: float | None = None
@@ -114,6 +116,7 @@ class Registration:
                 self._connected()
                 while True:
                     await self._beat()
+                    self._was_heard = True
             except (ForeignVolume, Fenced):
                 self.registered = False
                 raise
@@ -277,6 +280,9 @@ class Registration:
             self._told_of[url] = (reason, late)
             told = event("waiting for the namenode", namenode=url, reason=reason)
             log.log(logging.WARNING if late else logging.INFO, told)
+        if self._was_heard:  # another namenode may lead by now, whose writers wait for this datanode
+            self._was_heard = False
+            return
         self._backoff_s = min(_BACKOFF_MAX_S, self._backoff_s * 2 or _BACKOFF_FIRST_S)
         # Spread out, so that a hundred datanodes do not all come back in the same instant.
         await asyncio.sleep(self._backoff_s * self._chance.uniform(0.5, 1))

@@ -31,6 +31,7 @@ from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.files.held import free_for
 from dfslib.namenode.group.app import NamenodeRoutes
+from dfslib.namenode.group.arrivals import came_within_lease
 from dfslib.namenode.group.by_database import ByDatabase
 from dfslib.namenode.group.by_raft import ByRaft
 from dfslib.namenode.group.leading import forget_other_leaders
@@ -107,7 +108,7 @@ class NameNode:
         store = Store(
             given,
             cannot_commit=lambda reason: copies.keeper.ending.cannot_commit(reason),
-            may_read=lambda: not is_serving or given.may_answer(),
+            may_read=lambda: not is_serving or came_within_lease() or given.may_answer(),
             when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),
         )
         peers = Peers(given, self._credentials)

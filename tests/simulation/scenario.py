@@ -27,12 +27,12 @@ _LAST_BYTES: Final = 5000
 _known: Final[dict[str, Callable[[Simulation], Coroutine[Any, Any, None]]]] = {}
 
 
-def scenario(datanodes: int = 3, **settings: str) -> Callable[[Story], Callable[[Simulator, Path], None]]:
+def scenario(datanodes: int = 3, namenodes: int = 1, **settings: str) -> Callable[[Story], Callable[[Simulator, Path], None]]:
     """Make a test of it, with a cluster of so many datanodes that has begun; the settings are the namenode's."""
 
     def make(story: Story) -> Callable[[Simulator, Path], None]:
         async def tell(simulation: Simulation) -> None:
-            await story(await Scene.begin(simulation.world, datanodes, settings))
+            await story(await Scene.begin(simulation.world, namenodes, datanodes, settings))
 
         def test(simulator: Simulator, tmp_path: Path) -> None:
             simulator.run(story, tmp_path / "trace")

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import math
 import shutil
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 
+from dfslib.errors import InvalidArgument
 from dfslib.wire.messages import ClusterBody, FsckBody, decode
 from tests.cluster.plain_http import Answer
 from tests.simulation.cluster import PORT, Cluster, Server, World
@@ -26,9 +27,9 @@ class Scene:
         world.users.append(self._http)
 
     @classmethod
-    async def begin(cls, world: World, datanodes: int, settings: dict[str, str]) -> Scene:
+    async def begin(cls, world: World, namenodes: int, datanodes: int, settings: dict[str, str]) -> Scene:
         """All datanodes are there."""
-        scene = cls(world, Cluster(world, 1, datanodes, (), settings))
+        scene = cls(world, Cluster(world, namenodes, datanodes, (), settings))
         for server in scene.cluster.servers:
             server.start()
         await scene.until(scene.all_alive, "the cluster begins")
@@ -37,7 +38,7 @@ class Scene:
     # What is done.
 
     async def call(
-        self, method: str, path: str, body: bytes = b"", *, server: Server | None = None, **headers: str
+        self, method: str, path: str, body: bytes | AsyncIterable[bytes] = b"", *, server: Server | None = None, **headers: str
     ) -> Answer:
         """Ask it, or the namenode, and whom that names. Header names have '_' for '-'."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -96,7 +97,7 @@ class Scene:
         """Those that run."""
         try:
             nodes = (await self.status()).nodes
-        except aiohttp.ClientError:
+        except (aiohttp.ClientError, InvalidArgument):
             return False
         return sum(node.state == "alive" for node in nodes) == sum(one.process.is_alive for one in self.datanodes)
 

@@ -21,8 +21,8 @@ from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Patience, Ta
 from dfslib.transfer.peer_session import PeerSession
 
 _DEFAULT_MIN_REPLICAS: Final = 2
-_LOOK_S: Final = 0.05
-_LOOKS: Final = 100
+_LOOK_S: Final = 0.01
+_LOOKS: Final = 500
 """While datanodes may come back: five seconds, by whatever clock."""
 _FAILED: Final = -1
 """In place of the count of a datanode's joins, and equal to none: it did not acknowledge the block."""

@@ -135,7 +135,9 @@ class Shipper:
                 await self._give_up_making()
                 if nodes:
                     await self._deliver(nodes, _LAST_S, last=True)
-        except (TimeoutError, OSError, Unavailable) as error:  # Unavailable: another namenode leads, and copies them
+        except Unavailable as error:
+            log.info(event("the last changes are for another namenode to copy", reason=error))
+        except (TimeoutError, OSError) as error:
             log.warning(event("the last changes are not copied", reason=str(error) or "it takes too long"))
         await self._sender.close()
         self._journal.close()

@@ -25,6 +25,7 @@ from dfslib.errors import NoSuchAddress, Unavailable
 from dfslib.namenode.access.admission import name_of
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.credentials import Credentials
+from dfslib.namenode.group.arrivals import within_lease
 from dfslib.namenode.group.metrics import text_of_follower
 from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
@@ -52,6 +53,8 @@ _OF_MEMBERS: Final = "/group/"
 """What they ask one another; most of it is handled once there is a log."""
 _LAST_CHANGES_S: Final = 0.3
 """What takes longer fails, and is to be sent again."""
+_HELD: Final = frozenset({routes.CLUSTER_HEARTBEAT, routes.CLUSTER_EXPORT})
+"""These wait a second for something to say, and there is always one: no client is to wait for them."""
 
 
 class Leader(Protocol):
@@ -285,17 +288,22 @@ class GroupMember:
                 return await self._answer(request)
             if (self._is_leaving or not self._log.result().may_answer) and request.path != routes.HEALTHZ:
                 return await errors_as_json(request, self._relay.handle)
-            if request.method in routes.SAFE_METHODS:
-                return await handler(request)
-            self._changes += 1
-            try:
-                return await handler(request)
-            finally:
-                self._changes -= 1
-                if self._is_leaving and not self._changes:
-                    self._has_changed.set()
+            # Sessions and streams of events go on asking, and so need the lease each time.
+            with within_lease() if request.path.startswith(routes.FS) else contextlib.nullcontext():
+                if request.method in routes.SAFE_METHODS or request.path in _HELD:
+                    return await handler(request)
+                return await self._change(request, handler)
 
         return first
+
+    async def _change(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        self._changes += 1
+        try:
+            return await handler(request)
+        finally:
+            self._changes -= 1
+            if self._is_leaving and not self._changes:
+                self._has_changed.set()
 
     def _leader_url(self) -> str | None:
         return self._log.result().leader_url if self._log.done() else None

@@ -38,7 +38,8 @@ log = logging.getLogger("dfs.group")
 
 PATIENCE_S: Final = 10.0
 """So long a request waits for a namenode that leads: an election takes less than two seconds."""
-_AGAIN_S: Final = 0.05
+_AGAIN_S: Final = (0.005, 0.05)
+"""Between two attempts, at first and at most: a leader that hands over is followed within some milliseconds."""
 _CONNECT_S: Final = 1.0
 _LAST_S: Final = 1.0
 """Whoever was handed the lead has it within less."""
@@ -133,7 +134,7 @@ class Relay:
         if routes.HEADER_RELAYED in request.headers:
             return _nobody_leads("this namenode was taken for the one that leads, and does not")
         loop = asyncio.get_running_loop()
-        until_s = loop.time() + PATIENCE_S
+        began_s = loop.time()
         while True:
             url = self._leader_url()
             reason = "no namenode of the group leads"
@@ -144,9 +145,10 @@ class Relay:
                     return await self._relay(request, url)
                 except _NotYet as error:
                     reason = f"the namenode that leads, {url}, does not answer: {error}"
-            if loop.time() >= min(until_s, self._ends_s):
+            if loop.time() >= min(began_s + PATIENCE_S, self._ends_s):
                 return _nobody_leads(f"{reason}; ask again in a moment")
-            await asyncio.sleep(_AGAIN_S)
+            least_s, most_s = _AGAIN_S
+            await asyncio.sleep(min(least_s + (loop.time() - began_s) / 4, most_s))
 
     async def _relay(self, request: web.Request, url: str) -> web.StreamResponse:
         """Raises _NotYet. Where it is not known whether the request was done, the answer is none of DFS's own: clients
