@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
@@ -48,7 +49,7 @@ class Compaction:
 
     async def run_once(self) -> int:
         """Rewrite what fits into one new block; how many old ones that took."""
-        sparse = self._engine.read(self._choose)
+        sparse = await asyncio.to_thread(self._engine.read, self._choose)
         if not sparse.pieces:
             return 0
         try:
