@@ -88,7 +88,7 @@ def fill(folder: Path, files: int) -> None:
     """As commits of the store's last run, so that nothing tells it from one that clients have filled."""
     with lmdb.open(str(folder), map_size=MAP_BYTES, sync=False) as env:
         with env.begin() as txn:
-            head, rest = decode_lineage(txn.get(LINEAGE)), copies_of_seed(LmdbTxn(txn), files)
+            head, rest = decode_lineage(txn.get(LINEAGE) or b""), copies_of_seed(LmdbTxn(txn), files)
         digest = Digest(head.digest)
         while batch := list(itertools.islice(rest, _BATCH)):
             with env.begin(write=True) as txn:
@@ -136,7 +136,7 @@ def work(cluster: Cluster, files: int, goes_on: Callable[[], bool]) -> Waits:
 
 
 def lookups(cluster: Cluster, path: Callable[[], str]) -> str:
-    pid = cluster.namenode.process.pid
+    pid = cluster.namenode.pid
     before_s = cpu_s(pid)
     took_s = run(Address.of(cluster.url), [request("HEAD", path()) for _ in range(_LOOKUPS)], CLIENTS)
     return f"{_LOOKUPS / took_s:,.0f}/s, {(cpu_s(pid) - before_s) / _LOOKUPS * 1e6:.0f} µs of CPU time each"
@@ -159,7 +159,7 @@ def seconds_to_serve(cluster: Cluster, path: str) -> float:
 
 def anonymous_mib(cluster: Cluster) -> int:
     """The map of the store counts as resident, too, and is no memory of the process."""
-    status = Path(f"/proc/{cluster.namenode.process.pid}/status").read_text()
+    status = Path(f"/proc/{cluster.namenode.pid}/status").read_text()
     return int(status.partition("RssAnon:")[2].split()[0]) >> 10
 
 
@@ -196,7 +196,7 @@ def measure(cluster: Cluster, files: int) -> None:
     cluster.namenode.kill()
     shutil.rmtree(folder)
     took_s = seconds_to_serve(cluster, last)
-    used_s = cpu_s(cluster.namenode.process.pid)
+    used_s = cpu_s(cluster.namenode.pid)
     found = requests.get(f"{cluster.url}cluster/df", timeout=60).json()["files"]
     assert found == files + 2, f"{found} files are restored"
     print(f"restore: {took_s:.1f} s, {files / took_s:,.0f} files/s; {used_s:.1f} s of CPU time; {store_mib():,} MiB")

@@ -27,7 +27,9 @@ _LAST_BYTES: Final = 5000
 _known: Final[dict[str, Callable[[Simulation], Coroutine[Any, Any, None]]]] = {}
 
 
-def scenario(datanodes: int = 3, namenodes: int = 1, **settings: str) -> Callable[[Story], Callable[[Simulator, Path], None]]:
+def scenario(
+    datanodes: int = 3, namenodes: int = 1, **settings: str
+) -> Callable[[Story], Callable[[Simulator, Path], None]]:
     """Make a test of it, with a cluster of so many datanodes that has begun; the settings are the namenode's."""
 
     def make(story: Story) -> Callable[[Simulator, Path], None]:

@@ -38,7 +38,13 @@ class Scene:
     # What is done.
 
     async def call(
-        self, method: str, path: str, body: bytes | AsyncIterable[bytes] = b"", *, server: Server | None = None, **headers: str
+        self,
+        method: str,
+        path: str,
+        body: bytes | AsyncIterable[bytes] = b"",
+        *,
+        server: Server | None = None,
+        **headers: str,
     ) -> Answer:
         """Ask it, or the namenode, and whom that names. Header names have '_' for '-'."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}

@@ -67,16 +67,18 @@ class UndoLog:
         """The descriptor of a file for `past_commit`, with all commits that begin inside; None where the disk takes no
         file."""
         with ExitStack() as stack:
-            try:
-                file = stack.enter_context(tempfile.TemporaryFile(dir=self._folder, buffering=0)).fileno()
-            except OSError as error:
-                _tell(error)
-                file = None
-            else:
-                stack.callback(self._give_up, file)
-                with self._lock:
-                    self._room[file] = UNDONE_BYTES
-            yield file
+            yield self._begin(stack)
+
+    def _begin(self, stack: ExitStack) -> int | None:
+        try:
+            file = stack.enter_context(tempfile.TemporaryFile(dir=self._folder, buffering=0)).fileno()  # noqa: SIM115
+        except OSError as error:
+            _tell(error)
+            return None
+        stack.callback(self._give_up, file)
+        with self._lock:
+            self._room[file] = UNDONE_BYTES
+        return file
 
     def note(self, commit: Upcoming) -> None:
         """Before any snapshot can have it. A file that misses one commit gets no later one."""
