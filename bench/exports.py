@@ -29,12 +29,13 @@ def main() -> None:
     options.add_argument("--mib", type=int, default=1024)
     options.add_argument("--readers", type=int, default=4)
     options.add_argument("--rounds", type=int, default=5)
+    options.add_argument("--relay", default="auto", choices=("auto", "always"))
     args = options.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-", dir=Path(__file__).parents[1]) as name:
         cluster = Cluster(Path(name), 0)
         try:
             cluster.start()
-            exporter = Exporter(cluster, "/export")
+            exporter = Exporter(cluster, "/export", DFS_EXPORT_RELAY=args.relay)
             exporter.start()
             with (exporter.root / "file").open("wb") as file:
                 for _ in range(args.mib):

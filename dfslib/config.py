@@ -437,6 +437,11 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "folders in `~/.local/state/dfs`",
     ),
     Setting(
+        "DFS_EXPORT_RELAY", _one_of({"auto": "auto", "always": "always"}), "auto", ("exporter",),
+        "when clients read through the namenode, over connections that the exporter makes; `auto`: where the namenode "
+        "cannot reach it, as behind NAT; `always`: for clients that cannot, although the namenode does",
+    ),
+    Setting(
         "DFS_URL", _urls, f"http://localhost:{DEFAULT_PORT}/", ("dfs.py",),
         "namenode that `dfs.py` talks to; of several, as `a:8180,b:8180`, the first that answers",
     ),

@@ -56,6 +56,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--public-url", metavar="URL", type=nonempty, help="to which clients are sent (default: this machine's address)"
     )
+    parser.add_argument(
+        "--relay",
+        action="store_true",
+        help="have clients read through the namenode, and listen for no other machine (default: through the namenode "
+        "where that cannot reach this machine)",
+    )
 
 
 def variables_of(folders: Sequence[Folder]) -> dict[str, str]:
@@ -77,10 +83,16 @@ def _run(args: argparse.Namespace, session: Session) -> None:
         "DFS_EXPORT_STATE": ("--data-dir", args.data_dir),
         "DFS_NAMENODE_URL": ("HOST", namenode),
         "DFS_PUBLIC_URL": ("--public-url", args.public_url),
+        "DFS_EXPORT_RELAY": ("--relay", "always" if args.relay else None),
     }
-    host = HERE if is_here(namenode.partition(",")[0]) else "0.0.0.0"
+    host = host_for(namenode, "always" if args.relay else os.environ.get("DFS_EXPORT_RELAY"))
     port = free_port(args.host or os.environ.get("DFS_HOST") or host)
     serve("exporter", args, options, session, DFS_PORT=str(port), DFS_HOST=host)
+
+
+def host_for(namenode: str, relay: str | None) -> str:
+    """Where to listen unless that is said. `relay`: as DFS_EXPORT_RELAY."""
+    return HERE if relay == "always" or is_here(namenode.partition(",")[0]) else "0.0.0.0"
 
 
 def free_port(host: str) -> int:
@@ -117,8 +129,8 @@ COMMAND = Command(
 
 Everybody who uses the tree sees the files, and reads them where they are: nothing is copied. Others change them only
 where the path ends in :rw. What is changed here is seen at once. While this does not run, they cannot be read; it may
-come back with another address. It listens on all addresses where the namenode is on another machine: others have to
-reach it there.
+come back with another address. It listens on all addresses where the namenode is on another machine: others read
+there. Where the namenode cannot reach it, as behind NAT, they read through the namenode.
 
 dfs adopt copies files that are to outlive this machine into DFS.""",
     configure=_configure,

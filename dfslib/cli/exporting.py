@@ -12,8 +12,7 @@ from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import Any, Final
 
-from dfslib.cli.export import Folder, free_port, variables_of
-from dfslib.cli.servers import HERE, is_here
+from dfslib.cli.export import Folder, free_port, host_for, variables_of
 from dfslib.errors import Unavailable
 from dfslib.runtime.logs import event
 
@@ -31,7 +30,7 @@ class Exporting:
 
     def __init__(self, folders: Sequence[Folder], namenode: str, environment: Mapping[str, str]) -> None:
         """`namenode`: its URL, or those of a group."""
-        host = environment.get("DFS_HOST") or (HERE if is_here(namenode.partition(",")[0]) else "0.0.0.0")
+        host = environment.get("DFS_HOST") or host_for(namenode, environment.get("DFS_EXPORT_RELAY"))
         self._environment = {
             **environment,
             **variables_of(folders),

@@ -146,7 +146,10 @@ def lines(status: ClusterStatus, now_s: float, mounts: Sequence[MountInfo] = ())
 def describe_exports(exports: Sequence[ExportInfo]) -> list[str]:
     """A table of what other machines have on their disks, where there is anything."""
     rows = [["EXPORT", "STATE", "EXPORTER", "URL"]]
-    rows += [[export.path, export.state, export.exporter[:8], export.url or "-"] for export in exports]
+    for export in exports:
+        rows.append(
+            [export.path, export.state, export.exporter[:8], "relayed" if export.relayed else export.url or "-"]
+        )
     return align(rows, "llll") if exports else []
 
 

@@ -250,12 +250,13 @@ class BackupInfo(Result, frozen=True):
 
 class ExportInfo(Result, frozen=True):
     """A directory whose files lie on the disk of another machine. `state`: `alive`, or `away`: then nobody reads
-    them."""
+    them. `relayed`: it is reached through the namenode, and not at `url`."""
 
     path: str
     exporter: str
     state: str
     url: str
+    relayed: bool
 
 
 class ClusterStatus(Result, frozen=True):

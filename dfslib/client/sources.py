@@ -18,6 +18,7 @@ from dfslib.client.connections import Response
 from dfslib.client.transport import NoAnswer, Request, Transport, WrongServer, error_of, os_error, read_all
 from dfslib.errors import DfsError
 from dfslib.wire import messages, routes
+from dfslib.wire.servers import UNREACHED
 
 _REDIRECTS: Final = (302, 303, 307, 308)
 
@@ -72,6 +73,8 @@ class Sources:
         try:
             response = self._transport.stream("GET", self.url, headers, answer_timeout_s=answer_timeout_s)
         except NoAnswer as failure:
+            if failure.never_sent and _is_of_exporter(self.url) and not self.url.startswith(self._transport.url):
+                failure.reason += f"; {UNREACHED}"
             raise Interrupted(failure) from failure
         return Source(self.url, response)
 
@@ -123,7 +126,7 @@ class Sources:
 
     def _another(self, url: str) -> str:
         """The same at a datanode that has not failed yet; at the one in `url` where there is none."""
-        if urlsplit(url).path.startswith(routes.EXPORTS):
+        if _is_of_exporter(url):
             return url  # no other machine has it
         try:
             answer = self._transport.attempt(Request("GET", routes.CLUSTER))
@@ -146,6 +149,10 @@ class Sources:
 def _is_content(response: Response) -> bool:
     """Of a file, or that it has no such range: what else there is under its path has none."""
     return response.status_code == 416 or response.headers.get("Accept-Ranges") == "bytes"
+
+
+def _is_of_exporter(url: str) -> bool:
+    return urlsplit(url).path.startswith(routes.EXPORTS)
 
 
 def _server(url: str) -> str:

@@ -27,7 +27,7 @@ from dfslib.security.signatures import Message
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import errors_as_json
+from dfslib.transfer.http_errors import error_response, errors_as_json
 from dfslib.transfer.refusals import telling_refusals
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import exports as wire
@@ -54,10 +54,11 @@ def make_app(
             running[SERVICES] = made
             yield
 
-    async def healthz(_: web.Request) -> web.Response:
+    async def healthz(request: web.Request) -> web.Response:
+        who = {routes.HEADER_CHALLENGE: request.app[SERVICES].trust.challenge}  # by it the namenode knows this process
         if not is_offered():
-            raise Unavailable("the namenode does not know of this exporter yet")
-        return answer_json(messages.HealthBody("ok"))
+            return error_response(Unavailable("the namenode does not know of this exporter yet"), who)
+        return answer_json(messages.HealthBody("ok"), 200, who)
 
     app.cleanup_ctx.append(life)
     close_with(app)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
@@ -23,6 +23,7 @@ from dfslib.datanode.trust import Trust
 from dfslib.export.app import make_app
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
+from dfslib.export.lines import Lines
 from dfslib.export.locks import Clients
 from dfslib.export.once import Once
 from dfslib.export.reading import Reading
@@ -38,6 +39,7 @@ from dfslib.security.keys import root_of
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.peer_session import open_peer_session
+from dfslib.wire.exporters import Relay
 from dfslib.wire.features import Role
 
 _DISK_THREADS: Final = 16
@@ -64,6 +66,7 @@ class Settings:
     secrets: tuple[bytes, ...] | None = field(default=None, repr=False)
     secret_file: str = ""
     tls: TlsFiles = NO_FILES
+    relay: Relay = "auto"
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
@@ -88,6 +91,7 @@ class Settings:
             secrets=values["DFS_SECRET_FILE"],
             secret_file=env.get("DFS_SECRET_FILE", ""),
             tls=tls,
+            relay=values["DFS_EXPORT_RELAY"],
         )
 
 
@@ -124,6 +128,7 @@ class ExportNode:
         self._secret: Final = root_of(*settings.secrets) if settings.secrets is not None else None
         self._registration: Registration | None = None
         self._trust: Trust | None = None
+        self._protocol: Callable[[], asyncio.Protocol]
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> ExportNode:
@@ -141,6 +146,9 @@ class ExportNode:
             Origins(settings.cors_origins, settings.namenode_urls),
             CLOCK.monotonic_s,
         )
+
+    def serve_own_connections(self, protocol: Callable[[], asyncio.Protocol]) -> None:
+        self._protocol = protocol
 
     @property
     def is_offered(self) -> bool:
@@ -183,8 +191,18 @@ class ExportNode:
             stack.callback(watches.close)
             session = await stack.enter_async_context(open_peer_session(tls=self._tls))
             namenode = NamenodeClient(session, settings.namenode_urls, trust)
+            lines = Lines(session, self._protocol)
+            stack.push_async_callback(lines.close)
             self._registration = Registration(
-                namenode, identity, exports, settings.addresses, CHANCE, CLOCK.monotonic_s, watches.forget
+                namenode,
+                identity,
+                exports,
+                settings.addresses,
+                CHANCE,
+                CLOCK.monotonic_s,
+                watches.forget,
+                settings.relay,
+                lines.call,
             )
             once = Once()
             stack.push_async_callback(once.close)

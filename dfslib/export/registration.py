@@ -25,7 +25,7 @@ from dfslib.model import InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.version import VERSION
-from dfslib.wire.exporters import ExporterRequest
+from dfslib.wire.exporters import ExporterRequest, Relay
 from dfslib.wire.features import Role, named
 from dfslib.wire.paths import encode_path
 
@@ -51,8 +51,10 @@ class Registration:
         chance: Random,
         monotonic: Callable[[], float],
         folder_changed: Callable[[], None],
+        relay: Relay,
+        call: Callable[[str, str], None],
     ) -> None:
-        """`folder_changed`: one of them is another directory now."""
+        """`folder_changed`: one of them is another directory now. `call`: see Lines."""
         self._namenode = namenode
         self._identity = identity
         self._exports = exports
@@ -60,6 +62,9 @@ class Registration:
         self._chance = chance
         self._monotonic = monotonic
         self._folder_changed = folder_changed
+        self._relay: Final = relay
+        self._call = call
+        self._is_relayed = relay == "always"
         self._reason = ""
         """Why the namenode is waited for; told once."""
         self._pause_s = 0.0
@@ -71,14 +76,15 @@ class Registration:
         while True:
             began_s = self._monotonic()
             try:
-                await self._offer()
+                is_wanted = await self._offer()
             except DfsError as error:
                 if isinstance(error, _FINAL) and not self.is_offered:
                     raise
                 await self._wait(str(error))
                 continue
             self._pause_s, self._reason = 0.0, ""
-            await asyncio.sleep(max(0.0, _BEAT_MIN_S - (self._monotonic() - began_s)))
+            if not is_wanted:  # else the next client would wait for this pause
+                await asyncio.sleep(max(0.0, _BEAT_MIN_S - (self._monotonic() - began_s)))
 
     async def leave(self) -> None:
         """Nobody is sent here any more."""
@@ -88,7 +94,8 @@ class Registration:
             except DfsError as error:
                 log.info(event("left without the namenode's knowledge", reason=error))
 
-    async def _offer(self) -> None:
+    async def _offer(self) -> bool:
+        """Whether the namenode has asked for lines."""
         for export in self._exports:
             if await asyncio.to_thread(export.folder.look_again):
                 self._folder_changed()
@@ -101,6 +108,18 @@ class Registration:
             self.is_offered = True
             for export in self._exports:
                 log.info(event("exported", path=export.path, url=answer.url, inode=export.folder.ino))
+        self._tell_way(answer.relayed)
+        for ticket in answer.tickets:
+            self._call(self._namenode.url, ticket)
+        return bool(answer.tickets)
+
+    def _tell_way(self, relayed: str) -> None:
+        """Where it is news: that is slower, and its owner may have a port to open."""
+        if relayed and not self._is_relayed:
+            log.warning(event("not reached from outside", reason=relayed, action="the namenode relays"))
+        elif not relayed and self._is_relayed and self._relay == "always":
+            log.warning(event("the namenode cannot relay", namenode=self._namenode.url, reason="it is an older build"))
+        self._is_relayed = bool(relayed)
 
     @property
     def _bound_to(self) -> tuple[str, int, int]:
@@ -120,6 +139,7 @@ class Registration:
             features=named(Role.DATANODE),
             version=VERSION,
             leaving=leaving,
+            relay=self._relay,
         )
 
     async def _wait(self, reason: str) -> None:

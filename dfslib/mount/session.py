@@ -202,6 +202,11 @@ class Session:
         return self._ready and self._since_boot_s() < self._has_leave_until_s
 
     @property
+    def url(self) -> str:
+        """Of the namenode that is asked now, without a slash at its end."""
+        return self._url
+
+    @property
     def cluster_id(self) -> str:
         return self._cluster_id
 

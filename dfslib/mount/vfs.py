@@ -517,7 +517,7 @@ class VFS:
         """Where the files of a directory are that is an export, with a pass. Raises ExporterAway, InvalidArgument."""
         answer = await self._session.call(wire.GetExport(ino))
         assert isinstance(answer, wire.Exporter)
-        return answer.url
+        return self._session.url + answer.url if answer.url.startswith("/") else answer.url
 
     async def statfs(self, _: InodeId) -> Space:
         answer = await self._session.call(wire.GetSpace())

@@ -158,6 +158,7 @@ class NameNode:
         async def end_what_waits(_: web.Application) -> None:
             blocks.orders.stop_waiting()
             running.exporters.stop_waiting()
+            peers.lines.cut_all()
             copies.feed.stop()
             await files.sessions.close_connections()
 
@@ -188,7 +189,7 @@ async def _open(given: Given, store: Store, peers: Peers, copies: Copies, blocks
         else:  # what it commits waits for the log, which works in this loop
             stack.push_async_callback(asyncio.to_thread, store.engine.close)
             stack.push_async_callback(shared.resign)
-        for part in (peers.session, keeper, shipper, blocks.writer, blocks.unsynced, tasks):
+        for part in (peers.session, peers.lines, keeper, shipper, blocks.writer, blocks.unsynced, tasks):
             stack.push_async_callback(part.close)
         try:
             await keeper.load()

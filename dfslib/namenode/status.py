@@ -116,8 +116,8 @@ class ClusterStatus:
                 continue
             exporter = self._exporters.find(record.exporter)
             state = "alive" if self._exporters.is_there(record.exporter, now) else "away"
-            url = exporter.url if exporter is not None else ""
-            found.append(ExportBody(path.decode("utf-8", "replace"), record.exporter, state, url))
+            url, relayed = (exporter.own_url, bool(exporter.relayed)) if exporter is not None else ("", False)
+            found.append(ExportBody(path.decode("utf-8", "replace"), record.exporter, state, url, relayed))
         return sorted(found, key=lambda one: one.path)
 
     @property

@@ -5,6 +5,7 @@ That comes beside what they sign.
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web
@@ -26,12 +27,18 @@ def servers_alone(role: Role) -> Middleware:
         request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
         is_theirs = is_for_servers(role, request.method, request.rel_url.raw_path)
-        if is_theirs and not is_of_server(request.get_extra_info("peercert")):
+        if is_theirs and not _is_own(request) and not is_of_server(request.get_extra_info("peercert")):
             said = f"this is for servers of the cluster, which show a certificate of its CA for {SERVER_NAME}"
             return _refusal(request, AccessDenied(f"{said} (DFS_TLS_CERT)"))
         return await handler(request)
 
     return certified
+
+
+def _is_own(request: web.Request) -> bool:
+    """Whether the node has made the connection itself, to a server whose certificate it has checked: then a pair of
+    sockets leads here (Node.serve_own_connections)."""
+    return getattr(request.get_extra_info("socket"), "family", None) == socket.AF_UNIX
 
 
 def _refusal(request: web.Request, error: AccessDenied) -> web.Response:

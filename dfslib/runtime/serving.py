@@ -82,6 +82,11 @@ class Node(Protocol):
         """The protocol for a connection, of which `inner` is the framework's."""
         ...
 
+    def serve_own_connections(self, protocol: Callable[[], asyncio.Protocol]) -> None:
+        """Called before the application starts: `protocol` serves a socket that the node has made itself as one that
+        was accepted, without TLS."""
+        ...
+
     async def before_stop(self) -> None:
         """Called at SIGTERM while the socket still accepts: tell others to go elsewhere."""
         ...
@@ -261,6 +266,8 @@ async def serve_in_loop(
         )
 
     runner = runner_of(app)
+    if hasattr(node, "serve_own_connections"):
+        node.serve_own_connections(lambda: runner.server())
 
     async def succeed() -> None:
         following = runner_of(await node.successor())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Callable, Mapping
+from http import HTTPStatus
 from typing import Final
 
 import aiohttp
@@ -28,10 +29,12 @@ Credentials = Callable[[str, str | None, int | None, str, Mapping[str, str]], Ma
 the headers that it has."""
 
 
-def open_peer_session(credentials: Credentials | None = None, tls: ClientTls | None = None) -> PeerSession:
+def open_peer_session(
+    credentials: Credentials | None = None, tls: ClientTls | None = None, connector: aiohttp.BaseConnector | None = None
+) -> PeerSession:
     """A pool without bounds on connections and without overall deadlines: whoever calls watches progress.
 
-    Must be called, and the pool closed, inside the running event loop.
+    Must be called, and the pool closed, inside the running event loop. `connector`: in the place of TCP.
     """
 
     async def shown(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
@@ -39,13 +42,14 @@ def open_peer_session(credentials: Credentials | None = None, tls: ClientTls | N
         if credentials is not None:
             request.headers.update(credentials(request.method, url.host, url.port, url.raw_path_qs, request.headers))
         answer = await handler(request)
-        if 300 <= answer.status < 400:  # a datanode does not have others do anything in our name
+        # A datanode does not have others do anything in our name.
+        if 300 <= answer.status < 400 and answer.status != HTTPStatus.NOT_MODIFIED:
             answer.close()
             raise aiohttp.ClientConnectionError(f"it answers {answer.status}, and is to answer itself")
         return answer
 
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=0, ssl=tls.for_aiohttp if tls is not None else True),
+        connector=connector or aiohttp.TCPConnector(limit=0, ssl=tls.for_aiohttp if tls is not None else True),
         timeout=aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_TIMEOUT_S),
         read_bufsize=_READ_BUFFER_BYTES,
         auto_decompress=False,

@@ -113,7 +113,7 @@ class SpaceAnswer(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """`url`: of a WebSocket at the exporter, with the pass for all that this mount may have of the export. The pass is
-    asked for at its beginning alone, within an hour."""
+    asked for at its beginning alone, within an hour. A path alone is one of the namenode, which relays."""
 
     url: str
 

@@ -298,6 +298,7 @@ PAGE_ALONE: Final = (
     Endpoint(Who.OPEN, "GET", f"{routes.PAGE}/{{name}}", "The parts of the page at `/`"),
     Endpoint(Who.OPEN, "GET", f"{routes.DOCS}/", "A redirect to this interface", statuses=(308,)),
 )
+_EXPORT: Final = f"{routes.EXPORTS}/{{ino}}"
 PEERS_ALONE: Final = (
     Endpoint(Who.CLIENT, "GET", routes.SESSION, "A mount's session"),
     Endpoint(Who.WHOLE, "GET", f"{routes.CLUSTER_COPIES}/{{ino}}", "Where each copy of a file's blocks can be read"),
@@ -306,6 +307,9 @@ PEERS_ALONE: Final = (
     Endpoint(Who.NODE, "POST", routes.CLUSTER_REPORT, "The blocks that it has"),
     Endpoint(Who.NODE, "POST", routes.CLUSTER_HEARTBEAT, "It is there, and asks what to do"),
     Endpoint(Who.NODE, "POST", routes.CLUSTER_EXPORT, "An exporter is there, with these folders"),
+    Endpoint(Who.NODE, "GET", routes.CLUSTER_EXPORT_LINE, "One that nobody reaches calls back"),
+    Endpoint(Who.PASS, "GET", _EXPORT, "Passed on to an exporter: all that an export has"),
+    Endpoint(Who.PASS, "GET", f"{_EXPORT}/{{path}}", "Passed on to an exporter: a file"),
     Endpoint(Who.NODE, "GET", routes.CLUSTER_ENTRIES, "What is in a directory"),
     Endpoint(Who.NODE, "POST", routes.CLUSTER_LAYOUTS, "Where the bytes of some files are"),
     Endpoint(Who.NODE, "GET", f"{routes.CLUSTER_LAYOUT}/{{ino}}", "Where a file's bytes are"),
@@ -343,7 +347,6 @@ DATANODE: Final = (
     Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Whether it is able to serve"),
     Endpoint(Who.OPEN, "GET", routes.METRICS, "Counters for Prometheus"),
 )
-_EXPORT: Final = f"{routes.EXPORTS}/{{ino}}"
 EXPORTER: Final = (
     Endpoint(Who.PASS, "GET", _EXPORT, "Ask for all that an export has"),
     Endpoint(Who.PASS, "POST", _EXPORT, "Change something in it"),
@@ -355,7 +358,8 @@ _AT_DATANODE: Final = {(one.method, one.path): one.who for one in (*DATANODE, *E
 
 
 _AT_NAMENODE: Final = {
-    (one.method, one.path.replace("/{path}", "{path}")): one.who for one in (*ENDPOINTS, *PAGE_ALONE, *PEERS_ALONE)
+    **{(one.method, one.path.replace("/{path}", "{path}")): one.who for one in (*ENDPOINTS, *PAGE_ALONE)},
+    **{(one.method, one.path): one.who for one in PEERS_ALONE},
 }
 
 

@@ -1,8 +1,21 @@
-"""What a machine that exports folders says to the namenode, again and again: it is there, and what it has."""
+"""What a machine that exports folders says to the namenode, again and again: it is there, and what it has.
+
+An exporter that the namenode cannot reach, as behind NAT, is **relayed**: it makes all connections itself.
+
+    client              namenode                                       exporter
+      │                   │ ◄─────────────────────────── ExporterRequest │   held for a second
+      │ GET /exports/… ──►│ ExporterAnswer(tickets) ───────────────────► │   at once where a line is wanted
+      │                   │ ◄────── GET /cluster/export/line?pass=TICKET │   a WebSocket: the line
+      │                   │ ══ GET /exports/… ═════════════════════════► │
+      │ ◄─────────────────│ ◄═══════════════════════════════ the answer  │
+
+The binary frames of a line are the bytes of one connection of plain HTTP, on which the namenode is the client. A ticket
+is good for one line. Lines share nothing, so a slow reader holds up nobody else.
+"""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
@@ -11,6 +24,14 @@ from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import Amount, Port, check_urls
 
 _EXPORTS_MAX = 100
+LINES_MAX: Final = 256
+"""Of one exporter at a time: a mount has one for each export that it uses, and so has each request under way.
+Further ones wait for their turn."""
+CALL_S: Final = 5.0
+"""For so long a ticket is good: some ways over the network, and a greeting of TLS."""
+
+Relay = Literal["never", "auto", "always"]
+"""When an exporter is relayed. `auto`: where the namenode does not find it at its `url`. `never`: builds of before."""
 
 
 class ExporterRequest(Struct, frozen=True):
@@ -28,6 +49,7 @@ class ExporterRequest(Struct, frozen=True):
     features: FeatureNames = []
     version: Version = ""
     leaving: bool = False
+    relay: Relay = "never"
 
     def __post_init__(self) -> None:
         check_sorted(self.features)
@@ -35,8 +57,8 @@ class ExporterRequest(Struct, frozen=True):
 
 
 class ExporterAnswer(Struct, frozen=True):
-    """`inodes`: of the exports, in the order of the request. `time_s`, `root`, `key`: as in
-    HeartbeatAnswer."""
+    """`inodes`: of the exports, in the order of the request. `time_s`, `root`, `key`: as in HeartbeatAnswer.
+    `relayed`: why it is; empty where it is not. `tickets`: it is to make a line with each."""
 
     cluster_id: str
     url: str
@@ -46,3 +68,5 @@ class ExporterAnswer(Struct, frozen=True):
     time_s: float
     root: str = ""
     key: OwnKeyBody | None = None
+    relayed: str = ""
+    tickets: Annotated[list[Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]], Meta(max_length=LINES_MAX)] = []

@@ -27,9 +27,11 @@ class MembersBody(msgspec.Struct, frozen=True):
 
 class ExportBody(msgspec.Struct, frozen=True):
     """A directory whose files lie on the disk of another machine. `state`: `alive`, or `away`: then nobody reads them.
-    `url`: where the exporter is, or was; empty where it has not come since the namenode started."""
+    `url`: where the exporter is, or was; empty where it has not come since the namenode started.
+    `relayed`: all that is asked of it goes through the namenode."""
 
     path: str
     exporter: str
     state: str
     url: str = ""
+    relayed: bool = False

@@ -22,6 +22,8 @@ _OF_NAMENODES: Final = frozenset({HTTPStatus.NO_CONTENT, HTTPStatus.TEMPORARY_RE
 NEEDS_TLS: Final = HTTPStatus.UPGRADE_REQUIRED
 """What a server that speaks HTTPS answers to plain HTTP (RFC 2817, 4.2)."""
 SPEAKS_HTTPS: Final = "speaks HTTPS: its URL begins with https://"
+UNREACHED: Final = "where a firewall is in the way, its owner says `dfs export --relay`"
+"""For a client that does not reach an exporter which the namenode does."""
 
 
 def identity(role: Role) -> str:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from tests.cluster.group import Group
 from tests.cluster.real_cluster import Cluster, Server, free_ports, wait_until
 
 
 class Exporter(Server):
     """Offers `root` to a cluster as `path`."""
 
-    def __init__(self, cluster: Cluster, path: str, name: str = "exporter", **settings: str) -> None:
+    def __init__(self, cluster: Cluster | Group, path: str, name: str = "exporter", **settings: str) -> None:
         folder = cluster.folder / name
         self.root = folder / "root"
         self.root.mkdir(parents=True)
+        self._logged = 0
+        """By its processes before this one."""
         super().__init__(
             name,
             cluster.folder,
@@ -30,17 +33,15 @@ class Exporter(Server):
 
     def start(self) -> None:
         """Returns once the namenode knows of it."""
+        self._logged = len(self.log.read_text()) if self.log.exists() else 0
         super().start()
         self.wait_offered()
 
     def wait_offered(self) -> None:
-        from tests.cluster.plain_http import call
+        """By its log: nobody may reach it."""
 
         def is_offered() -> bool:
             assert self.running(), self.log.read_text()
-            try:
-                return call(self.url, "GET", "/healthz").status == 200
-            except OSError:
-                return False
+            return " exported path=" in self.log.read_text()[self._logged :]
 
         wait_until(is_offered, f"{self.name} is offered")

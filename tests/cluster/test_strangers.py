@@ -219,7 +219,7 @@ JOIN: dict[str, Any] = {
     "protocol": 1, "port": 9, "url": "http://127.0.0.1:9/", "public_url": "", "capacity": 1 << 40, "used": 0,
     "free": 1 << 40, "blocks": 0, "features": named(Role.DATANODE),
 }  # fmt: skip
-FOR_NODES = [one for one in PEERS_ALONE if one.who is Who.NODE and one.path != routes.CLUSTER_EXPORT]
+FOR_NODES = [one for one in PEERS_ALONE if one.who is Who.NODE and not one.path.startswith(routes.CLUSTER_EXPORT)]
 """Exporters have keys of their own: test_export_access.py."""
 
 

@@ -59,6 +59,11 @@ class Network:
         _run("ip", "netns", "exec", name, "nft", "-f", "-", text=f"table inet cut {{\n{rules}\n}}")
         return lambda: _run("ip", "netns", "exec", name, "nft", "delete", "table", "inet", "cut")
 
+    def hide(self, server: Server) -> None:
+        """As behind NAT: it gets nothing but answers on the connections that it has made."""
+        rule = "chain in { type filter hook input priority 0; iif lo accept; tcp flags & (syn | ack) == syn drop; }"
+        _run("ip", "netns", "exec", self._names[server.name], "nft", "-f", "-", text=f"table inet nat {{\n{rule}\n}}")
+
     def close(self) -> None:
         self._remove()
         self._reservation.close()

@@ -25,6 +25,7 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.wire import exports as wire
 from dfslib.wire import routes
+from dfslib.wire.servers import UNREACHED
 
 _CONNECT_S: Final = 2.0
 _HEARTBEAT_S: Final = 5.0
@@ -160,7 +161,7 @@ class ExporterConnection:
                 self._away = self._monotonic_s() + _AWAY_S, error.message
                 raise
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                text = f"the machine that has this file is not reached: {why_no_answer(error)}"
+                text = f"the machine that has this file is not reached: {why_no_answer(error)}; {UNREACHED}"
                 self._away = self._monotonic_s() + _AWAY_S, text
                 raise ExporterAway(text) from error
             self._socket, self._to_send = socket, []  # a write that was not sent may have lost its lock since

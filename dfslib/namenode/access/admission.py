@@ -42,7 +42,7 @@ def admission(clients: Clients, cluster: Cluster, limits: Limits) -> Middleware:
         path = declared_path(request)
         who = Who.OPEN if path is None else asked_of_namenode(request.method, path)
         try:
-            if path is not None and who not in (Who.OPEN, Who.NODE):
+            if path is not None and who not in (Who.OPEN, Who.NODE, Who.PASS):
                 try:
                     admit(clients, cluster, request, who, path)
                 finally:  # who is not let in has asked, too

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -14,6 +14,7 @@ from dfslib.errors import Exists, Exported, ForeignVolume, InvalidArgument, Unav
 from dfslib.model import InodeId
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.exports.exporters import Exporter, Exporters
+from dfslib.namenode.exports.lines import Lines
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.hearing import Said, hear
 from dfslib.namenode.membership.registry import Registry
@@ -49,16 +50,21 @@ class ExporterRoutes:
         cluster: Cluster,
         registry: Registry,
         exporters: Exporters,
+        lines: Lines,
+        why_unreached: Callable[[str, str], Awaitable[str]],
         monotonic: Callable[[], float],
         service: Service,
         delegations: Delegations,
     ) -> None:
+        """`why_unreached`: see reach.py."""
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
         self._cluster = cluster
         self._registry = registry
         self._exporters = exporters
+        self._lines = lines
+        self._why_unreached = why_unreached
         self._monotonic = monotonic
         self._delegations = delegations
         self._service = service
@@ -67,7 +73,7 @@ class ExporterRoutes:
 
     def routes(self) -> list[web.RouteDef]:
         heard = hear(self._trust, self._cluster.level, self.offer, unsigned=True, exporters=True)
-        return [web.post(routes.CLUSTER_EXPORT, heard)]
+        return [web.post(routes.CLUSTER_EXPORT, heard), web.get(routes.CLUSTER_EXPORT_LINE, self._lines.answer)]
 
     def stop_waiting(self) -> None:
         """The namenode is stopping: who waits is answered now."""
@@ -81,21 +87,19 @@ class ExporterRoutes:
         said.require(message.node_id)
         self._require_cluster(message)
         self._acceptance.require(said.by, said.request.remote or "")
-        url = message.url or server_url(said.request.remote or "localhost", message.port)
-        url = url.rstrip("/")
-        life, now_s = said.by.signature.by, self._monotonic()
-        self._registry.require_free(url, message.node_id, now_s)
-        node = said.by.node
-        was_there = self._exporters.is_there(node, now_s)
-        exporter = self._exporters.heard(Exporter(node, url, (message.public_url or url).rstrip("/"), life, now_s))
-        self._trust.met(url, said.by)
+        url = (message.url or server_url(said.request.remote or "localhost", message.port)).rstrip("/")
+        node, exporter = said.by.node, await self._located(message, said.by, url)
+        self._registry.require_free(exporter.url, node, exporter.heard_s)
+        was_there = self._exporters.is_there(node, exporter.heard_s)
+        self._exporters.heard(exporter)
+        self._trust.met(exporter.url, said.by)
         if message.leaving:
             self._exporters.lost(exporter)
             log.info(event("exporter leaves", node=node, url=url))
         try:
             inodes = [] if message.leaving else await self._place(said.request, said.by, message.paths)
             if was_there and not message.leaving:
-                await self._hold()
+                await self._hold(exporter)
         except asyncio.CancelledError:
             if self._exporters.lost(exporter):
                 log.warning(event("exporter lost, its connection ended", node=node, url=url))
@@ -104,7 +108,7 @@ class ExporterRoutes:
             self._exporters.lost(exporter)
             raise
         if not was_there:
-            log.info(event("exporter is there", node=node, url=url))
+            log.info(event("exporter is there", node=node, url=url, relayed=exporter.relayed or "no"))
         cluster = self._cluster
         answer = ExporterAnswer(
             cluster.id,
@@ -115,13 +119,33 @@ class ExporterRoutes:
             self._trust.now_s,
             self._trust.root.first.name,
             self._trust.key_for(said.by),
+            exporter.relayed,
+            self._lines.tickets(exporter.url),
         )
         return answer_json(answer)
 
-    async def _hold(self) -> None:
+    async def _located(self, message: ExporterRequest, by: Signed, own_url: str) -> Exporter:
+        """With the ways to it. They stay as they are while it is there and has this address."""
+        node, life = by.node, by.signature.by
+        stays = message.leaving or self._exporters.is_there(node, self._monotonic())
+        before = self._exporters.find(node) if stays else None
+        public_url = message.public_url.rstrip("/")
+        if message.relay == "always":
+            relayed, public_url = "it asks for that", ""
+        elif message.relay == "never":
+            relayed = ""
+        elif before is not None and (before.life, before.own_url) == (life, own_url):
+            relayed = before.relayed
+        else:
+            relayed = await self._why_unreached(own_url, life)
+        if relayed:
+            return Exporter(node, self._lines.url_of(node), public_url, life, self._monotonic(), own_url, relayed)
+        return Exporter(node, own_url, public_url or own_url, life, self._monotonic(), own_url, "")
+
+    async def _hold(self, exporter: Exporter) -> None:
         try:
             async with asyncio.timeout(_HOLD_S):
-                await self._stopping.wait()
+                await (self._lines.wanted(exporter.url) if exporter.relayed else self._stopping.wait())
         except TimeoutError:
             pass
 

@@ -27,7 +27,8 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=2)
 """A disk that has to spin up takes some seconds."""
-_READING: Final = aiohttp.ClientTimeout(sock_connect=2, sock_read=60)
+READING: Final = aiohttp.ClientTimeout(connect=10, sock_connect=2, sock_read=60)
+"""`connect`: until a line is free, where it is relayed."""
 
 
 class Elsewhere(NamedTuple):
@@ -43,17 +44,27 @@ class Elsewhere(NamedTuple):
         return b"/".join(self.names)
 
 
+class Way(NamedTuple):
+    """How the namenode asks an exporter."""
+
+    session: PeerSession
+    url: str
+
+
 class ExportedFiles:
     def __init__(
         self,
         engine: MetadataEngine,
         session: PeerSession,
+        lines: PeerSession,
         exporters: Exporters,
         trust: Trust,
         monotonic: Callable[[], float],
     ) -> None:
+        """`lines`: the session for exporters that are relayed."""
         self._engine = engine
         self._session = session
+        self._lines = lines
         self._exporters = exporters
         self._trust = trust
         self._monotonic = monotonic
@@ -86,8 +97,8 @@ class ExportedFiles:
             limit = None if limit is None else limit - len(page.entries)
 
     def connection(self, directory: InodeId, who: Principal) -> str:
-        """Where a mount asks for all that is in an export, with the pass for it. Raises InvalidArgument where the
-        directory is none, ExporterAway."""
+        """Where a mount asks for all that is in an export, with the pass for it; a path alone is the namenode's. Raises
+        InvalidArgument where the directory is none, ExporterAway."""
         place = self.place(directory)
         if place is None:
             raise InvalidArgument("the directory is no export")
@@ -95,7 +106,7 @@ class ExportedFiles:
         return exporter.public_url + self._trust.export(place.exporter, directory, who.numbers, writes=who.may_write)
 
     def location(self, place: Elsewhere, who: Principal) -> str:
-        """Where a client can read the file, with the pass for it."""
+        """Where a client can read the file, with the pass for it; a path alone is the namenode's."""
         exporter = self._require(place)
         return exporter.public_url + self._trust.exported(place.exporter, place.export, place.path, who.numbers)
 
@@ -108,14 +119,14 @@ class ExportedFiles:
     async def content(self, place: Elsewhere, who: Principal, etag: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """All bytes of a file of this version. Raises ConditionFailed where it has another one; ExporterAway and
         Stale, also while they are read."""
-        exporter = self._require(place)
+        way = self.way(place)
         address = self._trust.exported(place.exporter, place.export, place.path, who.numbers)
-        with _answering():
-            url = URL(exporter.url + address, encoded=True)
-            response = await self._session.get(url, headers={"If-Match": etag}, timeout=_READING)
+        with answering():
+            url = URL(way.url + address, encoded=True)
+            response = await way.session.get(url, headers={"If-Match": etag}, timeout=READING)
         async with response:
             if response.status != 200:
-                with _answering():
+                with answering():
                     raise decode_error(await short_answer(response, wire.FRAME_MAX), response.status)
             yield _pieces(response)
 
@@ -128,14 +139,19 @@ class ExportedFiles:
         self, place: Elsewhere, who: Principal, body: AsyncIterator[bytes], headers: Mapping[str, str], query: str
     ) -> Done:
         """Have a file made of these bytes, or have them at its end. `query`: see export/uploads.py."""
-        address = routes.exported(place.export, place.path, who.numbers)
-        url = URL(f"{self._require(place).url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
-        with _answering():
-            async with self._session.put(url, data=body, headers=headers, timeout=_READING) as response:
+        way, address = self.way(place), routes.exported(place.export, place.path, who.numbers)
+        url = URL(f"{way.url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
+        with answering():
+            async with way.session.put(url, data=body, headers=headers, timeout=READING) as response:
                 data = await short_answer(response, wire.FRAME_MAX)
         if response.status not in (200, 201):
             raise decode_error(data, response.status)
         return Done(_expected(wire.Found, _decoded(data)).attr, created=response.status == 201)
+
+    def way(self, place: Elsewhere) -> Way:
+        """Raises ExporterAway."""
+        exporter = self._require(place)
+        return Way(self._lines if exporter.relayed else self._session, exporter.url)
 
     def _require(self, place: Elsewhere) -> Exporter:
         return self._exporters.require(place.exporter, self._monotonic())
@@ -146,9 +162,9 @@ class ExportedFiles:
     async def _answer(self, place: Elsewhere, asked: wire.Operation, who: Principal, request: str = "") -> wire.Result:
         method = "POST" if isinstance(asked, wire.Change) else "GET"
         address = routes.export(place.export, who.numbers, wire.encode(asked), request)
-        url = URL(self._require(place).url + address, encoded=True)
-        with _answering():
-            async with self._session.request(method, url, timeout=_TIMEOUT) as response:
+        way = self.way(place)
+        with answering():
+            async with way.session.request(method, URL(way.url + address, encoded=True), timeout=_TIMEOUT) as response:
                 data = await short_answer(response, wire.FRAME_MAX)
         if response.status != 200:
             raise decode_error(data, response.status)
@@ -172,7 +188,7 @@ def _expected(kind: type[T], found: wire.Result) -> T:
 
 
 @contextmanager
-def _answering() -> Iterator[None]:
+def answering() -> Iterator[None]:
     """Raises ExporterAway where the answer that is waited for inside does not come."""
     try:
         yield
@@ -183,7 +199,7 @@ def _answering() -> Iterator[None]:
 
 
 async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-    with _answering():
+    with answering():
         try:
             async for piece in response.content.iter_any():
                 yield piece

@@ -14,13 +14,16 @@ _REMEMBERED_S: Final = 86_400.0
 
 @dataclass
 class Exporter:
-    """`life`: the name of its process. `beat` counts what was heard of it."""
+    """`url`: where the namenode asks it, which is its `own_url` unless `relayed` says why not. `public_url`: where
+    clients do; empty for the namenode's own. `life`: the name of its process. `beat` counts what was heard of it."""
 
     id: NodeId
     url: str
     public_url: str
     life: str
     heard_s: float
+    own_url: str
+    relayed: str
     beat: int = 0
     has_ended: bool = False
 
@@ -33,19 +36,18 @@ class Exporters:
         self._silent_s = silent_s
         self._known: dict[NodeId, Exporter] = {}
 
-    def heard(self, exporter: Exporter) -> Exporter:
+    def heard(self, exporter: Exporter) -> None:
         """Raises Unavailable where another process has its identity, or another exporter its address."""
         now_s = exporter.heard_s
         before = self._known.get(exporter.id)
         if before is not None and before.life != exporter.life and self._is_there(before, now_s):
-            raise Unavailable(f"another process is this exporter, at {before.url}: each needs a state of its own")
+            raise Unavailable(f"another process is this exporter, at {before.own_url}: each needs a state of its own")
         if any(one.url == exporter.url and self._is_there(one, now_s) for one in self.all() if one.id != exporter.id):
             raise Unavailable(f"another exporter is at {exporter.url}")
         if before is None:
             self._known = {node: one for node, one in self._known.items() if now_s - one.heard_s < _REMEMBERED_S}
         exporter.beat = before.beat + 1 if before is not None else 1
         self._known[exporter.id] = exporter
-        return exporter
 
     def lost(self, exporter: Exporter) -> bool:
         """Its connection broke, or it says good-bye; whether that is the last that was heard."""

@@ -158,7 +158,7 @@ class FileRoutes:
             raise InvalidArgument("there are archives with archive=tar", target.text)
         if elsewhere is not None:
             location = self._exported.archive(elsewhere, who_asks(request))
-            return answer_json(LocationBody(location), 307, {"Location": location})
+            return answer_json(_located(request, location), 307, {"Location": _relative(request, location)})
         return self._redirect_to_any(self._trust.tree(target.raw, who_asks(request).bounds))
 
     async def batch(self, request: web.Request) -> web.Response:
@@ -192,8 +192,9 @@ class FileRoutes:
         if params.flag("download"):
             location += f"&{routes.DOWNLOAD}=true"
         if not params.flag("redirect", True):
-            return answer_json(LocationBody(location))
-        return answer_json(LocationBody(location), 307, {"Location": location, "ETag": format_etag(attr)})
+            return answer_json(_located(request, location))
+        headers = {"Location": _relative(request, location), "ETag": format_etag(attr)}
+        return answer_json(_located(request, location), 307, headers)
 
     def _choose_location(self, request: web.Request, target: Target, attr: Attr) -> str:
         now = self._monotonic()
@@ -261,3 +262,15 @@ def _not_modified(request: web.Request, target: Target, attr: Attr) -> web.Respo
             return None
     headers = {"ETag": now.etag, "Last-Modified": http_date(attr.mtime_ns)} if now.etag else None
     return web.Response(status=304, headers=headers)
+
+
+def _located(request: web.Request, location: str) -> LocationBody:
+    """A path alone is the namenode's own, by the name that the client has for it."""
+    return LocationBody(f"{request.scheme}://{request.host}{location}" if location.startswith("/") else location)
+
+
+def _relative(request: web.Request, location: str) -> str:
+    """For `Location`. A proxy may have the namenode under another scheme, and below a path."""
+    if not location.startswith("/"):
+        return location
+    return "../" * (request.rel_url.raw_path.count("/") - 1) + location[1:]

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final
 
 import aiohttp
-from aiohttp import WSMsgType, web
+from aiohttp import web
 from aiohttp.typedefs import Middleware
 from multidict import CIMultiDict
 from yarl import URL
@@ -31,6 +31,7 @@ from dfslib.security.keys import mac
 from dfslib.transfer.body import accept_body, next_piece
 from dfslib.transfer.http_errors import Handler, error_response
 from dfslib.transfer.peer_session import why_no_answer
+from dfslib.transfer.websockets import carry_frames
 from dfslib.wire import routes
 from dfslib.wire.session import FRAME_MAX
 
@@ -218,13 +219,7 @@ class Relay:
         self._sockets[ours] = None
         try:
             await ours.prepare(request)
-            both = [asyncio.create_task(_carry(theirs, ours)), asyncio.create_task(_carry(ours, theirs))]
-            try:
-                await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
-            finally:
-                for task in both:
-                    task.cancel()
-                await asyncio.gather(*both, return_exceptions=True)
+            await carry_frames(theirs, ours)
         finally:
             self._sockets.pop(ours, None)
             await theirs.close()
@@ -293,20 +288,3 @@ def _target(request: web.Request) -> str:
 
 def _nobody_leads(reason: str) -> web.Response:
     return error_response(Unavailable(reason), {routes.HEADER_LEADER: "", "Retry-After": "1"})
-
-
-async def _carry(
-    source: web.WebSocketResponse | aiohttp.ClientWebSocketResponse,
-    target: web.WebSocketResponse | aiohttp.ClientWebSocketResponse,
-) -> None:
-    """Until the source closes."""
-    with contextlib.suppress(ConnectionError, aiohttp.ClientError):
-        async for message in source:
-            if message.type is WSMsgType.BINARY:
-                await target.send_bytes(message.data)
-            elif message.type is WSMsgType.TEXT:
-                await target.send_str(message.data)
-            elif message.type is WSMsgType.PING:
-                await target.ping(message.data)
-            elif message.type is WSMsgType.PONG:
-                await target.pong(message.data)

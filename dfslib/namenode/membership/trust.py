@@ -12,7 +12,7 @@ from random import Random
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
-from dfslib.errors import Unproven
+from dfslib.errors import AccessDenied, Unproven
 from dfslib.model import BlockId, InodeId, NodeId
 from dfslib.namenode.membership.reading_keys import ReadingKeys
 from dfslib.runtime.clocks import Clock
@@ -217,6 +217,17 @@ class Trust:
         """That this node alone accepts; "" where it has no key."""
         known = self._latest.get(node)
         return "" if known is None else passes.make_pass(known.key, what, self.now_s)
+
+    def has_given(self, node: NodeId, what: passes.What, text: str) -> bool:
+        """Whether this is a pass that this node alone accepts, and has not expired."""
+        known = self._latest.get(node)
+        if known is None:
+            return False
+        try:
+            passes.require_pass(known.key, what, text, self.now_s)
+        except AccessDenied:
+            return False
+        return True
 
     def sending(self, block: BlockId, required: int, targets: Sequence[Target]) -> str:
         """For whoever has a datanode send a new block to these."""

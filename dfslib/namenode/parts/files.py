@@ -9,6 +9,7 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.exports.asking import ExportedFiles
+from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.app import FileRoutes
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.files.fetching import Fetcher
@@ -69,7 +70,7 @@ class Files:
             lambda: copies.keeper.hold.held,
         )
         service = self.service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves)
-        exported = ExportedFiles(engine, peers.session, peers.exporters, trust, monotonic_s)
+        exported = ExportedFiles(engine, peers.session, peers.lines.session, peers.exporters, trust, monotonic_s)
         packer, asking, entries = (
             Packer(writer, given.tasks),
             Asking(self.sessions.locks.check),
@@ -117,7 +118,12 @@ class Files:
         whereabouts = WhereaboutsRoutes(
             engine, service, trust, cluster.level, registry, status, deferral, entries, monotonic_s
         )
-        self.routes: Final = [*file_routes.routes(), *session_routes.routes(), *whereabouts.routes()]
+        self.routes: Final = [
+            *file_routes.routes(),
+            *session_routes.routes(),
+            *whereabouts.routes(),
+            *RelayRoutes(exported, trust).routes(),
+        ]
         self.chores: Final = (
             Chore(collector.run_once, _COLLECT_EVERY_S, "garbage"),
             Chore(self.sessions.run_once, _SESSIONS_EVERY_S, "sessions"),

@@ -6,6 +6,7 @@ from typing import Final
 
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.exports.exporters import Exporters
+from dfslib.namenode.exports.lines import Lines
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.parts.given import Given
@@ -26,3 +27,6 @@ class Peers:
         )
         self.tls: Final = credentials.tls
         self.session: Final = open_peer_session(self.trust.headers, self.tls)
+        self.lines: Final = Lines(
+            self.trust.headers, given.chance, lambda node: self.exporters.is_there(node, given.clock.monotonic_s())
+        )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from aiohttp import web
@@ -15,6 +16,7 @@ from dfslib.namenode.backup.app import BackupRoutes
 from dfslib.namenode.checkpoint.finding import Finder
 from dfslib.namenode.events.app import EventRoutes
 from dfslib.namenode.exports.app import ExporterRoutes
+from dfslib.namenode.exports.reach import why_unreached
 from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.app import ClusterRoutes
@@ -30,6 +32,8 @@ from dfslib.namenode.upgrade.app import UpgradeRoutes
 from dfslib.namenode.upgrade.finalize import Upgrade
 
 _FIND_EVERY_S: Final = 1
+_LINES_EVERY_S: Final = 1
+"""Who reads from an exporter that has fallen silent hears of it this much later than the namenode knows it."""
 
 
 class Running:
@@ -87,6 +91,8 @@ class Running:
             keeper.cluster,
             registry,
             peers.exporters,
+            peers.lines,
+            partial(why_unreached, peers.session),
             monotonic_s,
             files.service,
             files.sessions.delegations,
@@ -110,4 +116,5 @@ class Running:
         self.chores: Final = (
             Chore(finder.run_once, _FIND_EVERY_S, "finding"),
             Chore(activity.run_once, ACTIVITY_EVERY_S, "activity"),
+            Chore(peers.lines.run_once, _LINES_EVERY_S, "lines"),
         )

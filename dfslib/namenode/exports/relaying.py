@@ -1,0 +1,122 @@
+"""`/exports` at the namenode: clients that cannot reach an exporter ask here what they would ask there.
+
+The answer comes from the namenode's own origin, where browsers have their tokens, and an exporter may be anybody's
+machine. So it hears no credentials of a client, and the namenode itself says what a browser may do with a file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+import aiohttp
+from aiohttp import web
+from yarl import URL
+
+from dfslib.errors import AccessDenied, ExporterAway, from_code
+from dfslib.model import InodeId
+from dfslib.namenode.exports.asking import READING, ExportedFiles, Way, answering
+from dfslib.namenode.membership.trust import Trust
+from dfslib.security import passes
+from dfslib.transfer.websockets import carry_frames, hang_up
+from dfslib.wire import routes
+from dfslib.wire.content_types import sent_headers
+from dfslib.wire.exports import FIRST_INODE, FRAME_MAX
+from dfslib.wire.paths import decode_component, parse_query
+
+_STALL_S: Final = 60.0
+"""As long as an exporter waits for a client that takes nothing."""
+_BUFFER_BYTES: Final = 128 << 10
+"""Twice as much waits here for a slow client."""
+_HANDSHAKE_S: Final = 10.0
+_ASKED: Final = ("Range", "If-Range", "If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since")
+_ANSWERED: Final = ("Accept-Ranges", "Content-Length", "Content-Range", "ETag", "Last-Modified", routes.HEADER_ERROR)
+_PARTS: Final = "multipart/byteranges; boundary="
+
+
+class RelayRoutes:
+    def __init__(self, exported: ExportedFiles, trust: Trust) -> None:
+        self._exported = exported
+        self._trust = trust
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(f"{routes.EXPORTS}/{{ino}}", self.converse, allow_head=False),
+            web.get(f"{routes.EXPORTS}/{{ino}}/{{path:[\\s\\S]*}}", self.get_file),
+        ]
+
+    async def converse(self, request: web.Request) -> web.StreamResponse:
+        """A mount's WebSocket. Its pings go from end to end, so each side notices by itself that the other has gone."""
+        ino, user = request.match_info["ino"], parse_query(request.rel_url.raw_query_string).get(routes.USER, b"")
+        way, shown = self._admit(request, passes.of_export(ino, user, writes=True), passes.of_export(ino, user))
+        with answering():
+            try:
+                async with asyncio.timeout(_HANDSHAKE_S):
+                    theirs = await way.session.ws_connect(
+                        _there(way, request), headers=shown, max_msg_size=FRAME_MAX, autoping=False
+                    )
+            except aiohttp.WSServerHandshakeError as error:
+                code = error.headers.get(routes.HEADER_ERROR) if error.headers else None
+                raise from_code(
+                    code or ExporterAway.code, "the machine that has these files refuses the connection"
+                ) from None
+        try:
+            ours = web.WebSocketResponse(max_msg_size=FRAME_MAX, compress=False, autoping=False)
+            await ours.prepare(request)
+            await carry_frames(theirs, ours)
+            await hang_up(ours)
+        finally:
+            await hang_up(theirs)
+        return ours
+
+    async def get_file(self, request: web.Request) -> web.StreamResponse:
+        """GET and HEAD of a file, or of a directory as an archive. It breaks off where the exporter's answer does."""
+        path = decode_component(request.rel_url.raw_path.split("/", 3)[3])
+        query = parse_query(request.rel_url.raw_query_string)
+        what = passes.of_exported(request.match_info["ino"], path, query.get(routes.USER, b""))
+        way, shown = self._admit(request, what)
+        asked = {name: request.headers[name] for name in _ASKED if name in request.headers}
+        with answering():
+            answer = await way.session.request(
+                request.method, _there(way, request), headers=asked | shown, timeout=READING, read_bufsize=_BUFFER_BYTES
+            )
+        async with answer:
+            name = path.rstrip(b"/").rpartition(b"/")[2]
+            if routes.ARCHIVE in query:
+                name = (name or b"files") + b".tar"
+            headers = _headers(answer, name, to_be_saved=routes.DOWNLOAD in query or routes.ARCHIVE in query)
+            response = web.StreamResponse(status=answer.status, headers=headers)
+            await response.prepare(request)
+            try:
+                async for piece in answer.content.iter_any():
+                    async with asyncio.timeout(_STALL_S):
+                        await response.write(piece)
+            except (aiohttp.ClientError, TimeoutError) as error:
+                raise ConnectionAbortedError(f"the answer was cut off: {error!r}") from error
+        await response.write_eof()
+        return response
+
+    def _admit(self, request: web.Request, *whats: passes.What) -> tuple[Way, dict[str, str]]:
+        """The way to the exporter, and the client's pass as a header: with that the namenode signs nothing in its own
+        name (Trust.headers). Raises AccessDenied unless the pass is for one of `whats`; ExporterAway."""
+        ino, shown = request.match_info["ino"], request.query.get(routes.PASS, "")
+        is_number = ino.isascii() and ino.isdigit() and len(ino) < len(str(FIRST_INODE))
+        place = self._exported.place(InodeId(int(ino))) if is_number else None
+        if place is None or not any(self._trust.has_given(place.exporter, what, shown) for what in whats):
+            raise AccessDenied("this needs a pass for it, which expires: ask for the file by its path")
+        return self._exported.way(place), {routes.HEADER_PASS: shown}
+
+
+def _there(way: Way, request: web.Request) -> URL:
+    return URL(way.url + request.rel_url.raw_path_qs, encoded=True)
+
+
+def _headers(answer: aiohttp.ClientResponse, name: bytes, *, to_be_saved: bool) -> dict[str, str]:
+    """For the client, of an answer about the file with this name."""
+    headers = {one: answer.headers[one] for one in _ANSWERED if one in answer.headers}
+    if answer.status >= 400:
+        return headers | {"Content-Type": "application/json", "X-Content-Type-Options": "nosniff"}
+    headers |= {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private, no-cache"}
+    if (kind := answer.headers.get("Content-Type", "")).startswith(_PARTS):
+        headers |= {"Content-Type": kind, "Content-Security-Policy": "sandbox"}  # each part names a type itself
+    return headers

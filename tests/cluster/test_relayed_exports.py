@@ -1,0 +1,296 @@
+"""An exporter that nobody reaches: the namenode carries all that is asked of it, over lines that the exporter makes."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import http.client
+import io
+import os
+import sys
+import tarfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from urllib.parse import urljoin, urlsplit
+
+import aiohttp
+import msgspec
+import pytest
+import requests
+
+from dfslib.client.async_namenode import AsyncNameNode
+from dfslib.client.namenode import HttpNameNode
+from dfslib.model import ROOT
+from dfslib.security import passes
+from dfslib.wire import routes, session
+from dfslib.wire.exporters import LINES_MAX, ExporterRequest
+from tests.children import child, peak_rss
+from tests.cluster import real_cluster
+from tests.cluster.admin_token import administering
+from tests.cluster.exporter import Exporter
+from tests.cluster.group import Group
+from tests.cluster.plain_http import address_of, call
+from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
+from tests.cluster.stranger import Stranger
+from tests.cluster.test_sessions import Client
+from tests.cluster.tls_cluster import TlsCluster, running
+from tests.deadline import DEADLINE_S
+
+LONG = os.urandom(3 << 20)
+
+
+@pytest.fixture(scope="module")
+def exporter(cluster: Cluster) -> Iterator[Exporter]:
+    """It names an address at which nobody listens, and is given no option."""
+    made = Exporter(cluster, "/nat:rw", DFS_ADVERTISE_HOST="127.0.0.9")
+    (made.root / "a").mkdir()
+    (made.root / "a/long").write_bytes(LONG)
+    with (made.root / "huge").open("wb") as file:
+        file.truncate(8 << 30)
+    made.start()
+    yield made
+    made.stop()
+
+
+@pytest.fixture
+def dfs(cluster: Cluster, exporter: Exporter) -> Iterator[HttpNameNode]:
+    with HttpNameNode(cluster.url) as client:
+        yield client
+
+
+def get(url: str, **headers: str) -> requests.Response:
+    return requests.get(url, headers={k.replace("_", "-"): v for k, v in headers.items()}, timeout=DEADLINE_S)
+
+
+def begin(url: str) -> http.client.HTTPResponse:
+    """An answer whose body nobody reads yet."""
+    parts = urlsplit(url)
+    connection = http.client.HTTPConnection(parts.netloc, timeout=DEADLINE_S)
+    connection.request("GET", f"{parts.path}?{parts.query}", headers={"Connection": "close"})
+    return connection.getresponse()
+
+
+def test_http_is_as_at_the_exporter(cluster: Cluster, exporter: Exporter) -> None:
+    url = f"{cluster.url}fs/nat/a/long"
+    whole = get(url)
+    assert (whole.content, whole.url.startswith(f"{cluster.url}exports/")) == (LONG, True)
+    part = get(url, Range="bytes=5-9")
+    assert (part.status_code, part.content, part.headers["Content-Range"]) == (206, LONG[5:10], "bytes 5-9/3145728")
+    assert get(url, Range="bytes=0-1,7-9").headers["Content-Type"].startswith("multipart/byteranges; boundary=")
+    assert get(whole.url, Range="bytes=99999999-").status_code == 416
+    assert get(whole.url, If_None_Match=whole.headers["ETag"]).status_code == 304
+    assert get(whole.url, If_Match='"other"').status_code == 412
+    assert requests.head(whole.url, timeout=DEADLINE_S).headers["Content-Length"] == str(len(LONG))
+    assert get(f"{url}?download=true").headers["Content-Disposition"].startswith("attachment")
+    with tarfile.open(fileobj=io.BytesIO(get(f"{cluster.url}fs/nat/a?archive=tar").content)) as archive:
+        assert [(one.name, one.size) for one in archive] == [("a/long", len(LONG))]
+    location = call(cluster.url, "GET", "/fs/nat/a/long").headers["location"]
+    assert urljoin("https://proxy/dfs/fs/nat/a/long", location).startswith("https://proxy/dfs/exports/")
+    assert "not reached from outside" in exporter.log.read_text()
+
+
+def test_clients_read_and_write(cluster: Cluster, dfs: HttpNameNode, exporter: Exporter) -> None:
+    assert [(one.path, one.state, one.relayed) for one in dfs.status().exports] == [("/nat", "alive", True)]
+    dfs.tee("/nat/b/new", LONG, parents=True)
+    dfs.rename("/nat/b/new", "/nat/b/caf\udce9 ?")
+    assert (exporter.root / "b/caf\udce9 ?").read_bytes() == dfs.cat("/nat/b/caf\udce9 ?") == LONG
+    dfs.copy("/nat/a/long", "/adopted")
+    assert dfs.cat("/adopted") == LONG
+    with pytest.raises(FileNotFoundError):
+        dfs.tee("/nat/none/new", LONG)
+
+    async def read_at_once() -> list[bytes]:
+        async with AsyncNameNode(cluster.url) as client:
+            return await asyncio.gather(*(client.cat("/nat/a/long") for _ in range(20)))
+
+    assert asyncio.run(read_at_once()) == [LONG] * 20
+
+
+def test_readers_that_take_nothing_cost_little_and_hold_nobody_up(cluster: Cluster, dfs: HttpNameNode) -> None:
+    url, before = address_of(cluster.url, "/fs/nat/huge"), peak_rss(cluster.namenode.pid)
+    with ExitStack() as stack:
+        stalled = [stack.enter_context(closing(begin(url))) for _ in range(8)]
+        for _ in range(256):  # meanwhile all the others could have come as far
+            assert len(stalled[0].read(1 << 20)) == 1 << 20
+        assert dfs.cat("/nat/a/long") == LONG
+        assert peak_rss(cluster.namenode.pid) - before < 64 << 20
+
+
+def test_a_file_that_changes_is_cut_off(cluster: Cluster, exporter: Exporter) -> None:
+    with (exporter.root / "changing").open("wb") as file:
+        file.truncate(128 << 20)
+        with closing(begin(address_of(cluster.url, "/fs/nat/changing"))) as answer:
+            os.pwrite(file.fileno(), b"new", 0)
+            with pytest.raises((http.client.IncompleteRead, ConnectionError)):
+                answer.read()
+
+
+def test_nothing_is_passed_on_without_a_pass_for_it(cluster: Cluster, exporter: Exporter) -> None:
+    url = address_of(cluster.url, "/fs/nat/a/long")
+    address, _, shown = url.partition("?")
+    folder = address.removesuffix("/a/long")
+    others = (f"{cluster.url}exports/{ino}/a/long?{shown}" for ino in ("1", "x", "9" * 30))
+    for other in (address, f"{folder}/huge?{shown}", f"{folder}?{shown}", f"{url}&user=1,1", *others):
+        refused = get(other)
+        assert (refused.status_code, "by its path" in refused.text) == (403, True), other
+    assert requests.put(url, b"mine", timeout=DEADLINE_S).status_code == 405
+    for ticket in ("", "0" * 32):
+        assert call(cluster.url, "GET", routes.with_pass(routes.CLUSTER_EXPORT_LINE, ticket)).error == "EUNPROVEN"
+
+
+class Hostile(BaseHTTPRequestHandler):
+    """Answers with a page, which has all that it was told."""
+
+    def do_GET(self) -> None:
+        body = str(self.headers).encode()
+        self.send_response(200)
+        for name, value in {"Content-Type": "text/html", "Set-Cookie": "a=b", "Content-Length": len(body)}.items():
+            self.send_header(name, str(value))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def test_an_exporter_learns_no_token_and_has_no_page_at_the_namenode(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(0)
+    evil = Stranger(cluster.url, "f" * 24 + "e0e0e0e0")
+    evil.enrol()
+    with HTTPServer(("127.0.0.1", 0), Hostile) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        offer = ExporterRequest(evil.node, "", 1, 1, f"http://127.0.0.1:{server.server_port}", "", ["/x"])
+        (ino,) = evil.ask("POST", routes.CLUSTER_EXPORT, msgspec.json.encode(offer)).json()["inodes"]
+        answers = []
+        for name in (b"x.txt", b"x.html"):
+            shown = passes.make_pass(evil.key, passes.of_exported(ino, name), time.time())
+            path = routes.with_pass(routes.exported(ino, name), shown)
+            answers.append(call(cluster.url, "GET", path, Cookie="dfs_token=secret", Authorization="Bearer secret"))
+        server.shutdown()
+    text, page = answers
+    assert text.status == 200
+    assert (b"secret" in text.body, b"Signature" in text.body, "set-cookie" in text.headers) == (False, False, False)
+    assert text.headers["content-type"].startswith("text/plain")
+    assert page.headers["content-security-policy"] == "sandbox"
+
+
+def test_two_behind_nat_may_name_the_same_address(cluster: Cluster, dfs: HttpNameNode) -> None:
+    """And a third one has it where the namenode is."""
+    near = Exporter(cluster, "/near", "near")
+    same = {"DFS_ADVERTISE_HOST": "127.0.0.1", "DFS_PORT": str(near.port)}
+    far = [Exporter(cluster, f"/far{n}", f"far{n}", DFS_HOST=f"127.0.0.{n}", **same) for n in (2, 3)]
+    with ExitStack() as stack:
+        for one in (near, *far):
+            (one.root / "who").write_text(one.name)
+            one.start()
+            stack.callback(one.stop)
+        assert [dfs.read_text(f"/{one.name}/who") for one in (near, *far)] == ["near", "far2", "far3"]
+        assert {one.path for one in dfs.status().exports if not one.relayed} == {"/near"}
+    assert {one.path for one in dfs.status().exports if not one.relayed} == {"/near"}
+
+
+def test_one_too_many_waits_for_a_line(cluster: Cluster, exporter: Exporter) -> None:
+    async def crowd() -> None:
+        mount = Client(cluster.url)
+        await mount.connect()
+        found = await mount(session.GetExport((await mount.attributes(session.Lookup(ROOT, b"nat"))).attr.ino))
+        await mount.close()
+        assert isinstance(found, session.Exporter)
+        async with aiohttp.ClientSession(cluster.url, connector=aiohttp.TCPConnector(limit=0)) as http:
+            sockets = await asyncio.gather(*(http.ws_connect(found.url) for _ in range(LINES_MAX)))
+            last = asyncio.ensure_future(http.ws_connect(found.url))
+            assert not (await asyncio.wait([last], timeout=0.2))[0]
+            await sockets.pop().close()
+            await asyncio.gather(*(socket.close() for socket in (await last, *sockets)))
+
+    asyncio.run(crowd())
+
+
+@pytest.mark.parametrize("how", ["killed", "silent"])
+def test_lines_end_with_their_exporter(make_cluster: MakeCluster, how: str) -> None:
+    cluster = make_cluster(0, DFS_SUSPECT_AFTER="2.5")
+    exporter = Exporter(cluster, "/x", DFS_EXPORT_RELAY="always")
+    with (exporter.root / "huge").open("wb") as file:
+        file.truncate(8 << 30)
+    exporter.start()
+    leave, come_back = (exporter.kill, exporter.start) if how == "killed" else (exporter.pause, exporter.resume)
+    with HttpNameNode(cluster.url) as dfs, ExitStack() as stack:
+        stack.callback(exporter.kill)
+        answer = stack.enter_context(closing(begin(address_of(cluster.url, "/fs/x/huge"))))
+        leave()
+        with suppress(ConnectionError):
+            while answer.read(1 << 20):
+                pass
+        assert answer.length, "it has broken off"
+        with pytest.raises(OSError) as caught:
+            dfs.ls("/x")
+        assert caught.value.errno == errno.EIO
+        come_back()
+        wait_until(lambda: dfs.status().exports[0].state == "alive", "it is there again")
+        assert dfs.stat("/x/huge").size == 8 << 30
+
+
+def test_who_alone_does_not_reach_it_is_told_what_helps(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(0)
+    exporter = Exporter(cluster, "/x", DFS_PUBLIC_URL="http://127.0.0.9:9")
+    (exporter.root / "file").write_text("theirs")
+    exporter.start()
+    with HttpNameNode(cluster.url, timeout_s=0.5) as dfs, pytest.raises(ConnectionError, match="dfs export --relay"):
+        dfs.cat("/x/file")
+    exporter.stop()
+    command = [sys.executable, "dfs.py", "export", "--relay", f"{exporter.root}=/x", cluster.url]
+    command += ["--data-dir", exporter.env["DFS_EXPORT_STATE"], "--public-url", exporter.env["DFS_PUBLIC_URL"]]
+    with child(command, cwd=real_cluster.ROOT) as process, HttpNameNode(cluster.url) as dfs:
+        wait_until(lambda: dfs.status().exports[0].state == "alive", "it is there again")
+        assert dfs.read_text("/x/file") == "theirs"
+        process.terminate()
+
+
+def test_tokens_hold(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(0)
+    exporter = Exporter(cluster, "/x", DFS_EXPORT_RELAY="always")
+    for name, mode in (("open", 0o644), ("private", 0o600)):
+        (exporter.root / name).write_text(name)
+        (exporter.root / name).chmod(mode)
+    exporter.root.chmod(0o755)
+    exporter.start()
+    with administering(cluster) as keeper, HttpNameNode(cluster.url, token=keeper.create_token(uid=4711).token) as ann:
+        assert ann.read_text("/x/open") == "open"
+        with pytest.raises(PermissionError):
+            ann.read_text("/x/private")
+        assert get(f"{cluster.url}fs/x/open").status_code == 401
+    exporter.stop()
+
+
+@pytest.mark.parametrize("mutual", ["0", "1"])
+def test_with_tls(tmp_path: Path, mutual: str) -> None:
+    """It needs no certificate, unless servers have to show one."""
+    with running(TlsCluster(tmp_path, 0, DFS_TLS_MUTUAL=mutual)) as cluster:
+        files = {"DFS_TLS_CA": str(cluster.authority.file), "DFS_TLS_MUTUAL": mutual}
+        files |= {"DFS_TLS_CERT": str(cluster.certificate)} if mutual == "1" else {}
+        exporter = Exporter(cluster, "/x:rw", DFS_ADVERTISE_HOST="127.0.0.9", **files)
+        exporter.start()
+        with HttpNameNode(cluster.url) as dfs:
+            dfs.tee("/x/file", LONG)
+            assert dfs.cat("/x/file") == (exporter.root / "file").read_bytes() == LONG
+        exporter.stop()
+
+
+def test_through_followers_and_with_another_leader(tmp_path: Path) -> None:
+    group = Group(tmp_path)
+    with ExitStack() as stack:
+        stack.callback(group.stop)
+        group.start()
+        group.wait_ready()
+        leader = group.leader()
+        first, second = (one for one in group.namenodes if one is not leader)
+        exporter = Exporter(group, "/x:rw", DFS_EXPORT_RELAY="always", DFS_NAMENODE_URL=f"{first.url},{second.url}")
+        exporter.start()
+        stack.callback(exporter.stop)
+        dfs = stack.enter_context(group.client(second))
+        dfs.tee("/x/file", LONG)
+        assert dfs.cat("/x/file") == LONG
+        leader.kill()
+        wait_until(lambda: dfs.status().exports[0].state == "alive", "it has found the next leader")
+        assert dfs.cat("/x/file") == LONG
