@@ -22,6 +22,8 @@ NodeId = NewType("NodeId", str)
 """A datanode's UUID, 32 hexadecimal digits; lies on its volume and moves with it."""
 
 ROOT: Final = InodeId(1)
+FIRST_INODE: Final = 1 << 62
+"""Of exports. Inodes of the tree itself are below it."""
 
 BLOCK_SIZE: Final = 64 << 20
 """The largest block, and the length of a chunk: the part of a file whose extents share one key."""

@@ -11,6 +11,7 @@ from dfslib.cli.arguments import byte_range
 from dfslib.cli.command import Command
 from dfslib.cli.paths import existing, remote_path
 from dfslib.cli.session import Session
+from dfslib.client.parallel import Tally
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -27,8 +28,23 @@ def _run(args: argparse.Namespace, session: Session) -> None:
     write_out(args.paths, session, *args.range)
 
 
-def write_out(paths: Sequence[str], session: Session, start: int = 0, end: int | None = None) -> None:
+class _Output:
+    """Standard output, which takes so many bytes a second at most."""
+
+    def __init__(self, session: Session, rate_bytes_s: int | None) -> None:
+        self._session = session
+        self._tally = Tally(None, rate_bytes_s)
+
+    def write(self, data: bytes) -> None:
+        self._session.write(data)
+        self._tally.pace(len(data))
+
+
+def write_out(
+    paths: Sequence[str], session: Session, start: int = 0, end: int | None = None, rate_bytes_s: int | None = None
+) -> None:
     """Files, or their bytes `[start:end]`, to standard output."""
+    output = _Output(session, rate_bytes_s)
     for word in paths:
         if word == "-":
             with session.reporting():
@@ -36,7 +52,7 @@ def write_out(paths: Sequence[str], session: Session, start: int = 0, end: int |
             continue
         for path in existing(session, [word]):
             with session.reporting():
-                session.namenode.cat(path, session, start=start, end=end)
+                session.namenode.cat(path, output, start=start, end=end)
 
 
 COMMAND = Command(

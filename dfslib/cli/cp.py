@@ -16,6 +16,7 @@ from dfslib.cli.paths import Place, beside_local, either_path, explained, to_cha
 from dfslib.cli.put import put_data, upload_pairs
 from dfslib.cli.session import Session
 from dfslib.cli.transferring import add_transfer_arguments, counting, transferring
+from dfslib.client.parallel import Tally
 
 if TYPE_CHECKING:
     from dfslib.client.transfers import TransferOptions
@@ -37,7 +38,7 @@ def _run(args: argparse.Namespace, session: Session) -> None:
     elif [source.path for source in sources] == ["-"]:
         put_data(args, session, destination.path, sys.stdin.buffer)
     elif destination.path == "-" and not destination.is_remote:
-        write_out([source.path for source in sources], session)
+        write_out([source.path for source in sources], session, rate_bytes_s=args.bwlimit)
     else:
         pairs = pairs_across(session, sources, destination, recursive=args.recursive)
         with transferring(session, "cp", args) as transfer:
@@ -84,6 +85,7 @@ def _copy_within(args: argparse.Namespace, session: Session, sources: Sequence[s
         source_is_directory=remote_source_is_directory(session) if args.recursive else None,
     )
     with counting(session, args) as transfer:
+        jobs, pace = transfer.options.jobs, Tally(None, args.bwlimit).pace
         for source, place in pairs:
 
             def fail(error: OSError, source: str = source) -> None:
@@ -91,9 +93,11 @@ def _copy_within(args: argparse.Namespace, session: Session, sources: Sequence[s
 
             try:
                 if args.recursive:
-                    session.namenode.copy_tree(source, place, fail, transfer.count)
+                    session.namenode.copy_tree(
+                        source, place, fail, transfer.count, jobs=jobs, rate_bytes_s=args.bwlimit
+                    )
                 else:
-                    transfer.count(source, session.namenode.copy(source, place).size)
+                    transfer.count(source, session.namenode.copy(source, place, pace).size)
             except OSError as error:
                 fail(error)
 

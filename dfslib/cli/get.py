@@ -33,7 +33,7 @@ def _run(args: argparse.Namespace, session: Session) -> None:
         session.complain(f"what is to be had, and where? As in: dfs get {quote(args.destination)} .")
         raise SystemExit(2)
     if args.destination == "-":
-        write_out(args.sources, session)
+        write_out(args.sources, session, rate_bytes_s=args.bwlimit)
         return
     pairs = download_pairs(session, args.sources, args.destination, recursive=args.recursive)
     with transferring(session, "get", args) as transfer:

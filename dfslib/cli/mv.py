@@ -13,7 +13,7 @@ from dfslib.cli.cp import copy_across, pairs_across, two_sides
 from dfslib.cli.destinations import places, remote_is_directory, remote_source_is_directory
 from dfslib.cli.paths import Place, either_path, explained, to_take_away
 from dfslib.cli.session import Session
-from dfslib.cli.transferring import add_transfer_arguments, counting, transferring
+from dfslib.cli.transferring import Transfer, add_transfer_arguments, counting, transferring
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -39,17 +39,18 @@ def _run(args: argparse.Namespace, session: Session) -> None:
     with counting(session, args) as transfer:
         for source, place in pairs:
             try:
-                transfer.count(source, _rename(session, source, place, replace=not args.no_clobber))
+                _rename(session, transfer, source, place, replace=not args.no_clobber)
             except OSError as error:
                 transfer.fail(explained(session, error, source))
 
 
-def _rename(session: Session, source: str, place: str, *, replace: bool) -> int:
-    """The size of what was moved. Where another machine has one of the two on its disk, it is copied and removed, as
-    mv(1) does between disks."""
+def _rename(session: Session, transfer: Transfer, source: str, place: str, *, replace: bool) -> None:
+    """Where another machine has one of the two on its disk, it is copied, compared and removed, as between DFS and a
+    local disk."""
     dfs = session.namenode
     try:
-        return dfs.rename(source, place, replace=replace).size
+        transfer.count(source, dfs.rename(source, place, replace=replace).size)
+        return
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
@@ -57,10 +58,14 @@ def _rename(session: Session, source: str, place: str, *, replace: bool) -> int:
         with suppress(FileNotFoundError):
             dfs.lstat(place)
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
-    size = dfs.lstat(source).size
-    dfs.copy_tree(source, place)
-    dfs.rm(source, recursive=True)
-    return size
+    from dfslib.client.trees.moving import copy_within, remove_copied  # a rename reads none of this
+    from dfslib.client.trees.sides import RemoteSide
+
+    dfs.lstat(source)  # what is not there is no empty directory
+    a, b, failed = RemoteSide(dfs, source), RemoteSide(dfs, place), transfer.failed
+    copy_within(dfs, a, b, transfer.options)
+    if transfer.failed == failed:
+        remove_copied(a, b, transfer.options)
 
 
 def _move_across(args: argparse.Namespace, session: Session, sources: Sequence[Place], destination: Place) -> None:
@@ -81,7 +86,7 @@ def _move_across(args: argparse.Namespace, session: Session, sources: Sequence[P
                 failed = transfer.failed
                 copy_across(session, [(source, place)], options, to_remote=destination.is_remote)
                 if transfer.failed == failed:
-                    remove_copied(a, b, transfer.fail)
+                    remove_copied(a, b, options)
             except OSError as error:
                 transfer.fail(error)
 
@@ -93,7 +98,7 @@ COMMAND = Command(
   dfs mv photos dfs:/                     from a local disk
   dfs mv dfs:/photos /mnt/disk            to a local disk
 
-Within DFS each is renamed, atomically. Between DFS and a local disk it is copied, read again on both sides and
+Within DFS each is renamed, atomically. From or to a local disk or an export it is copied, read again on both sides and
 compared; only then the source is removed: an interruption loses nothing.""",
     configure=_configure,
     run=_run,

@@ -16,6 +16,7 @@ from dfslib.cli.quoting import quote
 from dfslib.cli.session import Session
 from dfslib.cli.transferring import Transfer, add_transfer_arguments, counting, transferring
 from dfslib.client.owners import own_user
+from dfslib.client.parallel import Tally
 
 if TYPE_CHECKING:
     from dfslib.client.bodies import Data
@@ -88,7 +89,8 @@ def put_data(args: argparse.Namespace, session: Session, destination: str, data:
     with counting(session, args) as transfer:
         try:
             uid, gid = own_user()
-            transfer.count(destination, session.namenode.tee(destination, data, uid=uid, gid=gid).size)
+            made = session.namenode.tee(destination, data, uid=uid, gid=gid, moved=Tally(None, args.bwlimit).pace)
+            transfer.count(destination, made.size)
         except OSError as error:
             transfer.fail(error)
 

@@ -37,7 +37,9 @@ def _run(args: argparse.Namespace, session: Session) -> None:
 
     with transferring(session, "sync", args) as transfer:
         reading = Reading.ALWAYS if args.checksum else Reading.NEVER
-        outcome = compare(a, b, Options(reading, selection_of(args), jobs=args.jobs, on_error=transfer.fail))
+        jobs, rate = transfer.options.jobs, transfer.options.rate_bytes_s
+        options = Options(reading, selection_of(args), jobs=jobs, on_error=transfer.fail, rate_bytes_s=rate)
+        outcome = compare(a, b, options)
         unread = transfer.failed > 0
         todo = plan(outcome, delete=args.delete and not unread)
         if _would_empty(outcome, todo) and not args.force:

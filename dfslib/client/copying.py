@@ -6,57 +6,91 @@ import errno
 import functools
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import BinaryIO, cast
 
 from dfslib.client import remote_paths
-from dfslib.client.bodies import Body
+from dfslib.client.bodies import PIECE_BYTES, Body, Sent
 from dfslib.client.file_objects import open_file
-from dfslib.client.operations import Operations, WriteOptions
+from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Tally, run_all
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
-from dfslib.client.transfers import JOBS, pass_over, raise_error
+from dfslib.client.transfers import TransferOptions
+from dfslib.model import FIRST_INODE
 
 
-def copy_file(operations: Operations, source: RemotePath, destination: RemotePath) -> FileInfo:
+def copy_file(
+    operations: Operations,
+    source: RemotePath,
+    destination: RemotePath,
+    moved: Sent | None = None,
+    info: FileInfo | None = None,
+) -> FileInfo:
     """Have `destination` be a file with the content of `source`: on the same blocks, or where one of the two lies on
-    the disk of another machine, read and written."""
-    try:
-        return operations.copy(source, destination)
-    except OSError as error:
-        if error.errno != errno.EXDEV:
-            raise
-    info = operations.attributes(source)
+    the disk of another machine, read and written. `moved` is called with the sizes of such pieces. `info`: of the
+    source, where it is known.
+
+    The namenode fetches a short file of an export itself. A long one goes through here: the namenode would be silent
+    until it has all of it, and nobody could tell that from one that hangs, or hold it to a rate.
+    """
+    info = info or operations.attributes(source)
+    is_exported = info.is_file and info.ino >= FIRST_INODE
+    if not is_exported or info.size <= PIECE_BYTES:
+        try:
+            made = operations.copy(source, destination)
+        except OSError as error:
+            if error.errno != errno.EXDEV:
+                raise
+        else:
+            if is_exported and moved is not None:
+                moved(made.size)
+            return made
+    return _read_and_write(operations, source, destination, info, moved)
+
+
+def _read_and_write(
+    operations: Operations, source: RemotePath, destination: RemotePath, info: FileInfo, moved: Sent | None
+) -> FileInfo:
+    """As with the namenode's copies, a new file gets mode and owner of the source, and one that was there keeps its."""
+    is_new = True
+    with suppress(FileNotFoundError):
+        operations.attributes(destination)
+        is_new = False
     with open_file(operations, source, "rb") as file:
-        return operations.write(destination, Body(cast(BinaryIO, file)), WriteOptions(mode=info.mode))
+        body = Body(cast(BinaryIO, file), moved)
+        made = operations.write(destination, body, WriteOptions(mode=info.mode if is_new else None))
+    if is_new and (made.uid, made.gid) != (info.uid, info.gid):
+        with suppress(PermissionError):  # only root gives files away: it stays his who has copied it
+            made = operations.set_attributes(destination, AttributeChange(uid=info.uid, gid=info.gid))
+    return made
 
 
 def copy_tree(
     operations: Operations,
     source: bytes,
     destination: bytes,
-    on_error: Callable[[OSError], None] = raise_error,
-    on_file: Callable[[str, int], None] = pass_over,
+    options: TransferOptions,
 ) -> None:
     """Copy what is at `source`, a symbolic link as such, to exactly `destination`; directories are merged.
 
     The list of what is to be copied is made before anything is, so that a tree copied into itself ends.
-    Raises what `on_error` raises. `on_file(path, size)`: called for each file that was copied, by any thread.
+    Of `options` these count: `jobs`, `rate_bytes_s`, `on_file`, and `on_error`, whose exceptions are raised.
     """
-    _Copy(operations, on_error, on_file).run(source, destination)
+    _Copy(operations, options).run(source, destination)
 
 
 class _Copy:
-    def __init__(
-        self, operations: Operations, on_error: Callable[[OSError], None], on_file: Callable[[str, int], None]
-    ) -> None:
+    def __init__(self, operations: Operations, options: TransferOptions) -> None:
         self._operations = operations
-        self._on_file = on_file
-        self._on_error = on_error
+        self._on_file = options.on_file
+        self._on_error = options.on_error
+        self._jobs = options.jobs
+        self._tally = Tally(None, options.rate_bytes_s)
 
     def run(self, source: bytes, destination: bytes) -> None:
         try:
-            _check_not_inside(source, destination)
+            check_not_inside(source, destination)
             items = self._scan(source, destination, self._operations.attributes(source, follow=False))
         except OSError as error:
             self._on_error(error)
@@ -68,9 +102,9 @@ class _Copy:
             elif info.is_symlink:
                 self._try(functools.partial(self._copy_symlink, place, info))
             else:
-                copy = functools.partial(self._copy_file, origin, place)
+                copy = functools.partial(self._copy_file, origin, place, info)
                 files.append(functools.partial(self._try, copy))
-        run_all(files, JOBS, Tally(None))
+        run_all(files, self._jobs, self._tally)
 
     def _scan(self, source: bytes, destination: bytes, info: FileInfo) -> list[tuple[bytes, bytes, FileInfo]]:
         items = []
@@ -95,8 +129,9 @@ class _Copy:
             if not self._operations.attributes(place).is_dir:
                 raise
 
-    def _copy_file(self, origin: bytes, place: bytes) -> None:
-        self._on_file(os.fsdecode(origin), copy_file(self._operations, origin, place).size)
+    def _copy_file(self, origin: bytes, place: bytes, info: FileInfo) -> None:
+        made = copy_file(self._operations, origin, place, self._tally.pace, info)
+        self._on_file(os.fsdecode(origin), made.size)
 
     def _copy_symlink(self, place: bytes, info: FileInfo) -> None:
         try:
@@ -114,7 +149,8 @@ class _Copy:
             self._on_error(error)
 
 
-def _check_not_inside(source: bytes, destination: bytes) -> None:
+def check_not_inside(source: bytes, destination: bytes) -> None:
+    """Raises OSError where a tree would be copied into itself."""
     inside = remote_paths.absolute(destination).rstrip(b"/") + b"/"
     if inside.startswith(remote_paths.absolute(source).rstrip(b"/") + b"/"):
         raise OSError(

@@ -16,7 +16,7 @@ from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 
 from dfslib.client import file_objects, remote_paths, walking
 from dfslib.client.administration import Administration
-from dfslib.client.bodies import Body, Data
+from dfslib.client.bodies import Body, Data, Sent
 from dfslib.client.content import Content, ContentChanged, Sink
 from dfslib.client.copying import copy_file, copy_tree
 from dfslib.client.entry import Entry, local_path
@@ -27,7 +27,7 @@ from dfslib.client.putting import Uploader
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.client.retrying import Timing
-from dfslib.client.transfers import TransferOptions, pass_over, raise_error
+from dfslib.client.transfers import JOBS, TransferOptions, pass_over, raise_error
 from dfslib.client.transport import Transport
 from dfslib.client.watching import Watch
 from dfslib.runtime.shown_token import TokenSource
@@ -210,7 +210,9 @@ class HttpNameNode(Administration):
         try:
             copy_file(self._operations, src, destination)
         except IsADirectoryError:
-            copy_tree(self._operations, remote_paths.to_bytes(src), remote_paths.to_bytes(destination))
+            copy_tree(
+                self._operations, remote_paths.to_bytes(src), remote_paths.to_bytes(destination), TransferOptions()
+            )
 
     def mv(self, src: RemotePath, dst: RemotePath, replace: bool = True) -> FileInfo:
         """Rename, atomically. Into `dst` where that is a directory, as mv(1) does.
@@ -336,11 +338,14 @@ class HttpNameNode(Administration):
 
         return read_many(self.transport, paths)
 
-    def checksum(self, path: RemotePath, algorithm: str = "sha256") -> str:
-        """The checksum of a file's content in hexadecimal digits. `algorithm`: a name of `hashlib`. Reads all of it."""
+    def checksum(self, path: RemotePath, algorithm: str = "sha256", moved: Sent | None = None) -> str:
+        """The checksum of a file's content in hexadecimal digits. `algorithm`: a name of `hashlib`. Reads all of it;
+        `moved` is called with the size of each piece, and may take its time."""
         digest = hashlib.new(algorithm, usedforsecurity=False)
         for piece in self._pieces(path, 0, None):
             digest.update(piece)
+            if moved is not None:
+                moved(len(piece))
         return digest.hexdigest()
 
     def read_bytes(self, path: RemotePath) -> bytes:
@@ -376,6 +381,7 @@ class HttpNameNode(Administration):
         if_match: str | None = None,
         uid: int | None = None,
         gid: int | None = None,
+        moved: Sent | None = None,
     ) -> FileInfo:
         """Make `data`, bytes or a binary file, the content of a file: at once, or not at all.
 
@@ -383,7 +389,7 @@ class HttpNameNode(Administration):
         `parents`: make missing directories; `replication`: `all` or a number of copies; `exclusive`: raise
         FileExistsError where there is a file; `if_match`: the ETag that the present content must have, else
         FileExistsError. A file is streamed from its position on; one that cannot seek is sent once only, and then
-        not again after a failure.
+        not again after a failure. `moved`: as of `checksum`; negative where it begins anew.
         The answer's `replicas` tells how many datanodes hold the content; None where a first answer was lost.
         """
         options = WriteOptions(
@@ -395,7 +401,7 @@ class HttpNameNode(Administration):
             uid=uid,
             gid=gid,
         )
-        return self._operations.write(path, Body(data), options)
+        return self._operations.write(path, Body(data, moved), options)
 
     def append(self, path: RemotePath, data: Data) -> None:
         """Add `data`, bytes or a binary file, to the end of a file, atomically; a missing one is made."""
@@ -508,9 +514,10 @@ class HttpNameNode(Administration):
         """rename(2), atomic: `src` becomes exactly `dst`, as os.rename has it; see `mv` for into a directory."""
         return self._operations.rename(src, dst, replace=replace)
 
-    def copy(self, src: RemotePath, dst: RemotePath) -> FileInfo:
-        """Copy a file to exactly `dst`, a new one or one that is replaced. Raises IsADirectoryError."""
-        return copy_file(self._operations, src, dst)
+    def copy(self, src: RemotePath, dst: RemotePath, moved: Sent | None = None) -> FileInfo:
+        """Copy a file to exactly `dst`, a new one or one that is replaced. Raises IsADirectoryError. Bytes move only
+        from and to exports: then `moved` is called as by `checksum`."""
+        return copy_file(self._operations, src, dst, moved)
 
     def copy_tree(
         self,
@@ -518,10 +525,14 @@ class HttpNameNode(Administration):
         dst: RemotePath,
         on_error: Callable[[OSError], None] = raise_error,
         on_file: Callable[[str, int], None] = pass_over,
+        *,
+        jobs: int = JOBS,
+        rate_bytes_s: int | None = None,
     ) -> None:
         """Copy what is at `src` to exactly `dst`; `on_error` is called for what failed, before going on, and
-        `on_file(path, size)` for each file that was copied."""
-        copy_tree(self._operations, remote_paths.to_bytes(src), remote_paths.to_bytes(dst), on_error, on_file)
+        `on_file(path, size)` for each file that was copied. `jobs`, `rate_bytes_s`: as in TransferOptions."""
+        options = TransferOptions(jobs=jobs, rate_bytes_s=rate_bytes_s, on_error=on_error, on_file=on_file)
+        copy_tree(self._operations, remote_paths.to_bytes(src), remote_paths.to_bytes(dst), options)
 
     # Watching
 

@@ -46,6 +46,11 @@ class Tally:
             self._done += count
             if self._progress is not None:
                 self._progress(self._done, self._total, path)
+        self.pace(count)
+
+    def pace(self, count: int) -> None:
+        """As `add`, of bytes that count for the rate alone."""
+        self.check()
         if self._rate_bytes_s is not None and count > 0:
             self._await_turn(count / self._rate_bytes_s)
 

@@ -9,8 +9,7 @@ import time
 from hashlib import blake2b
 from typing import Final
 
-from dfslib.model import TYPE_BITS, Attr, FileType, InodeId
-from dfslib.wire.exports import FIRST_INODE
+from dfslib.model import FIRST_INODE, TYPE_BITS, Attr, FileType, InodeId
 
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
 _SECTOR: Final = 512

@@ -80,8 +80,6 @@ ENTRIES_MAX: Final = 1000
 FRAME_MAX: Final = 4 << 20
 KEPT_S: Final = 10.0
 """For so long the locks of a client are kept that has no connection."""
-FIRST_INODE: Final = 1 << 62
-"""Inodes of the tree itself are below, those of exports are not."""
 
 Path = Annotated[bytes, msgspec.Meta(max_length=4096)]
 Offset = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
@@ -62,6 +63,15 @@ def exported(cluster: Cluster, folder: Path, tmp_path_factory: pytest.TempPathFa
     assert (process.returncode, out, err) == (0, "", "")
 
 
+@pytest.fixture(scope="module")
+def shared(cluster: Cluster) -> Iterator[Path]:
+    """The folder that is /rw, to be written."""
+    exporter = Exporter(cluster, "/rw:rw")
+    exporter.start()
+    yield exporter.root
+    exporter.stop()
+
+
 def test_commands_need_to_know_nothing(exported: Cluster, folder: Path, tmp_path: Path) -> None:
     assert said(exported, "find", TOP, "--name", "one.txt") == f"{TOP}/2024/one.txt\n"
     assert said(exported, "ls", f"{TOP}/2024").split() == ["link", "one.txt", "two.txt"]
@@ -93,11 +103,11 @@ def test_what_is_adopted_is_in_the_cluster(exported: Cluster, folder: Path) -> N
 
 
 KILLED = """
-import os, signal
+import os
 from dfslib.cli.starting import main
 from dfslib.client.trees.sides import RemoteSide
 digest = RemoteSide.digest
-RemoteSide.digest = lambda side, path: os.kill(os.getpid(), signal.SIGKILL) if path == "b" else digest(side, path)
+RemoteSide.digest = lambda side, path, moved: os.kill(os.getpid(), 9) if path == "b" else digest(side, path, moved)
 main()
 """
 """`dfs`, which dies when it has copied `b` and not checked it."""
@@ -112,6 +122,71 @@ def test_an_adopt_that_is_killed_is_finished_by_the_next_one(exported: Cluster, 
     assert '"skipped": 1' in said(exported, *adopt), "only what was checked counts as done"
     said(exported, "get", "-r", "/2025", str(tmp_path))
     subprocess.run(["diff", "-r", source, tmp_path / "2025"], check=True)
+
+
+PACED = """
+import atexit, sys
+from dfslib.cli.starting import main
+from dfslib.client.parallel import Tally
+waits = []
+Tally._await_turn = lambda tally, duration_s: waits.append(duration_s)
+atexit.register(lambda: print(round(sum(waits) * (1 << 20)), file=sys.stderr))
+main()
+"""
+"""`dfs`, which does not wait for its turns at 1M a second, and tells at its end for how many bytes it would have."""
+SIZES = {"long": 1_000_000, "short": 1000}
+
+
+@pytest.mark.parametrize(
+    ("command", "times"),
+    [
+        ("adopt /rw/A /B", 3),  # copied, and read on both sides
+        ("sync dfs:/rw/A dfs:/B", 1),
+        ("sync -c dfs:/rw/A LOCAL", 1),
+        ("cp -r /rw/A /rw/B", 1),
+        ("cp /rw/A/long /rw/A/short /", 1),
+        ("mv /rw/A /B", 3),
+        ("mv dfs:/rw/A LOCAL.moved", 2),
+        ("get /rw/A/long /rw/A/short -", 1),
+        ("put - /B", 1),
+    ],
+)
+def test_a_limit_holds_for_all_that_moves(
+    cluster: Cluster, shared: Path, tmp_path: Path, command: str, times: int
+) -> None:
+    (source := shared / tmp_path.name).mkdir()
+    for name, size in SIZES.items():
+        (source / name).write_bytes(os.urandom(size))
+    words = command.replace("/A", f"/{source.name}").replace("/B", f"/{source.name}.b").replace("LOCAL", str(source))
+    done = subprocess.run(
+        [sys.executable, "-c", PACED, *words.split(), "--bwlimit", "1M", "--url", cluster.url],
+        input=bytes(sum(SIZES.values())),
+        cwd=ROOT,
+        capture_output=True,
+        check=False,
+    )
+    assert (done.returncode, done.stderr) == (0, b"%d\n" % (times * sum(SIZES.values())))
+
+
+def test_a_move_over_the_border_keeps_times_and_attributes(cluster: Cluster, shared: Path) -> None:
+    (shared / "out/sub").mkdir(parents=True)
+    (shared / "out/link").symlink_to("sub/file")
+    (file := shared / "out/sub/file").write_bytes(content := os.urandom(300_000))
+    file.chmod(0o640)
+    os.utime(file, ns=(1, 1_700_000_000_123_456_789))
+    os.setxattr(file, "user.colour", b"blue")
+    said(cluster, "mv", "/rw/out", "/moved")
+    assert not (shared / "out").exists()
+    said(cluster, "mv", "/moved", "/rw/back")
+    said(cluster, "mv", "/rw/back/link", "/link")
+    said(cluster, "mv", "/rw/back/sub/file", "/file")
+    said(cluster, "mv", "/link", "/file", "/rw")
+    assert {"moved", "link", "file"} & set(said(cluster, "ls", "/").split()) == set()
+    back = shared / "file"
+    assert ((shared / "link").readlink(), back.read_bytes()) == (Path("sub/file"), content)
+    found = back.stat().st_mode & 0o777, back.stat().st_mtime_ns, os.getxattr(back, "user.colour")
+    assert found == (0o640, 1_700_000_000_123_456_789, b"blue")
+    assert "No such file" in run(cluster, "mv", "/rw/none", "/none").stderr
 
 
 @pytest.mark.parametrize("word", ["nowhere=/x", "/tmp=x", "host"])

@@ -7,6 +7,7 @@ import functools
 import os
 from collections.abc import Callable, Sequence
 
+from dfslib.client.bodies import Sent
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.parallel import Tally, run_all
 from dfslib.client.results import FileInfo
@@ -25,28 +26,37 @@ def carry(
     if not isinstance(b, RemoteSide):
         namenode.fetch([(os.fsencode(a.place(path)), b.place(path), info) for path, info in known], options)
         return
-    tasks = [functools.partial(_copy, namenode, a, b, path, info, options) for path, info in known]
-    run_all(tasks, options.jobs, Tally(None))
+    tally = Tally(None, options.rate_bytes_s)
+    done = Tally(options.progress)  # by whole files: of most no byte moves
+    done.expect(sum(info.size for _, info in known))
+
+    def copy(path: str, info: FileInfo) -> None:
+        try:
+            _copy(namenode, (a, b), path, info, tally.pace, checked=options.checked)
+            options.on_file(a.place(path), info.size)
+        except OSError as error:
+            options.on_error(error)
+        done.add(info.size, a.place(path))
+
+    run_all([functools.partial(copy, path, info) for path, info in known], options.jobs, tally)
 
 
-def _copy(namenode: HttpNameNode, a: Side, b: Side, path: str, info: FileInfo, options: TransferOptions) -> None:
-    source = a.place(path)
-    try:
-        if info.is_symlink:
-            _replace(namenode, b.place(path), lambda place: namenode.symlink(info.target, place))
-        else:
-            made = namenode.copy(source, b.place(path))
-            if options.checked:
-                b.complete(path, info, a.extended(path))
-                if a.digest(path) != b.digest(path):
-                    raise OSError(errno.ESTALE, "not adopted, it was changed meanwhile", source)
-            if made.mode & MODE_BITS != info.mode & MODE_BITS:
-                namenode.chmod(b.place(path), info.mode & MODE_BITS)
-            # Last of all: by it the next run knows that nothing is left to do.
-            namenode.utime(b.place(path), ns=(info.mtime_ns, info.mtime_ns))
-        options.on_file(source, info.size)
-    except OSError as error:
-        options.on_error(error)
+def _copy(
+    namenode: HttpNameNode, sides: tuple[Side, Side], path: str, info: FileInfo, moved: Sent, *, checked: bool
+) -> None:
+    a, b = sides
+    if info.is_symlink:
+        _replace(namenode, b.place(path), lambda place: namenode.symlink(info.target, place))
+        return
+    made = namenode.copy(a.place(path), b.place(path), moved)
+    if checked:
+        b.complete(path, info, a.extended(path))
+        if a.digest(path, moved) != b.digest(path, moved):
+            raise OSError(errno.ESTALE, "not adopted, it was changed meanwhile", a.place(path))
+    if made.mode & MODE_BITS != info.mode & MODE_BITS:
+        namenode.chmod(b.place(path), info.mode & MODE_BITS)
+    # Last of all: by it the next run knows that nothing is left to do.
+    namenode.utime(b.place(path), ns=(info.mtime_ns, info.mtime_ns))
 
 
 def _replace(namenode: HttpNameNode, place: str, make: Callable[[str], object]) -> None:

@@ -48,13 +48,15 @@ class Difference:
 @dataclass(frozen=True)
 class Options:
     """`on_error`: called for what could not be read; its difference is not known, nor that of anything below.
-    `follow`: where A's top is a symbolic link, what it leads to."""
+    `follow`: where A's top is a symbolic link, what it leads to. `rate_bytes_s`: the most that is fetched in a
+    second."""
 
     reading: Reading = Reading.NEVER
     selection: Selection = field(default_factory=Selection)
     follow: bool = True
     jobs: int = JOBS
     on_error: Callable[[OSError], None] = raise_error
+    rate_bytes_s: int | None = None
 
 
 @dataclass
@@ -84,6 +86,7 @@ class _Comparison:
         self._unequal: list[Difference] = []
         self._unread: list[Difference] = []
         self._outcome = Outcome()
+        self._tally = Tally(None, options.rate_bytes_s)
 
     def run(self) -> Outcome:
         a = self._a.status("", follow=self._options.follow)
@@ -102,7 +105,7 @@ class _Comparison:
             except OSError as error:
                 self._options.on_error(error)
         reads = (functools.partial(self._read, difference) for difference in self._unsure)
-        run_all(reads, self._options.jobs, Tally(None))
+        run_all(reads, self._options.jobs, self._tally)
         for difference in self._unequal:
             self._found[difference.path] = difference
         for difference in (*self._unequal, *self._unread):
@@ -163,7 +166,7 @@ class _Comparison:
 
     def _read(self, unsure: Difference) -> None:
         try:
-            if self._a.digest(unsure.path) != self._b.digest(unsure.path):
+            if self._a.digest(unsure.path, self._tally.pace) != self._b.digest(unsure.path, self._tally.pace):
                 self._unequal.append(unsure)
         except OSError as error:
             self._unread.append(unsure)

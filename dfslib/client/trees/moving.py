@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import functools
+import os
 import stat
 from collections.abc import Callable
 
+from dfslib.client.copying import check_not_inside
+from dfslib.client.namenode import HttpNameNode
 from dfslib.client.parallel import Tally, run_all
-from dfslib.client.transfers import JOBS
+from dfslib.client.transfers import JOBS, TransferOptions
 from dfslib.client.trees.comparing import Kind, Options, Reading, compare
 from dfslib.client.trees.sides import Side, Status
+from dfslib.client.trees.syncing import Syncer, plan
 
 
-def remove_copied(a: Side, b: Side, on_error: Callable[[OSError], None]) -> None:
+def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
     """Remove A, all of which B has by now: read again on both sides, compared, and on the disks. Where anything
-    differs nothing is removed; what came into A or changed since stays."""
+    differs nothing is removed; what came into A or changed since stays. Of `options` these count: `jobs`,
+    `rate_bytes_s`, `on_error`."""
     failures: list[OSError] = []
-    outcome = compare(a, b, Options(Reading.ALWAYS, follow=False, on_error=failures.append))
+    outcome = compare(a, b, _reading(options, failures.append))
     for difference in outcome.differences:
         if difference.kind not in (Kind.ONLY_B, Kind.ATTRIBUTES):
             failures.append(OSError(0, "not removed, its copy is another one", a.place(difference.path)))
@@ -32,7 +37,21 @@ def remove_copied(a: Side, b: Side, on_error: Callable[[OSError], None]) -> None
         for path in sorted(outcome.directories, key=lambda path: path.split("/"), reverse=True):
             _try(functools.partial(a.remove, path, outcome.directories[path]), failures.append)
     for error in failures:
-        on_error(error)
+        options.on_error(error)
+
+
+def copy_within(namenode: HttpNameNode, a: Side, b: Side, options: TransferOptions) -> None:
+    """The beginning of a move from or to an export: B gets what A has, with modes and times. Raises OSError where it
+    lies in A."""
+    check_not_inside(os.fsencode(a.top), os.fsencode(b.top))
+    outcome = compare(a, b, _reading(options, options.on_error))
+    Syncer(namenode, a, b, options).run(plan(outcome, delete=False), outcome.directories)
+
+
+def _reading(options: TransferOptions, on_error: Callable[[OSError], None]) -> Options:
+    return Options(
+        Reading.ALWAYS, follow=False, jobs=options.jobs, on_error=on_error, rate_bytes_s=options.rate_bytes_s
+    )
 
 
 def _complete(a: Side, b: Side, path: str, found: Status) -> None:

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from typing import Final, Protocol
 
 from dfslib.client import remote_paths
+from dfslib.client.bodies import Sent
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
 from dfslib.client.results import FileInfo
@@ -47,8 +48,8 @@ class Side(Protocol):
     def target(self, path: str, found: Status) -> str:
         """Where a symbolic link leads."""
 
-    def digest(self, path: str) -> str:
-        """The checksum of a file's content. Reads all of it."""
+    def digest(self, path: str, moved: Sent) -> str:
+        """The checksum of a file's content. Reads all of it; `moved` hears of each piece that the network brings."""
 
     def make_directory(self, path: str, mode: int) -> None:
         """With those above it that are missing. It belongs to who makes it."""
@@ -96,7 +97,7 @@ class LocalSide:
     def target(self, path: str, found: Status) -> str:
         return os.readlink(self.place(path))
 
-    def digest(self, path: str) -> str:
+    def digest(self, path: str, moved: Sent) -> str:
         with open(self.place(path), "rb") as file:
             return hashlib.file_digest(file, _DIGEST).hexdigest()
 
@@ -180,8 +181,8 @@ class RemoteSide:
     def target(self, path: str, found: Status) -> str:
         return found.target if isinstance(found, FileInfo) else self._namenode.readlink(self.place(path))
 
-    def digest(self, path: str) -> str:
-        return self._namenode.checksum(self.place(path), _DIGEST)
+    def digest(self, path: str, moved: Sent) -> str:
+        return self._namenode.checksum(self.place(path), _DIGEST, moved)
 
     def make_directory(self, path: str, mode: int) -> None:
         place = self.place(path)

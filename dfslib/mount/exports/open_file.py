@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from dfslib.errors import BadHandle, LockLost
+from dfslib.model import FIRST_INODE
 from dfslib.mount.exports.places import Place
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.filesystem import Handle
-from dfslib.wire.exports import FIRST_INODE, WATCHED_S
+from dfslib.wire.exports import WATCHED_S
 
 _SQLITE: Final = b"SQLite format 3\0"
 """How a database begins. Each program reads that before its first lock, and gives up at an error."""

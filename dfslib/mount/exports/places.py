@@ -15,8 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import Stale
-from dfslib.model import Attr, InodeId
-from dfslib.wire.exports import FIRST_INODE
+from dfslib.model import FIRST_INODE, Attr, InodeId
 
 _KNOWN_MIN: Final = 1 << 14
 _LATEST: Final = 1 << 12

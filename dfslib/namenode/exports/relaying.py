@@ -14,14 +14,14 @@ from aiohttp import web
 from yarl import URL
 
 from dfslib.errors import AccessDenied, ExporterAway, from_code
-from dfslib.model import InodeId
+from dfslib.model import FIRST_INODE, InodeId
 from dfslib.namenode.exports.asking import READING, ExportedFiles, Way, answering
 from dfslib.namenode.membership.trust import Trust
 from dfslib.security import passes
 from dfslib.transfer.websockets import carry_frames, hang_up
 from dfslib.wire import routes
 from dfslib.wire.content_types import sent_headers
-from dfslib.wire.exports import FIRST_INODE, FRAME_MAX
+from dfslib.wire.exports import FRAME_MAX
 from dfslib.wire.paths import decode_component, parse_query
 
 _STALL_S: Final = 60.0
