@@ -14,6 +14,7 @@ from dfslib.wire import exports as wire
 from dfslib.wire import session
 from tests.cluster.admin_token import administering
 from tests.cluster.exporter import Exporter
+from tests.cluster.plain_http import address_of, call
 from tests.cluster.real_cluster import MakeCluster, Server, wait_until
 from tests.cluster.stranger import Stranger
 from tests.cluster.test_restore import lose_namenode, wait_copied, wait_open
@@ -130,4 +131,23 @@ def test_exports_are_found_again_after_a_restore(make_cluster: MakeCluster) -> N
     assert dfs.read_text("/alice/photos/file") == "file"
     assert not dfs.exists("/machines/alice")
     cluster.wait_healthy()
+    exporter.stop()
+
+
+def test_an_exporter_that_is_starting_does_not_say_that_a_file_is_missing(make_cluster: MakeCluster) -> None:
+    """It listens before the namenode has told it the numbers of its folders, and passes outlive a process."""
+    cluster = make_cluster(0)
+    exporter = Exporter(cluster, "/x")
+    (exporter.root / "file").write_text("theirs")
+    exporter.start()
+    address = address_of(cluster.url, "/fs/x/file").removeprefix(exporter.url)
+    exporter.stop()
+    cluster.namenode.pause()
+    try:
+        Server.start(exporter)
+        wait_until(lambda: exporter.log.read_text().count(" serving ") == 2, "it listens")
+        assert call(exporter.url, "GET", address).error == "EAWAY"
+    finally:
+        cluster.namenode.resume()
+    wait_until(lambda: call(exporter.url, "GET", address).body == b"theirs", "it has its numbers")
     exporter.stop()
