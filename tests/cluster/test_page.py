@@ -195,6 +195,19 @@ def test_an_export_is_shown_and_marked_while_its_machine_is_away(page: Page, clu
     page.wait(lambda: "The files in /alice cannot be read" in page.find("#warnings").text, "the mark")
 
 
+@needs_browser
+def test_a_file_of_a_machine_behind_nat_is_shown(page: Page, cluster: Cluster) -> None:
+    exporter = Exporter(cluster, "/bob", "bob", DFS_EXPORT_RELAY="always")
+    (exporter.root / "note.txt").write_text("relayed words")
+    exporter.start()
+    try:
+        page.open("#/bob")
+        page.click("note.txt")
+        page.wait(lambda: "relayed words" in page.find("body").text, "its content")
+    finally:
+        exporter.kill()
+
+
 def test_directories_are_plain_html(cluster: Cluster, dfs: HttpNameNode, tmp_path: Path) -> None:
     """wget walks them and fetches the tree."""
     for name in ("index.html", "a b#c?.txt", "sub/deep/1.txt", "javascript:alert(1)"):

@@ -82,6 +82,7 @@ def test_http_is_as_at_the_exporter(cluster: Cluster, exporter: Exporter) -> Non
     assert (part.status_code, part.content, part.headers["Content-Range"]) == (206, LONG[5:10], "bytes 5-9/3145728")
     assert get(url, Range="bytes=0-1,7-9").headers["Content-Type"].startswith("multipart/byteranges; boundary=")
     assert get(whole.url, Range="bytes=99999999-").status_code == 416
+    assert get(f"{cluster.url}fs/nat/huge", Range="bytes=-2").headers["Content-Range"].endswith(f"/{8 << 30}")
     assert get(whole.url, If_None_Match=whole.headers["ETag"]).status_code == 304
     assert get(whole.url, If_Match='"other"').status_code == 412
     assert requests.head(whole.url, timeout=DEADLINE_S).headers["Content-Length"] == str(len(LONG))
@@ -105,7 +106,7 @@ def test_clients_read_and_write(cluster: Cluster, dfs: HttpNameNode, exporter: E
 
     async def read_at_once() -> list[bytes]:
         async with AsyncNameNode(cluster.url) as client:
-            return await asyncio.gather(*(client.cat("/nat/a/long") for _ in range(20)))
+            return list(await asyncio.gather(*(client.cat("/nat/a/long") for _ in range(20))))
 
     assert asyncio.run(read_at_once()) == [LONG] * 20
 
