@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
@@ -93,7 +92,7 @@ def _run(export: Export, asked: _Work, asker: Asker) -> wire.Result:
 
 def _list(folder: Folder, asked: wire.ReadDirectory, asker: Asker) -> wire.Entries:
     with folder.listed(asked.path, asker.user) as directory:
-        number = folder.attr_of(os.fstat(directory)).ino if asked.path else folder.ino
+        number = folder.attr_of(directory).ino if asked.path else folder.ino
         # Before it is read: whatever happens from then on is told.
         can_be_watched = folder.is_local and not ignores_case(directory)
         is_watched = can_be_watched and asker.watch is not None and asker.watch(directory, number)

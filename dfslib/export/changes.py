@@ -29,6 +29,7 @@ from dfslib.errors import (
 from dfslib.export.attributes import version_of
 from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.listings import names_in
+from dfslib.export.owners import NOTED, PREFIX, Owner, note_owner
 from dfslib.model import Attr, FileType, User
 from dfslib.runtime.beneath import open_beneath
 from dfslib.runtime.durable_files import sync_directory, sync_file
@@ -55,7 +56,7 @@ class Changes:
     def __init__(self, folder: Folder) -> None:
         self.folder: Final = folder
         self._modes = threading.Lock()
-        """Held while a mode is set, and while one is widened for a moment."""
+        """Held while a mode or an owner is set, and while a mode is widened for a moment."""
 
     def run(self, asked: wire.Change, user: User | None) -> wire.Found | wire.Done:
         """Raises DfsError."""
@@ -96,7 +97,7 @@ class Changes:
             raise InvalidArgument("the path names no entry of a directory")
         with self.folder.opened(above, user, follow=True) as directory:
             with disk_errors():
-                attr = self.folder.attr_of(os.fstat(directory))
+                attr = self.folder.attr_of(directory)
             if not attr.is_dir:
                 raise NotADirectory
             require(user, attr, WRITE | SEARCH)
@@ -120,16 +121,20 @@ class Changes:
             return self.folder.attr_at(directory, name)
 
     def finish(self, directory: int, made: int, mode: int, owner: tuple[int, int], user: User | None) -> None:
-        """Give something new its owner, where who exports may do that, and its mode. Raises Stale where somebody has
-        put something else in its place."""
+        """Give something new its owner, on the disk or by a note, and its mode. Raises Stale where somebody has put
+        something else in its place."""
         uid, gid = owner if user is None else (user.uid, user.gid)
         with disk_errors():
             found = os.fstat(made)
             if found.st_uid != os.geteuid():
                 raise Stale
+            above = self.folder.attr_of(directory)
+            gid = above.gid if above.mode & stat.S_ISGID else gid
+            is_others = uid not in (0, found.st_uid)  # 0 is who names nobody, too
             if os.geteuid() == 0:
-                inherits = os.fstat(directory).st_mode & stat.S_ISGID
-                os.chown(_at(made), uid, -1 if inherits else gid)
+                os.chown(_at(made), uid, gid)
+            elif self.folder.notes_owners and is_others and self.folder.attr_of(made, found).type in NOTED:
+                note_owner(str(_at(made)), Owner(uid, gid))
             if stat.S_ISDIR(found.st_mode):
                 _at(made).chmod(mode & _MODE_BITS | found.st_mode & stat.S_ISGID)
             elif not stat.S_ISLNK(found.st_mode):
@@ -165,8 +170,8 @@ class Changes:
         """In a directory with the sticky bit one removes what is one's own. Raises NotPermitted, FileNotFoundError."""
         if user is None:
             return
-        above, there = os.fstat(directory), os.stat(name, dir_fd=directory, follow_symlinks=False)
-        if above.st_mode & _STICKY and user.uid not in (above.st_uid, there.st_uid):
+        above, there = self.folder.attr_of(directory), self.folder.attr_at(directory, name)
+        if above.mode & _STICKY and user.uid not in (above.uid, there.uid):
             raise NotPermitted("only who owns it removes it from here")
 
     def _remove(self, asked: wire.Remove, user: User | None) -> None:
@@ -206,7 +211,7 @@ class Changes:
         directory = open_beneath(above, name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         try:
             here, below = os.fstat(directory), []
-            require(user, self.folder.attr_of(here), WRITE | SEARCH)
+            require(user, self.folder.attr_of(directory, here), WRITE | SEARCH)
             for entry in names_in(directory):
                 self._require_unstuck(directory, entry, user)
                 if self.folder.attr_at(directory, entry).is_dir:
@@ -226,7 +231,7 @@ class Changes:
         has it open for writing already, so its owner is not held to its mode."""
         with self.folder.opened(path, user, follow=True) as found:
             with disk_errors():
-                attr = self.folder.attr_of(os.fstat(found))
+                attr = self.folder.attr_of(found)
             if attr.is_dir:
                 raise IsADirectory
             if attr.type is not FileType.FILE:
@@ -258,7 +263,7 @@ class Changes:
     def _sync(self, path: bytes, user: User | None) -> None:
         """For who may read the file, or write it."""
         with suppress(AccessDenied), self.folder.opened(path, user, follow=True) as found, disk_errors():
-            attr = self.folder.attr_of(os.fstat(found))
+            attr = self.folder.attr_of(found)
             if attr.type is FileType.FILE and may(user, attr, READ):
                 with _at(found).open("rb", buffering=0) as readable:
                     sync_file(readable.fileno())
@@ -286,7 +291,7 @@ class Changes:
         Raises OSError."""
         found = os.fstat(file)
         if found.st_mode & (stat.S_ISUID | stat.S_ISGID) and os.geteuid() == 0:
-            os.fchmod(file, self.folder.attr_of(found).unprivileged_mode)
+            os.fchmod(file, self.folder.attr_of(file, found).unprivileged_mode)
 
     def _write(self, asked: wire.Write, user: User | None) -> Attr:
         with self._writable(asked.path, user, asked.ino, is_open=True) as file, disk_errors():
@@ -297,12 +302,12 @@ class Changes:
             while data:
                 count = os.write(file, data) if at is None else os.pwrite(file, data, at)
                 data, at = data[count:], None if at is None else at + count
-            return self.folder.attr_of(os.fstat(file))
+            return self.folder.attr_of(file)
 
     def _set_attr(self, asked: wire.SetAttr, user: User | None) -> Attr:
         with self.folder.opened(asked.path, user, follow=asked.follow) as found, disk_errors():
             now = os.fstat(found)
-            self._require_change(self.folder.attr_of(now), asked, user)
+            self._require_change(self.folder.attr_of(found, now), asked, user)
             if stat.S_ISLNK(now.st_mode) and (asked.size is not None or asked.mode is not None):
                 raise InvalidArgument("a symbolic link has neither a size nor a mode that could be set")
             if asked.opens:
@@ -315,15 +320,26 @@ class Changes:
                     sync_file(file)
                 now = os.fstat(found)
             if asked.uid is not None or asked.gid is not None:
-                os.chown(_at(found), *(-1 if one is None else one for one in (asked.uid, asked.gid)))
+                self._give(found, asked.uid, asked.gid)
             if asked.mode is not None:
                 with self._modes:
-                    _at(found).chmod(asked.mode & _settable_bits(os.fstat(found), user))
+                    _at(found).chmod(asked.mode & _settable_bits(self.folder.attr_of(found), user))
             if asked.atime_ns is not None or asked.mtime_ns is not None:
                 atime_ns = now.st_atime_ns if asked.atime_ns is None else asked.atime_ns
                 mtime_ns = now.st_mtime_ns if asked.mtime_ns is None else asked.mtime_ns
                 os.utime(_at(found), ns=(atime_ns, mtime_ns))
             return self.folder.attr(found)
+
+    def _give(self, found: int, uid: int | None, gid: int | None) -> None:
+        """As chown(2); None leaves it as it is. Raises OSError."""
+        with self._modes:
+            on_disk = os.fstat(found)
+            attr = self.folder.attr_of(found, on_disk)
+            wanted = Owner(attr.uid if uid is None else uid, attr.gid if gid is None else gid)
+            if (attr.uid, attr.gid) == (on_disk.st_uid, on_disk.st_gid):
+                os.chown(_at(found), -1 if uid is None else uid, -1 if gid is None else gid)
+            elif wanted != (attr.uid, attr.gid):
+                note_owner(str(_at(found)), wanted)
 
     @staticmethod
     def _require_change(attr: Attr, asked: wire.SetAttr, user: User | None) -> None:
@@ -341,8 +357,10 @@ class Changes:
     def _set_xattr(self, asked: wire.SetXattr, user: User | None) -> Attr:
         if not asked.name.startswith(b"user."):
             raise InvalidArgument("on other machines there are extended attributes that begin with user.")
+        if asked.name.startswith(PREFIX.encode()):
+            raise NotPermitted("this attribute is the exporter's own")
         with self.folder.opened(asked.path, user, follow=True) as found, disk_errors():
-            require(user, self.folder.attr_of(os.fstat(found)), WRITE)
+            require(user, self.folder.attr_of(found), WRITE)
             if asked.value is None:
                 os.removexattr(_at(found), asked.name)
             else:
@@ -351,10 +369,10 @@ class Changes:
             return self.folder.attr(found)
 
 
-def _settable_bits(found: os.stat_result, user: User | None) -> int:
+def _settable_bits(attr: Attr, user: User | None) -> int:
     """On a directory setgid is no privilege: it hands the group on. Members of the group may set it."""
-    is_member = user is None or found.st_gid in user.all_groups
-    return _MODE_BITS | stat.S_ISGID if stat.S_ISDIR(found.st_mode) and is_member else _MODE_BITS
+    is_member = user is None or attr.gid in user.all_groups
+    return _MODE_BITS | stat.S_ISGID if attr.is_dir and is_member else _MODE_BITS
 
 
 def _left(directory: int, name: bytes, number: tuple[int, int]) -> int:

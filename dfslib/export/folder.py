@@ -16,6 +16,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import (
     AccessDenied,
     DfsError,
@@ -40,6 +42,7 @@ from dfslib.errors import (
 )
 from dfslib.export.attributes import attr_of, disk_time_ns, is_settled, settled_stat
 from dfslib.export.listings import Listings
+from dfslib.export.owners import NOTED, PREFIX, noted_owner
 from dfslib.export.quick_reads import QuickReads
 from dfslib.model import Attr, Entry, FileType, InodeId, User
 from dfslib.mount.mounted import FSTYPE, mount_id
@@ -129,9 +132,10 @@ class OpenFile:
 class Folder:
     """For any thread. `close` gives its descriptor back."""
 
-    def __init__(self, path: bytes) -> None:
-        """Raises OSError where it is no directory, NotSupported where the system cannot keep others within it, and
-        InvalidArgument in a mount of the tree."""
+    def __init__(self, path: bytes, *, notes_owners: bool = False) -> None:
+        """`notes_owners`: see owners.py. Raises OSError where it is no directory, NotSupported where the system cannot
+        keep others within it, and InvalidArgument in a mount of the tree."""
+        self.notes_owners: Final = notes_owners
         self._path = path
         self._is_there = True
         self._root: Final = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -142,7 +146,9 @@ class Folder:
             self.is_local = kind in _WITH_MEMORY
             """Nobody but this machine changes it, and the kernel has what it knows of it in memory."""
             require_beneath(self._root)
-            self._device = os.fstat(self._root).st_dev
+            self.top = os.fstat(self._root)
+            """Of the folder itself, when it was opened."""
+            self._device = self.top.st_dev
         except BaseException:
             os.close(self._root)
             raise
@@ -194,7 +200,7 @@ class Folder:
             for depth in range(len(names)):
                 above = open_beneath(self._root, b"/".join(names[:depth]), _AS_PATH)
                 try:
-                    require(user, self.attr_of(os.fstat(above)), SEARCH)
+                    require(user, self.attr_of(above), SEARCH)
                 finally:
                     os.close(above)
 
@@ -252,7 +258,7 @@ class Folder:
         try:
             asked_ns, found = disk_time_ns(), os.fstat(descriptor)
             is_known = not stat.S_ISLNK(found.st_mode) and is_settled(found, asked_ns)
-            yield (descriptor, self.attr_of(found)) if is_known else None
+            yield (descriptor, self.attr_of(descriptor, found)) if is_known else None
         finally:
             os.close(descriptor)
 
@@ -273,7 +279,7 @@ class Folder:
             descriptor = os.open(f"/proc/self/fd/{found}", os.O_RDONLY | os.O_CLOEXEC)
         try:
             with disk_errors():
-                attr = self.attr_of(settled_stat(descriptor))
+                attr = self.attr_of(descriptor, settled_stat(descriptor))
             require(user, attr, READ)
             return OpenFile(descriptor, attr)
         except BaseException:
@@ -319,7 +325,7 @@ class Folder:
         """A directory that he may list, open for that."""
         with self.opened(path, user, follow=True) as found, disk_errors():
             if user is not None:
-                require(user, self.attr_of(os.fstat(found)), LIST)
+                require(user, self.attr_of(found), LIST)
             # Not by /proc: the kernel asks here whether who exports may read it.
             directory = os.open(".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd=found)
             try:
@@ -346,7 +352,7 @@ class Folder:
     def xattrs(self, path: bytes, user: User | None = None, *, follow: bool = False) -> dict[bytes, bytes]:
         """Those that programs set. Symbolic links have none."""
         with self.opened(path, user, follow=follow) as found, disk_errors():
-            attr = self.attr_of(os.fstat(found))
+            attr = self.attr_of(found)
             if stat.S_ISLNK(os.fstat(found).st_mode):
                 return {}
             require(user, attr, READ)
@@ -354,7 +360,7 @@ class Folder:
             values = {}
             for name in os.listxattr(at):
                 with suppress(OSError):  # removed meanwhile, or for others than who exports
-                    if name.startswith("user."):
+                    if name.startswith("user.") and not name.startswith(PREFIX):
                         values[os.fsencode(name)] = os.getxattr(at, name)
             return values
 
@@ -366,23 +372,38 @@ class Folder:
 
     def attr(self, descriptor: int) -> Attr:
         found = settled_stat(descriptor)
-        is_link = stat.S_ISLNK(found.st_mode)
-        return self.attr_of(found, os.fsencode(os.readlink("", dir_fd=descriptor)) if is_link else b"")
+        if stat.S_ISLNK(found.st_mode):
+            return self._owned(found, descriptor, target=os.fsencode(os.readlink("", dir_fd=descriptor)))
+        return self.attr_of(descriptor, found)
 
     def attr_at(self, directory: int, name: bytes) -> Attr:
         """Of an entry itself. Raises FileNotFoundError."""
         found = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if not stat.S_ISLNK(found.st_mode):
-            return self.attr_of(found)
+            return self._owned(found, directory, name)
         try:
-            return self.attr_of(found, os.readlink(name, dir_fd=directory))
+            return self._owned(found, directory, name, os.readlink(name, dir_fd=directory))
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
-            return self.attr_of(os.stat(name, dir_fd=directory, follow_symlinks=False))  # it is no link any more
+            # It is no link any more.
+            return self._owned(os.stat(name, dir_fd=directory, follow_symlinks=False), directory, name)
 
-    def attr_of(self, found: os.stat_result, target: bytes = b"") -> Attr:
-        return attr_of(found, self.ino, self._device, target)
+    def attr_of(self, descriptor: int, found: os.stat_result | None = None) -> Attr:
+        """At once, and without a link's target. `found`: what fstat(2) has said of it. Raises OSError."""
+        return self._owned(found or os.fstat(descriptor), descriptor)
+
+    def _owned(self, found: os.stat_result, descriptor: int, name: bytes = b"", target: bytes = b"") -> Attr:
+        """Of what is open, or has this name in it."""
+        attr = attr_of(found, self.ino, self._device, target)
+        if not self.notes_owners or found.st_uid != os.geteuid():
+            return attr
+        at = f"/proc/self/fd/{descriptor}"
+        if attr.type not in NOTED:
+            owner = noted_owner(at if name else str(Path(at).readlink().parent))
+        else:
+            owner = noted_owner(f"{at}/{os.fsdecode(name)}", follow=False) if name else noted_owner(at)
+        return attr if owner is None else replace(attr, uid=owner.uid, gid=owner.gid)
 
 
 def ignores_case(directory: int) -> bool:

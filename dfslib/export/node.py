@@ -180,7 +180,8 @@ class ExportNode:
             stack.callback(identity.close)
             exports = []
             for root, path, is_writable in settings.folders:
-                folder = await asyncio.to_thread(Folder, os.fsencode(root))
+                notes_owners = is_writable and os.geteuid() != 0
+                folder = await asyncio.to_thread(Folder, os.fsencode(root), notes_owners=notes_owners)
                 stack.callback(folder.close)
                 exports.append(Export(path, folder, Changes(folder) if is_writable else None))
             # Ended before the folders are closed: whatever still reads is waited for.

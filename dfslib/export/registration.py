@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import stat
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
@@ -25,7 +26,7 @@ from dfslib.model import InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.version import VERSION
-from dfslib.wire.exporters import ExporterRequest, Relay
+from dfslib.wire.exporters import ExporterRequest, FolderBody, Relay
 from dfslib.wire.features import Role, named
 from dfslib.wire.paths import encode_path
 
@@ -126,7 +127,7 @@ class Registration:
         return self._identity.cluster_id, self._identity.epoch, self._identity.level
 
     async def _request(self, *, leaving: bool = False) -> ExporterRequest:
-        addresses = self._addresses
+        addresses, tops = self._addresses, [export.folder.top for export in self._exports]
         return ExporterRequest(
             node_id=self._identity.node_id,
             cluster_id=self._identity.cluster_id,
@@ -140,6 +141,7 @@ class Registration:
             version=VERSION,
             leaving=leaving,
             relay=self._relay,
+            folders=[FolderBody(stat.S_IMODE(top.st_mode), top.st_uid, top.st_gid) for top in tops],
         )
 
     async def _wait(self, reason: str) -> None:

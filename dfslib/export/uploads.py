@@ -167,7 +167,7 @@ class _Upload:
                 except OSError:  # a full disk: it is as it was
                     os.truncate(file, size)
                     raise
-                return self._folder.attr_of(os.fstat(file))
+                return self._folder.attr_of(file)
             finally:
                 os.close(file)
 

@@ -19,6 +19,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
+from dfslib.model import ID_MAX
 from dfslib.wire.features import FeatureNames, LevelNumber, Version, check_sorted
 from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import Amount, Port, check_urls
@@ -34,9 +35,17 @@ Relay = Literal["never", "auto", "always"]
 """When an exporter is relayed. `auto`: where the namenode does not find it at its `url`. `never`: builds of before."""
 
 
+class FolderBody(Struct, frozen=True):
+    """Of a folder itself, on the exporter's disk."""
+
+    mode: Annotated[int, Meta(ge=0, le=0o7777)]
+    uid: Annotated[int, Meta(ge=0, le=ID_MAX)]
+    gid: Annotated[int, Meta(ge=0, le=ID_MAX)]
+
+
 class ExporterRequest(Struct, frozen=True):
-    """`paths`: where its folders are to be in the tree, percent-encoded. `leaving`: it stops. All else as in
-    JoinRequest."""
+    """`paths`: where its folders are to be in the tree, percent-encoded. `folders`: one for each; none of builds of
+    before. `leaving`: it stops. All else as in JoinRequest."""
 
     node_id: str
     cluster_id: str
@@ -50,9 +59,12 @@ class ExporterRequest(Struct, frozen=True):
     version: Version = ""
     leaving: bool = False
     relay: Relay = "never"
+    folders: list[FolderBody] = []
 
     def __post_init__(self) -> None:
         check_sorted(self.features)
+        if len(self.folders) not in (0, len(self.paths)):
+            raise ValueError("`folders` has one for each of `paths`")
         check_urls(url=self.url, public_url=self.public_url)
 
 

@@ -7,16 +7,19 @@ import os
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from dfslib.client.namenode import HttpNameNode
 from dfslib.wire.exports import WATCHED_S
 from tests.children import peak_rss
+from tests.cluster.admin_token import administering
 from tests.cluster.exporter import Exporter
 from tests.cluster.gate import Gate
-from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
+from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
 from tests.mount.real_mount import MakeMount, Mount, attempt, run, run_python
 
 LONG = bytes(range(256)) * (9 << 12)
@@ -209,6 +212,51 @@ def test_a_new_read_only_file_is_written_by_an_exporter_that_modes_hold_for(clus
         assert run("cat g; stat -c %a g", plain.root) == "ab444\n"
     finally:
         plain.stop()
+
+
+MAKE = """
+mkdir d; echo one > d/f; echo two >> d/f; chmod 0 d/f; chmod 600 d/f; touch -d @5 d/f; cp -p d/f g; chgrp 7 g; mv g h
+mkdir t; (cd t; ln -s f link; mkfifo fifo; echo x > f; chmod 444 f); cp -a t d/
+stat -c '%u %g %a' d/t/link d/f h
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="it takes root to be three users")
+def test_what_a_user_makes_is_hers_where_the_exporter_is_not_root(
+    make_cluster: MakeCluster, make_mount: MakeMount, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = make_cluster(0)
+    exporter = Exporter(cluster, "/x:rw")
+    reads = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]  # the sources, and the way to its folder
+    exporter.command_prefix = ["setpriv", "--reuid=4000", "--regid=4000", "--clear-groups", *reads]
+    run("touch own; chown -R 4000:4000 ..; chmod 1777 .", exporter.root)
+    exporter.start()
+    with administering(cluster) as keeper, ExitStack() as stack:
+        stack.callback(exporter.stop)
+        tokens = [keeper.create_token(rights="rw", uid=uid, gid=uid, groups=[7]).token for uid in (4001, 4002)]
+        ann, bob = (stack.enter_context(HttpNameNode(cluster.url, token=token)) for token in tokens)
+        monkeypatch.setenv("DFS_TOKEN", tokens[0])
+        here = make_mount(cluster.url, "-o", "allow_other").path / "x"
+        as_ann = ["setpriv", "--reuid=4001", "--regid=4001", "--groups=7", *reads, "bash", "-ec"]
+        made = run([*as_ann, MAKE], here)
+        assert made == "4001 4001 777\n4001 4001 600\n4001 7 600\n"
+        assert (exporter.root / "h").stat().st_uid == 4000
+        assert os.listxattr(here / "h") == []
+        assert ann.tee("/x/put", b"hers", mode=0o666).uid == 4001
+        assert {entry.name: entry.info.uid for entry in bob.scandir("/x")} == {"own": 4000} | dict.fromkeys(
+            ("d", "h", "put", "t"), 4001
+        )
+        for refused in (
+            lambda: bob.cat("/x/h"),
+            lambda: bob.unlink("/x/put"),
+            lambda: bob.chmod("/x/put", 0o600),
+            lambda: bob.setxattr("/x/put", "user.dfs.owner.4002.4002", b""),
+            lambda: ann.chown("/x/put", 4002, 4001),
+            lambda: ann.chmod("/x/own", 0o666),
+        ):
+            with pytest.raises(PermissionError):
+                refused()
+        ann.unlink("/x/put")
 
 
 def test_who_only_reads_may_fsync(cluster: Cluster, mount: Mount) -> None:

@@ -21,6 +21,7 @@ from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.export_places import find_placed, place_export
 from dfslib.namenode.namespace.exports import ExportRecord
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
@@ -97,7 +98,7 @@ class ExporterRoutes:
             self._exporters.lost(exporter)
             log.info(event("exporter leaves", node=node, url=url))
         try:
-            inodes = [] if message.leaving else await self._place(said.request, said.by, message.paths)
+            inodes = [] if message.leaving else await self._place(said.request, said.by, message)
             if was_there and not message.leaving:
                 await self._hold(exporter)
         except asyncio.CancelledError:
@@ -160,8 +161,9 @@ class ExporterRoutes:
         if (message.epoch, message.protocol) > (cluster.epoch, cluster.level.current):
             raise Unavailable("this namenode is out of date: the exporter has seen a later one")
 
-    async def _place(self, request: web.Request, by: Signed, paths: Sequence[str]) -> list[InodeId]:
-        """The directories of its exports, in this order; made where they are missing."""
+    async def _place(self, request: web.Request, by: Signed, message: ExporterRequest) -> list[InodeId]:
+        """The directories of its exports, in their order; made where they are missing."""
+        paths = message.paths
         wanted = [ExportRecord(by.node, parse_target(path).raw) for path in paths]
         found = self._engine.read(lambda txn: [find_placed(txn, record) for record in wanted])
         known = self._registry.admitted(by.node, self._monotonic())
@@ -172,8 +174,11 @@ class ExporterRoutes:
         admitted = records.AdmittedRecord(by.node, root=by.root, keyed_ns=self._now_ns())
         self._registry.remember(admitted)
         standing, now_ns = self._acceptance.joined(by.node), self._now_ns()
+        # Everybody may come in, as far as the tree is concerned: the exporter decides who reads.
+        likes = [AttrChange(mode=one.mode | 0o755, uid=one.uid, gid=one.gid) for one in message.folders]
+        folders = list(zip(wanted, likes or [AttrChange()] * len(wanted), strict=True))
         try:
-            places = await self._service.transact(partial(_enter, admitted, standing, wanted, now_ns))
+            places = await self._service.transact(partial(_enter, admitted, standing, folders, now_ns))
         except Exported:
             raise Exists("one export cannot lie in another one: take another path") from None
         tell("exported", request, by.node, paths=",".join(paths))
@@ -184,7 +189,7 @@ class ExporterRoutes:
 def _enter(
     admitted: records.AdmittedRecord,
     standing: StandingRecord | None,
-    wanted: Sequence[ExportRecord],
+    wanted: Sequence[tuple[ExportRecord, AttrChange]],
     now_ns: int,
     txn: Txn,
 ) -> list[InodeId]:
@@ -192,7 +197,7 @@ def _enter(
     if standing is not None:
         put_standing(txn, standing)
     places = []
-    for record in wanted:
+    for record, like in wanted:
         with naming(record.path.decode("utf-8", "replace")):
-            places.append(place_export(txn, record, now_ns))
+            places.append(place_export(txn, record, like, now_ns))
     return places

@@ -6,7 +6,7 @@ from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.attrs import touch_parent
+from dfslib.namenode.namespace.attrs import AttrChange, set_attrs, touch_parent
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.exports import ExportRecord, find_export, put_export, scan_exports
 
@@ -16,8 +16,9 @@ def find_placed(txn: ReadTxn, record: ExportRecord) -> InodeId | None:
     return next((ino for ino, found in scan_exports(txn) if found == record and _is_in_tree(txn, ino)), None)
 
 
-def place_export(txn: Txn, record: ExportRecord, now_ns: int) -> InodeId:
-    """The directory of an export, made with those above it where it has none. An empty one is taken.
+def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) -> InodeId:
+    """The directory of an export, made with those above it where it has none. An empty one is taken. `like`: the mode
+    and the owner that it gets then, unless somebody has set others: kernels of mounts go by these.
 
     Raises Exists where another machine has it, NotEmpty, NotADirectory, Exported within another export.
     """
@@ -29,6 +30,9 @@ def place_export(txn: Txn, record: ExportRecord, now_ns: int) -> InodeId:
     if ino == ROOT or not records.is_empty(txn, ino):
         raise NotEmpty("there are files already: an export takes a new name, or an empty directory")
     touch_parent(txn, ino, now_ns)  # it has other entries now, so a mount that it belongs to gives it back first
+    attr = records.get_directory(txn, ino)
+    if (attr.mode, attr.uid, attr.gid) == (0o755, 0, 0):
+        set_attrs(txn, ino, like, now_ns)
     put_export(txn, ino, record)
     return ino
 
