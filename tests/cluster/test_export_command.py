@@ -192,3 +192,9 @@ def test_a_move_over_the_border_keeps_times_and_attributes(cluster: Cluster, sha
 @pytest.mark.parametrize("word", ["nowhere=/x", "/tmp=x", "host"])
 def test_what_makes_no_sense_is_refused(cluster: Cluster, word: str) -> None:
     assert run(cluster, "export", word).returncode == 2
+
+
+def test_neither_the_whole_machine_nor_the_key_is_exported(cluster: Cluster, tmp_path: Path) -> None:
+    for folder, reason in (("/", "name a folder"), (tmp_path, "holds this exporter's key")):
+        refused = run(cluster, "export", f"{folder}=/x", "--data-dir", str(tmp_path / "state"), cluster.url)
+        assert (refused.returncode != 0, reason in refused.stderr) == (True, True), refused
