@@ -102,8 +102,11 @@ class Guard:
         self._faults: tuple[str, ...] = ()
         self.remnant: Remnant | None = None
         """Set where there is no store, and has been one."""
-        self.is_checking = False
-        """A whole check runs."""
+        self._checks = 0
+        """Whole ones that run."""
+        self._first_check: asyncio.Timeout | None = None
+        """Ends the first check of an open store, while that runs."""
+        self._checkpoint_ended = asyncio.Event()
         self.keys_read = 0
         """By the check that runs."""
         self.failure = ""
@@ -115,6 +118,11 @@ class Guard:
         if self._marker.suspect and not self._met:
             return f"{self.keys_read} keys were read; the reason is this: {self._marker.suspect}"
         return f"the last check found nothing out: {self.failure}" if self.failure else ""
+
+    @property
+    def is_checking(self) -> bool:
+        """Whether a whole check runs."""
+        return self._checks > 0
 
     @property
     def marker(self) -> Marker:
@@ -207,8 +215,11 @@ class Guard:
     async def watch(self) -> None:
         """Check the store, once it is open, again and again, until it is found damaged."""
         await self._is_open.wait()
-        rest_s = 0.0 if self._marker.starts else _REST_S
+        began_s = self._monotonic()
+        if self._marker.starts:
+            await self._check_or_give_way()
         while not self._met:
+            rest_s = max(_REST_S, _REST_TIMES * (self._monotonic() - began_s))
             try:
                 async with asyncio.timeout(rest_s):
                     await self._again.wait()
@@ -216,11 +227,26 @@ class Guard:
                 pass
             self._again.clear()
             began_s = self._monotonic()
-            try:
-                self.checked(await self._check(at_rest=False, in_turn=True))
-            except CheckFailed as error:
-                log.warning(event("the metadata could not be checked", reason=error, action="trying again"))
-            rest_s = max(_REST_S, _REST_TIMES * (self._monotonic() - began_s))
+            await self._check_open()
+
+    async def _check_or_give_way(self) -> None:
+        """A checkpoint follows each start within seconds, and checks all as well: with millions of files, both would
+        read the same for minutes."""
+        try:
+            async with asyncio.timeout(None) as self._first_check:
+                await self._check_open()
+        except TimeoutError:
+            await self._checkpoint_ended.wait()
+            if self._marker.starts:  # it has found nothing out
+                self._again.set()
+        finally:
+            self._first_check = None
+
+    async def _check_open(self) -> None:
+        try:
+            self.checked(await self._check(at_rest=False, in_turn=True))
+        except CheckFailed as error:
+            log.warning(event("the metadata could not be checked", reason=error, action="trying again"))
 
     async def write_checkpoint(self, about: Header, path: Path) -> Header:
         """See `shipper.WriteCheckpoint`."""
@@ -229,8 +255,15 @@ class Guard:
     async def write_counted(self, about: Header, path: Path) -> Written:
         """A file of the open store's last commit, all of which was checked as it was written. Raises CheckFailed,
         OSError."""
-        verdict = await self._check(at_rest=False, in_turn=True, checkpoint=(about, path))
-        self.checked(verdict)
+        if self._first_check is not None:
+            self._first_check.reschedule(0)
+            self._first_check = None
+            self._checkpoint_ended.clear()
+        try:
+            verdict = await self._check(at_rest=False, in_turn=True, checkpoint=(about, path))
+            self.checked(verdict)
+        finally:
+            self._checkpoint_ended.set()
         if verdict.header is None:
             raise CheckFailed(f"the metadata is damaged: {verdict.damage}")
         return Written(verdict.header, verdict.files)
@@ -262,7 +295,8 @@ class Guard:
         return found
 
     async def _check(self, *, at_rest: bool, in_turn: bool, checkpoint: tuple[Header, Path] | None = None) -> Verdict:
-        self.is_checking, self.keys_read = True, 0
+        self._checks += 1
+        self.keys_read = 0
         try:
             verdict = await self._checker.check(
                 self._note_progress, at_rest=at_rest, in_turn=in_turn, checkpoint=checkpoint
@@ -271,7 +305,7 @@ class Guard:
             self.failure = str(error)
             raise
         finally:
-            self.is_checking = False
+            self._checks -= 1
         self.failure = ""
         return verdict
 

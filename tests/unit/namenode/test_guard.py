@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import shutil
 from collections.abc import Callable
@@ -21,6 +22,7 @@ from dfslib.namenode.verification.guard import COPIES, Guard
 from dfslib.namenode.verification.marker import NAME as MARKER
 from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, REASON
+from dfslib.namenode.verification.store_check import Verdict
 from dfslib.runtime.system import CHANCE, CLOCK
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store
@@ -284,6 +286,36 @@ def test_an_open_store_is_checked_at_once_where_it_was_not_before(
     marker = read_marker(store.folder)
     assert marker is not None
     assert (marker.starts, marker.checked_ns) == (0, TIME_NS)
+
+
+@pytest.mark.parametrize(("folder", "verdicts"), [(".", ["checkpoint"]), ("missing", ["check"])])
+def test_the_first_check_gives_way_to_a_checkpoint_unless_that_fails(
+    store: Store, monkeypatch: pytest.MonkeyPatch, folder: str, verdicts: list[str]
+) -> None:
+    monkeypatch.setattr(guards, "SMALL_BYTES", 1)
+    guard = store.admit()
+    guard.opened(CLUSTER)
+    found: list[str] = []
+    checked = guard.checked
+
+    def note(verdict: Verdict) -> None:
+        found.append("check" if verdict.header is None else "checkpoint")
+        checked(verdict)
+
+    async def run() -> None:
+        watch = asyncio.create_task(guard.watch())
+        await asyncio.sleep(0)
+        assert guard.is_checking
+        with contextlib.suppress(CheckFailed):
+            await guard.write_checkpoint(Header("checkpoint", CLUSTER, 0, 0, 0, 0), store.folder / folder / "file")
+        async with asyncio.timeout(DEADLINE_S):
+            while guard.marker.starts or guard.is_checking:  # noqa: ASYNC110 - a marker on a disk wakes nobody
+                await asyncio.sleep(0.01)
+        watch.cancel()
+
+    monkeypatch.setattr(guard, "checked", note)
+    asyncio.run(run())
+    assert found == verdicts
 
 
 def test_damage_of_an_open_store_is_found_beside(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
