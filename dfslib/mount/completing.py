@@ -75,6 +75,8 @@ class Completing:
             await ask(wire.Forget([]))  # any answer renews the lease, and this one waits for no disk
             if (answer := self.at_once(operation)) is not None:
                 return answer
+        if isinstance(operation, _Naming):
+            self._directories.expect(operation)
         if isinstance(operation, wire.Forget):  # what is this mount's, and still there, is known here
             operation = wire.Forget(self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
@@ -83,18 +85,15 @@ class Completing:
             return await ask(operation)
         if isinstance(operation, wire.Lookup) and self._given.is_unknown(operation.parent, operation.name):
             return await self._find_out(operation, ask, limit_s)
-        if isinstance(operation, _Naming) and (
-            unknown := [one for one in _names(operation) if self._given.is_unknown(*one)]
-        ):
-            for parent, name in unknown:
-                with suppress(NotFound):
-                    await self._find_out(wire.Lookup(parent, name), ask, limit_s)
+        if isinstance(operation, wire.ReadDirectory) and (entries := await self._list_beside(operation, ask)):
+            return entries
+        if isinstance(operation, _Naming) and await self._prepare(operation, ask, limit_s):
+            self._require_no_loss(operation, losses)
             if (answer := self.at_once(operation)) is not None:
                 return answer
         if self._directories.asking or self._steps:
             await self._until_heard(operation, limit_s)
-        if self._steps.losses != losses and _may_destroy(operation):
-            raise InputOutput("something that was done before is lost, and may have been a copy of this")
+        self._require_no_loss(operation, losses)
         if (answer := self.at_once(operation)) is not None:  # there was no room, or no leave
             return answer
         if isinstance(operation, _Naming):
@@ -117,6 +116,31 @@ class Completing:
         if isinstance(operation, wire.SetXattr | wire.RemoveXattr):
             self._given.forget(operation.ino)  # its time of change is another one
         return answer
+
+    def _require_no_loss(self, operation: wire.Operation, losses: int) -> None:
+        """Raises InputOutput where it may destroy something, and steps were lost since there were so many losses."""
+        if self._steps.losses != losses and _may_destroy(operation):
+            raise InputOutput("something that was done before is lost, and may have been a copy of this")
+
+    async def _prepare(self, operation: _Naming, ask: Call, limit_s: float | None) -> bool:
+        """Get what it takes to complete it here, as far as that is to be had. Whether anything was waited for."""
+        has_waited = await self._until_given(_directories(operation), limit_s)
+        unknown = [one for one in _names(operation) if self._given.is_unknown(*one)]
+        for parent, name in unknown:
+            with suppress(NotFound):
+                await self._find_out(wire.Lookup(parent, name), ask, limit_s)
+        return has_waited or bool(unknown)
+
+    async def _list_beside(self, operation: wire.ReadDirectory, ask: Call) -> wire.Result | None:
+        """Entries with which the steps that are still to be told have nothing to do: these are not waited for. None
+        where that is not so."""
+        mark = self._steps.mark() - len(self._steps)
+        if not self._steps or self._given.has_names(operation.ino) or self._steps.have_touched(operation.ino, mark):
+            return None
+        answer = await ask(operation)
+        assert isinstance(answer, wire.Entries)
+        told = (operation.ino, *(entry.attr.ino for entry in answer.entries))
+        return None if any(self._steps.have_touched(ino, mark) for ino in told) else answer
 
     async def _find_out(self, operation: wire.Lookup, ask: Call, limit_s: float | None) -> wire.Result:
         """Where a name leads to which this mount has done nothing, in a directory of its own."""
@@ -167,10 +191,16 @@ class Completing:
         names NoSpace."""
         named = wire.named_in(operation)
         async with _within(limit_s):
-            if asking := [task for ino in named if (task := self._directories.asking.get(ino)) is not None]:
-                await asyncio.wait(asking)
+            await self._until_given(named, None)
             needs_room = isinstance(operation, _Naming)  # what was written waits, since its program may have closed it
             await self._steps.told(None if isinstance(operation, _OF_MORE) else named, needs_room=needs_room)
+
+    async def _until_given(self, directories: Sequence[InodeId], limit_s: float | None) -> bool:
+        """Or refused, those of them that are being asked for; False without any. Raises Unavailable."""
+        if asking := [task for ino in directories if (task := self._directories.asking.get(ino)) is not None]:
+            async with _within(limit_s):
+                await asyncio.wait(asking)
+        return bool(asking)
 
     async def _change(self, operation: _Naming, ask: Call, limit_s: float | None) -> wire.Result:
         """Names, by the namenode. Meanwhile nothing is completed in their directories."""
@@ -198,7 +228,7 @@ class Completing:
         for one in directories:
             self._directories.want(one)
         if isinstance(answer, wire.Attributes) and answer.created and answer.attr.is_dir:
-            self._directories.made(answer.attr.ino)
+            self._directories.will_change(answer.attr.ino)
         return answer
 
     def _repeat(self, operation: _Naming, answer: wire.Result) -> bool:
@@ -286,6 +316,15 @@ class Completing:
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
         """See session.Completing."""
         return self._given.lacks(parent, name) and self._directories.is_quiet(parent) and self._session.has_leave
+
+    def lacks(self, parent: InodeId, name: bytes) -> bool:
+        """Whether the directory is this mount's, and it would have to ask where the name leads."""
+        return self._given.is_unknown(parent, name) and self._directories.is_quiet(parent)
+
+    def learn(self, parent: InodeId, name: bytes, attr: Attr) -> None:
+        """What it `lacks` is known from a listing, and nobody has changed it since."""
+        self._given.find_out(parent, name, attr)
+        self._directories.keep_small()
 
     def _close(self, request: wire.Close) -> wire.Result | None:
         """Behind what was done to the file."""
@@ -377,6 +416,10 @@ class Completing:
             raise NotFound
         replaced = self._given.find(request.new_parent, request.new_name) if isinstance(request, wire.Rename) else None
         self._run(request, ino, self._now_ns(directories), replaced or wire.NOTHING)
+        if not isinstance(request, wire.Rename):
+            self._given.lost_name(ino)
+        elif replaced is not None and replaced != ino and not request.exchange:
+            self._given.lost_name(replaced)
         return wire.Done(list(map(self._given.attr, directories)))
 
     def _create(self, request: wire.Create) -> wire.Result:
@@ -394,6 +437,8 @@ class Completing:
         self, request: _Naming | wire.SetAttr, ino: InodeId, now_ns: int, replaced: InodeId = wire.NOTHING
     ) -> Attr | None:
         attr = self._given.run(request, ino, now_ns)
+        if isinstance(request, _Naming):
+            self._directories.expect(request)
         self._note(request, ino, now_ns, replaced)
         return attr
 

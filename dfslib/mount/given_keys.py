@@ -38,6 +38,10 @@ class GivenKeys:
         """`untold_max`: of so many steps the namenode may not know yet."""
         self._names: dict[InodeId, dict[bytes, bytes]] = {}
         """Of each directory that is given, with their values."""
+        self._parents: dict[InodeId, InodeId] = {}
+        """Of these directories."""
+        self._below: dict[InodeId, set[InodeId]] = {}
+        """The same, by their parents."""
         self._missing: dict[InodeId, set[bytes]] = {}
         """Of those directories of which not all names are known: some that are not there."""
         self._removed_lately: deque[tuple[InodeId, bytes]] = deque(maxlen=untold_max)
@@ -108,6 +112,7 @@ class GivenKeys:
         self._names[directory.ino] = {
             entry.name: records.encode(records.Dentry(entry.attr.ino, entry.attr.type)) for entry in entries
         }
+        self._place(directory)
         for attr in (directory, *(entry.attr for entry in entries)):
             if attr.ino not in self._own and (attr is directory or attr.ino not in self._names):
                 self._attrs[attr.ino] = records.encode(attr)
@@ -123,9 +128,7 @@ class GivenKeys:
                 self._own.discard(ino)
                 if ino not in self._names:
                     self._attrs.pop(ino, None)
-            self._missing.pop(directory, None)
-            self._attrs.pop(directory, None)
-            self._own.discard(directory)
+            self._removed(directory)
         return {ino for ino in seen if not self.knows(ino)}
 
     def learn(self, attr: Attr) -> None:
@@ -137,6 +140,8 @@ class GivenKeys:
         """All may be others', and the namenode may have forgotten whose the unused numbers are."""
         self._unused = range(0)
         self._names.clear()
+        self._parents.clear()
+        self._below.clear()
         self._missing.clear()
         self._attrs.clear()
         self._own.clear()
@@ -148,8 +153,19 @@ class GivenKeys:
 
     def below(self, parents: Collection[InodeId]) -> list[InodeId]:
         """Directories that are given, and lie in these."""
-        parent_of = {ino: records.decode_attr(value).parent for ino in self._names if (value := self._attrs.get(ino))}
-        return [ino for ino in self._names if ino not in parent_of or parent_of[ino] in parents]
+        return [ino for parent in parents for ino in sorted(self._below.get(parent, ()))]
+
+    def _place(self, directory: Attr) -> None:
+        if self._parents.get(directory.ino) != directory.parent:
+            self._displace(directory.ino)
+            self._parents[directory.ino] = directory.parent
+            self._below.setdefault(directory.parent, set()).add(directory.ino)
+
+    def _displace(self, directory: InodeId) -> None:
+        if (parent := self._parents.pop(directory, None)) is not None:
+            self._below[parent].remove(directory)
+            if not self._below[parent]:
+                del self._below[parent]
 
     def is_gone(self, ino: InodeId) -> bool:
         """Whether it has no name any more; then it is forgotten."""
@@ -177,6 +193,7 @@ class GivenKeys:
         self._own.add(attr.ino)
         if attr.is_dir:
             self._names[attr.ino] = {}
+            self._place(attr)
 
     def enter(self, directory: InodeId, name: bytes, attr: Attr) -> None:
         """The namenode has made it there, for this mount."""
@@ -198,6 +215,7 @@ class GivenKeys:
         self._attrs.pop(ino, None)
         self._names.pop(ino, None)
         self._missing.pop(ino, None)
+        self._displace(ino)
 
     def find(self, directory: InodeId, name: bytes) -> InodeId | None:
         """Where a name leads. Raises NotGiven."""
@@ -224,7 +242,16 @@ class GivenKeys:
         txn = WriteBuffer(self)
         done = operation_of(request, ino).run(txn, now_ns)
         self._apply(txn.writes)
+        if isinstance(request, wire.Rename):
+            for moved in (ino, self.find(request.parent, request.name)):  # two of them, where they are exchanged
+                if moved is not None and moved in self._names:
+                    self._place(self.attr(moved))
         return done.attr
+
+    def lost_name(self, ino: InodeId) -> None:
+        """By `run`. Others' files are known for the sake of their names: nothing else would ever drop them."""
+        if ino not in self._own:
+            self._attrs.pop(ino, None)
 
     def write(self, request: wire.Write, now_ns: int) -> Attr:
         """As the namenode is going to. Raises NotGiven where only it knows what comes of that."""
@@ -272,13 +299,13 @@ class GivenKeys:
         if key[:1] == keys.EXPORTS:
             self._some_entries(keys.export_of(key))
             return None
-        if key[:2] in (keys.RECOPIED, keys.IMMUTABLES) and keys.state_id(key) in self._own:
-            return None
+        if key[:2] in (keys.RECOPIED, keys.IMMUTABLES):
+            return None  # they are only looked for to be removed with their inode
         raise NotGiven
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        if start[:1] == keys.XATTRS and keys.owner(start) in self._own:
-            return iter(())  # nothing is answered with them
+        if start[:1] == keys.XATTRS:
+            return iter(())  # they are only looked for to be removed with their inode
         if start[:1] != keys.DENTRIES:
             raise NotGiven
         directory = keys.parent_of(start)

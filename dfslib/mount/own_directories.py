@@ -66,6 +66,8 @@ class OwnDirectories:
         self._returning: Counter[InodeId] = Counter()
         """Directories that are being given back: asked for now, they would be taken for given back, too."""
         self._reserving = False
+        self._is_emptying = False
+        """Since this mount has removed a directory, it has made no name."""
         self._connections = self._settled = 0
         """How many have ended, and how many of them the namenode takes nothing for this mount's of any more."""
         self._settling = 0
@@ -114,10 +116,20 @@ class OwnDirectories:
         self._forgotten.update(set(inodes).difference(gone))
         return gone
 
-    def made(self, directory: InodeId) -> None:
-        """The namenode has made it for this mount, whose programs are going to fill it."""
+    def will_change(self, directory: InodeId) -> None:
+        """Programs are going to fill it, or to empty it."""
         self._wanted[directory] = _CHANGES
         self.want(directory)
+
+    def expect(self, change: wire.Operation) -> None:
+        """Names are about to be changed. Behind a directory that was removed, as by `rm -r`, the next ones are asked
+        for before their first name goes."""
+        if not isinstance(change, wire.Unlink | wire.Rmdir):
+            self._is_emptying = False
+            return
+        if self._is_emptying and not self._given.has_names(change.parent):
+            self.will_change(change.parent)
+        self._is_emptying |= isinstance(change, wire.Rmdir)
 
     def want(self, directory: InodeId) -> None:
         """It is changed again and again."""

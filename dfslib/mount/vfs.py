@@ -378,6 +378,9 @@ class VFS:
     async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
         """Where the names have led, as far as that is known."""
         led_to = [self._tree.find(*one) or self._names.find(*one) for one in names]
+        for one in names:
+            if self._completing.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
+                self._completing.learn(*one, attr)
         mark = self._changing_names(*{parent for parent, _ in names})
         for one in names:  # nothing is known of them until that is done
             self._tree.name_changed(*one)

@@ -190,12 +190,14 @@ def test_a_mount_that_is_cut_off_holds_others_up_for_no_longer_than_its_lease() 
 def compare(namenode: InProcess, vfs: VFS) -> None:
     """What a mount has made of the metadata, and what the namenode has."""
     given = vfs._completing._given
+    assert given._parents.keys() == given._names.keys()
     for ino in given._own | given._names.keys():
         attr = namenode.engine.read(partial(records.find_attr, ino=ino))
         with suppress(NotGiven):
             if attr is None:  # it was open when it was removed
                 assert given.attr(ino).nlink == 0
                 continue
+            assert not attr.is_dir or ino not in given._names or ino in given.below([attr.parent])
             assert replace(given.attr(ino), atime_ns=attr.atime_ns) == attr  # which others may tell later
 
 
