@@ -34,6 +34,7 @@ _OF_FILES: Final = (
     wire.SetAttr, wire.Write, wire.Commit, wire.Punch, wire.CopyRange, wire.SetXattr, wire.RemoveXattr,
 )  # fmt: skip
 """Change what they name."""
+_CHANGES: Final = (*_OF_FILES, wire.Create, wire.Link, wire.Unlink)
 _FREE: Final = (wire.GaveBack, wire.Forget, wire.Abandon, wire.GetSpace)
 """Ask for nothing that was done here."""
 _Naming = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
@@ -187,13 +188,16 @@ class Completing:
         return attr
 
     async def _until_heard(self, operation: wire.Operation, limit_s: float | None) -> None:
-        """Return when the namenode knows what was done to what the request is about. Raises Unavailable, and for
-        names NoSpace."""
+        """Return when the namenode knows what was done to what the request is about; before a change, all that was
+        done. Raises Unavailable, and for names NoSpace."""
         named = wire.named_in(operation)
         async with _within(limit_s):
             await self._until_given(named, None)
             needs_room = isinstance(operation, _Naming)  # what was written waits, since its program may have closed it
             await self._steps.told(None if isinstance(operation, _OF_MORE) else named, needs_room=needs_room)
+            if isinstance(operation, _CHANGES):  # else it could outlive what was done before it
+                with suppress(NoSpace):  # it may make room
+                    await self._steps.changes_told()
 
     async def _until_given(self, directories: Sequence[InodeId], limit_s: float | None) -> bool:
         """Or refused, those of them that are being asked for; False without any. Raises Unavailable."""
@@ -275,6 +279,11 @@ class Completing:
     def lost(self) -> int:
         """How many files have lost something that no program has been told of."""
         return self._steps.lost
+
+    @property
+    def losses(self) -> int:
+        """How many steps were lost, of all time."""
+        return self._steps.losses
 
     def untold_opens(self, ino: InodeId) -> int:
         """How much more often it is open than the namenode knows."""

@@ -92,6 +92,7 @@ class Init(enum.IntFlag):
     HAS_EXPIRE_ONLY = 1 << 35
     PASSTHROUGH = 1 << 37
     NO_EXPORT_SUPPORT = 1 << 38
+    HAS_SYNCFS = 1 << 44
 
 
 WANTED: Final = (
@@ -111,6 +112,7 @@ WANTED: Final = (
     | Init.CACHE_SYMLINKS  # their targets never change
     | Init.PASSTHROUGH  # it reads some files itself, where this process is root's
     | Init.NO_EXPORT_SUPPORT  # an inode that the kernel has forgotten is not found by number
+    | Init.HAS_SYNCFS  # sync(2) and syncfs(2) come here, where this process is root's; offered since 7.47
     | Init.INIT_EXT  # the flags above 32 bits
 )
 """Left out: WRITEBACK_CACHE, for the size of a file and the place of an append are the cluster's, not one kernel's;

@@ -112,6 +112,7 @@ class Requests:
             Op.READDIR: self._readdir,
             Op.READDIRPLUS: self._readdir,
             Op.FSYNCDIR: self._fsyncdir,
+            Op.SYNCFS: self._syncfs,
             Op.GETLK: self._getlk,
             Op.SETLK: self._setlk,
             Op.SETLKW: self._setlkw,
@@ -377,8 +378,15 @@ class Requests:
         return Answer([b"".join(out)], nodes)
 
     async def _fsyncdir(self, request: Request) -> Answer:
+        """Of the top directory it stands for syncfs(2), which most kernels keep to themselves."""
         handle, *_ = fuse.FSYNC_IN.unpack_from(request.data)
+        if request.node == fuse.ROOT_ID:
+            await self._fs.syncfs()
         await self._fs.fsyncdir(Handle(handle))
+        return _EMPTY
+
+    async def _syncfs(self, _: Request) -> Answer:
+        await self._fs.syncfs()
         return _EMPTY
 
     # ----------------------------------------------------------------------------- extended attributes, locks

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 FLUSH_XATTR: Final = b"system.dfs.flush"
 """Who reads it waits until the namenode has all that was done on the mount: ETXTBSY where that takes too long, EIO
-where something is lost. It stands for syncfs(2), which the kernel does not pass on."""
+where something is lost. Unlike syncfs(2) it tells of a loss each time."""
 FSTYPE: Final = "fuse.dfs"
 _ANSWER_S: Final = 10.0
 """What a mount is given to answer. For a dead one the kernel answers at once, but a child has to start first."""

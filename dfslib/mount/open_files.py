@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import BadHandle, DfsError, InvalidArgument, LockLost, NotFound, Stale, Unavailable
+from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.accesses import Accesses
 from dfslib.mount.completing import Completing
@@ -550,11 +550,11 @@ class OpenFiles:
     def are_being_written(self) -> bool:
         return not all(writer.idle for writer in self._writers.values())
 
-    async def flush_all(self) -> int:
-        """How many files could not be written in time."""
+    async def flush_all(self) -> list[DfsError]:
+        """Why files could not be written, or not in time: one error for each."""
         writers = list(self._writers.values())
         results = await asyncio.gather(*(writer.flush() for writer in writers), return_exceptions=True)
-        return sum(result is not None for result in results)
+        return [one if isinstance(one, DfsError) else InputOutput(repr(one)) for one in results if one is not None]
 
     async def close(self) -> None:
         for writer in list(self._writers.values()):

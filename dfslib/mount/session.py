@@ -177,6 +177,8 @@ class Session:
         self.namenode_features: frozenset[str] = frozenset()
         self.read_only = False
         """Whether the token allows no more."""
+        self.reserve: int | None = None
+        """Bytes that this mount may count on (reserve.py), as it was told last."""
         self._leave_s = 0.0
         self._has_leave_until_s = 0.0
         self._reading: asyncio.Task[str] | None = None
@@ -408,6 +410,7 @@ class Session:
         self._socket, self._cluster_id = socket, first.cluster_id
         self.level, self.namenode_features = first.level, frozenset(first.features)
         self.read_only = first.rights is Rights.READ
+        self.reserve = first.reserve
         self._leave_s, self._has_leave_until_s = first.leave_s, 0.0
         if self.refusal is not None:
             self.refusal = None
@@ -544,7 +547,8 @@ class Session:
                     pending.answer.set_exception(error)
             case Invalidate():
                 self._listener.invalidated(message)
-            case Nodes(nodes):
+            case Nodes(nodes, reserve):
+                self.reserve = reserve
                 self._listener.nodes_changed(nodes)
             case Recall():
                 self._listener.recalled(message)

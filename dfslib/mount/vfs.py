@@ -24,7 +24,9 @@ from dfslib.mount.changing_attributes import ChangingAttributes
 from dfslib.mount.completing import Completing
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.directories import OpenDirectories
+from dfslib.mount.file import File
 from dfslib.mount.filesystem import (
+    KERNEL_PID,
     AttrUpdate,
     Buffer,
     Caller,
@@ -57,9 +59,11 @@ from dfslib.mount.passthrough import Passthrough, writes
 from dfslib.mount.predecessors import Predecessors
 from dfslib.mount.reader import Reader
 from dfslib.mount.reading_directories import ReadingDirectories
+from dfslib.mount.reserve import Reserve
 from dfslib.mount.retries import OPEN_S, Retries
 from dfslib.mount.session import Call, Session
 from dfslib.mount.strange_directories import StrangeDirectories
+from dfslib.mount.syncing import Syncing
 from dfslib.mount.writer import Outlets
 from dfslib.mount.xattrs import Xattrs
 from dfslib.runtime.clocks import Clock
@@ -120,8 +124,9 @@ class VFS:
         )  # fmt: skip
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
         budget = Budget(half, options.timeout_s, self._files.seal, self._leave_to_reads)
+        self._reserve = Reserve(self._session, self._files, budget)
         outlets = Outlets(
-            self._session, self._datanodes, budget, options.timeout_s, clock, self._files.committed,
+            self._session, self._datanodes, budget, options.timeout_s, clock, self._committed,
             self._files.content_is_off, self._locks,
         )  # fmt: skip
         self._files.use(outlets)
@@ -156,10 +161,16 @@ class VFS:
         self._completing = Completing(self._session, clock, self._tasks, self._forgetting.remembers_no_more)
         if options.completes:
             self._session.completing = self._files.completing = self._completing
+        self._syncing = Syncing(self._session, self._files, self._completing, self._tasks, options.timeout_s)
         self._tell_refused: Callable[[DfsError], None] = lambda _: None
 
     def _has_changed(self) -> None:
         self._changes += 1
+
+    def _committed(self, file: File, answer: wire.Attributes) -> None:
+        self._files.committed(file, answer)
+        if not answer.synced:
+            self._syncing.committed(file.ino)
 
     def _leave_to_reads(self, written_bytes: int) -> None:
         self._cache.limit(self._options.cache_bytes - written_bytes)
@@ -172,7 +183,7 @@ class VFS:
 
     async def close(self) -> int:
         """Write what is to be written, end the session. How many files, and changes of names, could not be in time."""
-        late = await self._files.flush_all()
+        late = len(await self._files.flush_all())
         if late:
             log.error(event("files not written", count=late))
         if self._session.connected:
@@ -228,6 +239,7 @@ class VFS:
     def nodes_changed(self, nodes: list[wire.Node]) -> None:
         self._kernel.connected()
         self._tasks.spawn(self._completing.connected(), "give all back")
+        self._reserve.renew(self._session.reserve)
         self._datanodes.use(nodes)
         self._local.use(nodes)
 
@@ -446,7 +458,10 @@ class VFS:
         kill_privileges: bool = False,
     ) -> int:
         self._changes += 1
-        return await self._files.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        size = await self._files.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        if not self._reserve.take(size) and caller.pid != KERNEL_PID:
+            await self._reserve.do_without(handle)
+        return size
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
         holder = Holder(self._files.get(handle).file.ino, owner, flock=False)
@@ -494,7 +509,9 @@ class VFS:
         self, caller: Caller, source: Handle, source_offset: int, target: Handle, target_offset: int, length: int
     ) -> int:
         self._changes += 1
-        return await self._allocation.copy_range(caller, source, source_offset, target, target_offset, length)
+        size = await self._allocation.copy_range(caller, source, source_offset, target, target_offset, length)
+        self._syncing.committed(self._files.get(target).file.ino)
+        return size
 
     # ------------------------------------------------------------------------------------------- directories
 
@@ -515,6 +532,9 @@ class VFS:
 
     async def fsyncdir(self, handle: Handle) -> None:
         await self._completing.told(self._open_directories.get(handle).ino, self._options.timeout_s)
+
+    async def syncfs(self) -> None:
+        await self._syncing.sync()
 
     async def address_of_export(self, ino: InodeId) -> str:
         """Where the files of a directory are that is an export, with a pass. Raises ExporterAway, InvalidArgument."""

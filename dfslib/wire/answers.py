@@ -104,11 +104,12 @@ class LockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class SpaceAnswer(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Bytes, divided by the number of copies."""
+    """Bytes, divided by the number of copies. `reserve`: as in `Nodes`."""
 
     total: int
     available: int
     files: int
+    reserve: int | None = None
 
 
 class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):

@@ -130,7 +130,8 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """`restarted`: the namenode knows the session, but not what is open and locked: it has been started since. The
     mount opens and claims its locks again, before all else. `level`: of the cluster; `features`: the namenode's
-    (features.py). `rights`: of the token that the mount has shown. `leave_s`: see above; 0 where it is to ask."""
+    (features.py). `rights`: of the token that the mount has shown. `leave_s`: see above; 0 where it is to ask.
+    `reserve`: as in `Nodes`."""
 
     session: str
     cluster_id: str
@@ -141,6 +142,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
     features: FeatureNames = []
     rights: Rights = Rights.WRITE
     leave_s: float = 0.0
+    reserve: int | None = None
 
     def __post_init__(self) -> None:
         check_sorted(self.features)
@@ -564,9 +566,11 @@ class Invalidate(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Nodes(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The datanodes that can be read from have changed to these."""
+    """The datanodes that can be read from have changed to these, or their room has. `reserve`: bytes that the mount
+    may take from programs before datanodes have them; None where nobody knows."""
 
     nodes: list[Node]
+    reserve: int | None = None
 
 
 class LevelRaised(msgspec.Struct, frozen=True, array_like=True, tag=5):

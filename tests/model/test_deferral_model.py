@@ -107,7 +107,7 @@ class Datanodes:
     def copies(self, replication: int) -> int:
         return 2
 
-    def check_space(self, copies: int) -> None:
+    def check_space(self, copies: int, size: int = 0) -> None:
         if self.away:
             raise NotEnoughDatanodes("0 datanodes are alive")
 

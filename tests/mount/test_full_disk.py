@@ -14,7 +14,7 @@ import pytest
 import requests
 
 from tests.cluster.real_cluster import Cluster, wait_until
-from tests.mount.real_mount import Mount, attempt, run, run_python
+from tests.mount.real_mount import MakeMount, Mount, attempt, run, run_python
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
 MIB = 1 << 20
@@ -39,9 +39,14 @@ class Small(Cluster):
                 total += found.st_size if stat.S_ISREG(found.st_mode) else 0
         return total
 
+    def resize(self, mib: int) -> None:
+        """Both disks."""
+        for server in self.datanodes:
+            run(["mount", "-o", f"remount,size={mib}m", server.env["DFS_FS_ROOT"]])
+
     def is_empty(self) -> bool:
         """What was deleted is gone from the disks, and the namenode has heard so."""
-        return all(self.used(number) < MIB for number in range(2)) and self.room() > 110 * MIB
+        return all(self.used(number) < MIB for number in range(2)) and 100 * MIB < self.room() <= DISK_MIB * MIB
 
     def free(self) -> int:
         """As `room`, of the disks themselves: what the namenode has heard is some time old."""
@@ -52,7 +57,7 @@ class Small(Cluster):
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Small]:
     folder = tmp_path_factory.mktemp("small")
-    cluster = Small(folder, 2, DFS_GARBAGE_DELAY="0.1")
+    cluster = Small(folder, 2, DFS_GARBAGE_DELAY="0.1", DFS_LOG_COPIES="0")  # a log has the bytes of small writes
     mounted: list[str] = []
     try:
         for server in cluster.datanodes:
@@ -99,6 +104,7 @@ def small(shared: Small, mount: Mount) -> Iterator[Small]:
     yield shared
     for datanode in shared.datanodes:
         datanode.resume()
+    shared.resize(DISK_MIB)
     run("rm -rf -- *", mount.path)
 
 
@@ -171,6 +177,36 @@ def test_a_file_that_does_not_fit_is_left_as_a_beginning_and_rsync_appends_the_r
     run(["rsync", "-a", "--append", str(source), str(mount.path / "x")])
     run(["cmp", str(source), str(other.path / "x")])
     assert requests.get(f"{small.url}cluster/fsck", timeout=30).json()["healthy"]
+
+
+FILLER = """
+import errno, os, sys
+size, is_one = int(sys.argv[1]), sys.argv[2] == "one file"
+os.mkdir("own")
+taken = 0
+for number in range((40 << 20) // size):
+    if not (is_one and number): f = os.open(f"own/{number}", os.O_WRONLY | os.O_CREAT)
+    try: taken += os.write(f, b"x" * size)
+    except OSError as error:
+        assert error.errno == errno.ENOSPC, error
+        os.fsync(f)
+        os.close(f)
+        break
+    if not is_one: os.close(f)
+else: sys.exit("all of it was taken")
+print(taken)
+"""
+
+
+@pytest.mark.parametrize(("size", "where"), [(MIB, "one file"), (60_000, "many files")])
+def test_the_write_that_does_not_fit_is_the_one_that_fails(
+    size: int, where: str, small: Small, mount: Mount, other: Mount, make_mount: MakeMount
+) -> None:
+    """No close and no fsync does, and all that was taken before is there."""
+    leave(small, mount, 10)
+    writing = make_mount(small.url)  # it knows of that from its beginning
+    taken = int(run([sys.executable, "-c", FILLER, str(size), where], writing.path))
+    assert int(run("cat own/* | wc -c", other.path)) == taken > 5 * MIB
 
 
 LOGGER = """
@@ -304,10 +340,16 @@ for one in (f, g):
     "what",
     ["truncate", "truncate another", "truncate by name", "fallocate", "copy", "utime", "rename", "write", "mmap"],
 )
-def test_what_follows_what_does_not_fit_does_not_happen(what: str, small: Small, mount: Mount, other: Mount) -> None:
-    leave(small, mount, 6)
+def test_what_follows_what_does_not_fit_does_not_happen(
+    what: str, small: Small, other: Mount, make_mount: MakeMount
+) -> None:
+    """The room that the mount counts on is gone behind its back."""
+    small.resize(1024)
+    wait_until(lambda: small.room() > 1000 * MIB, "the namenode has heard of the room")
+    mount = make_mount(small.url)
     for datanode in small.datanodes:  # all of it is taken before anything fails
         datanode.pause()
+    small.resize(8)
     with program(mount.path, STEPS, what) as steps:
         assert steps.stdout is not None
         assert steps.stdout.readline() == "written\n"

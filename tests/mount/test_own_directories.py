@@ -10,6 +10,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
+
 from dfslib.client.mounts import MountInfo
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.plain_http import call, read_file
@@ -22,6 +24,14 @@ def make(folder: Path, count: int, first: int = 0) -> None:
     for number in range(first, first + count):
         (folder / "new").write_text(str(number))
         (folder / "new").rename(folder / str(number))
+
+
+def is_synced(descriptor: int) -> bool:
+    """As `sync PATH` does it. A program that is started would close, and so flush, what this one has open."""
+    with suppress(OSError):
+        os.fsync(descriptor)
+        return True
+    return False
 
 
 def test_others_see_all_at_once(cluster: Cluster, mount: Mount, make_shared_mount: MakeSharedMount) -> None:
@@ -80,6 +90,28 @@ def test_what_a_killed_mount_had_not_told_is_an_end_of_what_it_did(
     assert left == set(range(len(left)))
     assert len(left) >= 50
     assert all(read_file(cluster.url, f"/fs/own/{number}").body == b"%d" % number for number in left)
+
+
+def test_sync_of_the_mount_point_waits_for_all_that_was_done(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
+    """Also for a file that is open, in another directory. It fails while the cluster does not have all."""
+    cluster = make_cluster(1)
+    mount = make_mount(cluster.url, "-o", "timeout=3")
+    (folder := mount.path / "own").mkdir()
+    make(folder, 5)
+    file, top = os.open(folder / "open", os.O_WRONLY | os.O_CREAT), os.open(mount.path, os.O_RDONLY)
+    os.fsync(top)
+    cluster.namenode.pause()
+    os.write(file, b"written")
+    with pytest.raises(OSError, match="Input/output error"):
+        os.fsync(top)
+    cluster.namenode.resume()
+    os.write(file, b", and more")
+    wait_until(lambda: is_synced(top), "all is on disks")
+    mount.kill()
+    for one in (file, top):
+        with suppress(OSError):  # its mount is gone
+            os.close(one)
+    assert read_file(cluster.url, "/fs/own/open").body == b"written, and more"
 
 
 def test_http_takes_only_the_directories_that_it_is_about(make_cluster: MakeCluster, make_mount: MakeMount) -> None:

@@ -13,6 +13,7 @@ from typing import Any, Final
 from dfslib.datanode.store.block_writer import BlockWriter
 from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
+from dfslib.mount import completing
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import Session as MountSession
 from dfslib.namenode.blocks.in_flight import InFlight
@@ -163,6 +164,16 @@ def late_steps() -> None:
     Follow.run = run  # type: ignore[method-assign,assignment]
 
 
+def rebuilt_directory() -> None:
+    """A mount takes a directory's names from the namenode, which has not been told of the last ones."""
+    completing.Completing._list_beside = lambda _, request, ask: ask(request)  # type: ignore[method-assign,assignment,return-value]
+
+
+def overtaken_steps() -> None:
+    """What the namenode is asked to change does not wait for what the mount has done elsewhere."""
+    vars(completing)["_CHANGES"] = ()
+
+
 PLANTS: Final[dict[str, Callable[[], None]]] = {
     "dropped-push": dropped_push,
     "early-answer": early_answer,
@@ -172,7 +183,9 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "false-sync": false_sync,
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
+    "overtaken-steps": overtaken_steps,
     "put-leak": put_leak,
+    "rebuilt-directory": rebuilt_directory,
     "second-clone": second_clone,
     "stale-backup": stale_backup,
     "stale-leader": stale_leader,

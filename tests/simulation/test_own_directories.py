@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from asyncio import sleep
+from functools import partial
 from typing import Any
 
-from dfslib.model import ROOT
+from dfslib.model import ROOT, InodeId
+from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from tests.simulation import threads
+from tests.simulation.clients import again_where_stale
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
+from tests.simulation.orders import Orders
 from tests.simulation.own_directories import Program, part
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -18,6 +22,85 @@ from tests.simulation.scene import Scene
 @scenario(2)
 async def test_a_mount_is_cut_off_from_a_directory_of_its_own(scene: Scene) -> None:
     assert await part(scene.world, scene.cluster)
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_what_is_left_of_a_mounts_work_is_a_beginning_of_it(scene: Scene) -> None:
+    await Orders(scene.world, scene.cluster, scene.world.chance).run(12)
+    assert await scene.is_healthy()
+
+
+@scenario(2, DFS_SESSION_GRACE="5")
+async def test_no_number_of_an_inode_is_given_twice(scene: Scene) -> None:
+    """Also not by a namenode that is restored from a copy which knows nothing of the mounts' ranges."""
+    world = scene.world
+    numbers: list[InodeId] = []
+    mounts = [Mount(world, number, completes=True) for number in range(2)]
+
+    async def make(vfs: VFS) -> None:
+        directory = await vfs.mkdir(caller(), ROOT, b"%d" % len(numbers), 0o777)
+        numbers.append(directory.ino)
+        for name in range(5):
+            await sleep(0.1)
+            numbers.append((await vfs.mknod(caller(), directory.ino, b"%d" % name, 0o644, 0)).ino)
+        assert vfs._completing._given.numbers_left, "the mount has no range"
+
+    async def all_make() -> None:
+        await scene.until(scene.all_alive, "the namenode is there")
+        await sleep(6)  # nothing is given while sessions of before may come back
+        for mount in mounts:
+            await mount.is_there.wait()
+            await world.run(mount.process, again_where_stale(partial(make, mount.vfs)))
+
+    for mount in mounts:
+        await mount.start()
+    await all_make()
+    await sleep(15)  # datanodes have a copy of the metadata, and get no other
+    for name, value in {"DFS_CHECKPOINT_EVERY": "3600", "DFS_LOG_COPIES": "0"}.items():
+        scene.namenode.set(name, value)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await all_make()
+    mounts[0].kill(silently=False, away_s=0.1)
+    await all_make()
+    scene.restart_on()
+    await all_make()
+    assert (await scene.call("GET", "/fs/24")).status == 404, "the copy is not an old one"
+    assert len(set(numbers)) == len(numbers)
+
+
+@scenario(1)
+async def test_a_mount_that_says_nothing_holds_up_nobody_for_three_seconds(scene: Scene) -> None:
+    """Whatever the number of its directories."""
+    world = scene.world
+    own, other = (Mount(world, number, completes=True) for number in (4, 5))
+    for mount in (own, other):
+        await mount.start()
+    directories = [ROOT]
+    for _ in range(5):
+        directories.append((await world.run(own.process, own.vfs.mkdir(caller(), directories[-1], b"d", 0o777))).ino)
+        await sleep(0.2)
+    assert len(own.vfs._completing._given.directories) == 5
+    scene.cluster.cut_off(own)
+    began_s = world.loop.time()
+    for directory in directories[1:]:
+        await Program(world, other, directory).make(b"theirs", 2)
+    assert world.loop.time() - began_s < 3
+
+
+@scenario(1)
+async def test_a_directory_is_not_given_again_and_again_to_two_that_take_turns(scene: Scene) -> None:
+    world = scene.world
+    mounts = [Mount(world, number, completes=True) for number in (4, 5)]
+    for mount in mounts:
+        await mount.start()
+    directory = (await world.run(mounts[0].process, mounts[0].vfs.mkdir(caller(), ROOT, b"both", 0o777))).ino
+    began_s = world.loop.time()
+    for number in range(300):
+        await Program(world, mounts[number // 3 % 2], directory).make(b"%d" % number, 1)
+        await sleep(0.02)
+    recalls = sum(one["recalls"] for one in (await scene.call("GET", "/cluster/mounts")).json()["mounts"])
+    assert 0 < recalls <= 1 + (world.loop.time() - began_s) / 2
 
 
 def slow_down_commits(seconds: float) -> None:

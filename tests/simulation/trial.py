@@ -12,6 +12,7 @@ from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.copies import Copies
 from tests.simulation.faults import Faults
 from tests.simulation.operators import Operator
+from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
 from tests.simulation.simulation import Simulation
 from tests.simulation.workload import Workload
@@ -22,6 +23,8 @@ _HEAL_S: Final = 200.0
 _COPIES: Final = 0.5
 """So often a copy of a datanode is started in the end, the namenode finds an old copy, or loses its folder."""
 _PARTS: Final = 0.3
+_ORDERS: Final = 0.3
+_TURNS: Final = 4
 _SETTINGS: Final = {
     "DFS_SUSPECT_AFTER": "2",
     "DFS_DEAD_AFTER": "5",
@@ -77,6 +80,9 @@ class Trial:
         if self._simulation.chance("own directories").random() < _PARTS:
             world.tell("a mount that has a directory to itself is cut off")
             await part(world, cluster)
+        if (turns := self._simulation.chance("orders")).random() < _ORDERS:
+            await Orders(world, cluster, turns).run(_TURNS)
+            await _until(lambda: _is_whole(operator, replication), "the cluster is whole behind the turns", _HEAL_S)
         if chance.random() < _COPIES and not cluster.is_group:  # of a group, the others have what is missing
             await copies.put_back()
             await _until(lambda: _is_open(operator), "the newest metadata is served", 120)

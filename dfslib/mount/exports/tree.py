@@ -287,6 +287,10 @@ class TreeWithExports:
         if not is_exported(handle):
             await self._vfs.fsyncdir(handle)
 
+    async def syncfs(self) -> None:
+        """Of the cluster's files: those of an exporter are synced one by one."""
+        await self._vfs.syncfs()
+
     async def statfs(self, ino: InodeId) -> Space:
         place = self._place(ino)
         return await (self._vfs.statfs(ino) if place is None else self._exports.statfs(place))

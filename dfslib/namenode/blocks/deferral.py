@@ -119,7 +119,7 @@ class Deferral:
         if not 0 < size <= DEFERRED_MAX or ino in self._refused or self._bytes + size > TOTAL_MAX:
             return None
         if copies is not None:
-            self.check_space(copies)
+            self.check_space(copies, self._bytes + size)
         self._open += size
         return Admission(partial(self._settle, size), partial(self._take, ino, path, self.is_alone))
 
@@ -135,15 +135,15 @@ class Deferral:
         if self.is_alone or self._bytes > TOTAL_MAX // 2:
             return False
         try:
-            self._writer.check_space(REPLICATION_ALL)
+            self._writer.check_space(REPLICATION_ALL, TOTAL_MAX)
         except (NoSpace, NotEnoughDatanodes):
             return False
         return True
 
-    def check_space(self, copies: int) -> None:
-        """Raise NotEnoughDatanodes or NoSpace if a small write has no chance now."""
+    def check_space(self, copies: int, size: int = 0) -> None:
+        """Raise NotEnoughDatanodes or NoSpace if small writes, of so many bytes in all, have no chance now."""
         if not self.is_alone:
-            self._writer.check_space(copies)
+            self._writer.check_space(copies, size)
 
     @property
     def is_alone(self) -> bool:
@@ -186,6 +186,11 @@ class Deferral:
                     log.warning(event("deferred writes wait", error=error))
                 self._waits = True
         await self._count()
+
+    @property
+    def size_bytes(self) -> int:
+        """That datanodes are still to take, at most."""
+        return self._bytes
 
     @property
     def has_any(self) -> bool:

@@ -100,6 +100,19 @@ class BlockWriter:
                 return
             await asyncio.sleep(_LOOK_S)
 
+    def room(self, owed_bytes: int) -> int | None:
+        """Bytes that fit beside those that are still to be written, in as many copies as a write needs; None where too
+        few datanodes are there."""
+        free = sorted(node.free - node.taken for node in self._registry.alive(self._monotonic()))
+        required = self.required(self._replication)
+        return max(0, free[-required] - owed_bytes) if len(free) >= required else None
+
+    def stored(self, ref: BlockRef) -> None:
+        """Its datanodes have that much less room than they have told."""
+        for node in ref.nodes:
+            if (datanode := self._registry.get(node)) is not None:
+                datanode.taken += ref.size
+
     def check_space(self, copies: int, size: int = 0) -> None:
         """Raise NotEnoughDatanodes or NoSpace if a write has no chance now, of `size` bytes as far as that is known."""
         self._takers(copies)
@@ -306,7 +319,9 @@ class BlockWriter:
             raise NotEnoughDatanodes(f"{len(result.stored)} datanodes took the write, it needs {required}")
         if result.failures:
             self._on_short()
-        return BlockRef(result.block, result.size, result.crc32c, result.stored)
+        ref = BlockRef(result.block, result.size, result.crc32c, result.stored)
+        self.stored(ref)
+        return ref
 
     def _note(self, node: NodeId, error: DfsError) -> None:
         if isinstance(error, (NoSpace, InputOutput)):  # its disk fails: avoided until it says otherwise

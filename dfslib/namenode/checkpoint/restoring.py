@@ -30,8 +30,9 @@ from dfslib.wire.features import NEWEST_LEVEL
 
 _BATCH: Final = 20_000
 """Keys in one transaction: some 50 ms of the writer's time, and few fsyncs for millions of keys."""
-_INODES_SKIPPED: Final = 1_000_000
-"""Numbers that may have been given out after the copy was made; they are not used a second time."""
+_INODES_SKIPPED: Final = 16_000_000
+"""Numbers that may have been given out after the copy was made; they are not used a second time. Each mount takes 4,096
+when it connects."""
 _KEPT: Final = OWN_KEYS | {keys.RESTORING}
 """Keys of the store itself: neither cleared nor taken over from a copy."""
 HOLD_S: Final = 24 * 3600.0

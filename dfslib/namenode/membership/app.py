@@ -55,7 +55,7 @@ class ClusterRoutes:
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
         on_joined: Callable[[NodeId], None],
-        on_drain: Callable[[], None],
+        on_drain: Callable[[], object],
     ) -> None:
         """`on_joined` is told of datanodes that come anew: what was known of their state may not hold. `on_drain` is
         called when a drain has begun or was taken back, before that is answered."""

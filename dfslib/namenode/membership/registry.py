@@ -73,6 +73,8 @@ class Datanode:
     """It may be revoked in a moment."""
     full: bool = False
     """Refused a write for want of space; holds until a heartbeat."""
+    taken: int = 0
+    """Bytes that it has stored since it has told what is free; some of them it may have counted."""
     slow_until_s: float = float("-inf")
     """It kept a write waiting; until then writes avoid it."""
     slow_for_s: float = 0.0
@@ -250,7 +252,7 @@ class Registry:
         )
         node.stored_bytes, node.sent_bytes = request.stored_bytes, request.sent_bytes
         node.leaving, node.ready = request.leaving, request.ready
-        node.full = False
+        node.full, node.taken = False, 0
         if node.unsure:
             node.unsure_for_s += min(_BEAT_S, now_s - node.beat_s)
         node.beat_s = now_s

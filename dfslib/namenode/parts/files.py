@@ -58,6 +58,7 @@ class Files:
             trust.reading,
             clients.is_good,
             clients.heard_by,
+            lambda: writer.room(deferral.size_bytes),
         )
         readers = Readers(self.sessions, settings["DFS_GARBAGE_DELAY"], monotonic_s)
         collector = GarbageCollector(

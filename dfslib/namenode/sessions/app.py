@@ -168,18 +168,19 @@ class SessionRoutes:
         session.may_rely = LEAVES.name in session.features and who.user is None and not who.is_bound
         if DELEGATION.name not in session.features:
             self._sessions.delegations.is_sure(session.id)
-        restarted = session.known_before
+        restarted, told = session.known_before, self._sessions.tell_nodes()
         connection.send(
             Welcome(
                 session.id,
                 self._cluster.id,
                 self._sessions.grace_s,
-                seen_by(who, self._sessions.nodes()),
+                seen_by(who, told.nodes),
                 restarted,
                 level.current,
                 named(Role.NAMENODE),
                 who.rights,
                 LEAVE_S if session.may_rely else 0.0,
+                told.reserve,
             )
         )
         self._sessions.connected(session, connection)

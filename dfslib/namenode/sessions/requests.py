@@ -58,7 +58,7 @@ class Requests:
             wire.ListXattrs: reading.list_xattrs,
             wire.ReadDeferred: reading.read_deferred,
             wire.GetExport: reading.get_export,
-            wire.GetSpace: lambda _, request: reading.space(),
+            wire.GetSpace: lambda _, request: replace(reading.space(), reserve=sessions.tell_nodes().reserve),
             wire.Forget: self._forget,
             wire.GaveBack: self._gave_back,
             wire.Open: self._open,

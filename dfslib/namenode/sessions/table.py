@@ -28,6 +28,7 @@ from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.leaves import Leaves
 from dfslib.namenode.sessions.lock_generations import new_session_id
 from dfslib.namenode.sessions.lock_waits import LockWaits
+from dfslib.namenode.sessions.reserves import reserve
 from dfslib.namenode.sessions.session import HeardBy, Session
 from dfslib.namenode.sessions.unsure_opens import UnsureOpens
 from dfslib.runtime.logs import event
@@ -45,10 +46,11 @@ class Sessions:
         self, engine: MetadataEngine, writer: BlockWriter, registry: Registry, grace_s: float,
         monotonic: Callable[[], float], stamp: Callable[[], int], chance: Random, reading: Callable[[], str] = str,
         is_good: Callable[[Principal], bool] = lambda _: True,
-        heard_by: HeardBy = lambda who, names, asked: names,
+        heard_by: HeardBy = lambda who, names, asked: names, room: Callable[[], int | None] = lambda: None,
     ) -> None:  # fmt: skip
         """`reading` gives the pass with which mounts read blocks. `is_good`: whether who mounts may still do so.
-        `heard_by`: see there."""
+        `heard_by`: see there. `room`: bytes, see reserves.py."""
+        self._room = room
         self._heard_by = heard_by
         self._is_good = is_good
         self._reading = reading
@@ -63,7 +65,7 @@ class Sessions:
         self._ending: list[Session] = []
         """Over, and perhaps still in the metadata: what they hold is nobody else's yet."""
         self._opens: Counter[InodeId] = Counter()
-        self._nodes: list[Node] = []
+        self._told = Nodes([])
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting_for_old = False
         self.locks = LockWaits(stamp)
@@ -165,7 +167,7 @@ class Sessions:
         self._settle()
 
     async def run_once(self) -> None:
-        """End those that have not come back in time; tell all of datanodes that came or went."""
+        """End those that have not come back in time; tell all of datanodes that came or went, and of their room."""
         self.load()
         now = self._monotonic()
         for session in self.all():
@@ -179,12 +181,14 @@ class Sessions:
         self._settle()
         self.tell_nodes()
 
-    def tell_nodes(self) -> None:
-        """Tell all sessions where the datanodes are other than they were."""
-        if (nodes := self.nodes()) != self._nodes:
-            self._nodes = nodes
+    def tell_nodes(self) -> Nodes:
+        """Tell all where datanodes or the reserve are others than they know. What a mount that comes now is to know."""
+        told = Nodes(self.nodes(), reserve(self._room(), self._sessions.values(), self._monotonic()))
+        if told != self._told:
+            self._told = told
             for session in self._sessions.values():
-                session.send(Nodes(seen_by(session.who, nodes)))
+                session.send(Nodes(seen_by(session.who, told.nodes), told.reserve))
+        return told
 
     def _settle(self) -> None:
         """Once nobody can claim anything from before this process any more."""

@@ -80,6 +80,7 @@ class Writing:
             operation = write_of(request, request.extents, blocks=request.blocks, size=request.size)
             done, repeated, _ = await self._service.run(operation, context)
         for ref in request.blocks:
+            self._writer.stored(ref)
             self._writer.accepted_without(set(session.blocks.get(ref.block, ())).difference(ref.nodes))
             self._sessions.drop_block(session, ref.block, used=not repeated)
         return _answer(done, request.append, sum(extent.length for extent in request.extents))

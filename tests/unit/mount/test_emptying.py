@@ -29,7 +29,7 @@ async def fill(vfs: VFS, directories: int, files: int) -> None:
 async def entries(vfs: VFS, directory: InodeId) -> dict[bytes, tuple[InodeId, int]]:
     """Numbers, and links."""
     opened, cookie = await vfs.opendir(PROGRAM, directory), 2
-    found = {}
+    found: dict[bytes, tuple[InodeId, int]] = {}
     while some := await vfs.readdir(PROGRAM, opened.handle, cookie):
         found |= {entry.name: (entry.attr.ino, entry.attr.nlink) for entry in some}
         cookie += len(some)

@@ -168,7 +168,7 @@ def require_restored(engine: LmdbEngine, wanted: dict[bytes, bytes]) -> None:
     restored = engine.read(records.get_restored)
     assert restored is not None
     assert (restored.until_ns, restored.held_s) == (456, restoring.HOLD_S)
-    assert engine.read(records.last_inode) == 1 + FILES + 1_000_000
+    assert engine.read(records.last_inode) == 1 + FILES + 16_000_000
 
 
 def test_ended_after_each_transaction_it_begins_anew_and_never_opens_half(

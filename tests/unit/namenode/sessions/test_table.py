@@ -322,7 +322,7 @@ def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     asking, nobody = Asking(sessions.locks.check), cast(Any, SimpleNamespace(shared=lambda *_: None))
     writing = Writing(service, asking, sessions, nobody, nobody, nobody, nobody)
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
-    room = cast(Any, SimpleNamespace(check_space=lambda _: None))
+    room = cast(Any, SimpleNamespace(check_space=lambda *_: None))
     deferral = Deferral(engine, room, nobody, lambda: BlockId(1 << 40))
     delegated = Delegated(engine, service, sessions, asking, deferral)
     return Requests(service, sessions, asking, reading, writing, Receipts(root_of(b"")), delegated)

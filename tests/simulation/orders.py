@@ -1,0 +1,190 @@
+"""Three mounts work in one tree, in turns, while the others and an HTTP client look. A turn may end badly.
+
+What the others find then is what the mount's calls have made of the tree up to some point: all of them where it lives
+and is heard, and at least those that it has synced. So no rename is half done, and no file lacks its earlier bytes.
+Where others work on while it is cut off, what it tells late harms nothing of theirs, and doubles or loses nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+from collections import Counter
+from contextlib import suppress
+from typing import Any, Final
+
+from dfslib.errors import DfsError
+from tests.simulation.clients import Broken, HttpFiles, Unknown
+from tests.simulation.cluster import Cluster, Died, Mount, World
+from tests.simulation.tree_programs import TOP, Program, Reader, Tree
+
+_CALLS: Final = 40
+"""Of a turn, at most."""
+_BY_S: Final = 0.5
+"""What happens in a turn does so within this time."""
+_DRIFT_MAX: Final = 0.05
+_LOOKS: Final = 0.4
+"""In so many turns somebody looks while the mount works, and has it give directories back."""
+_ARRIVED_S: Final = 1.5
+"""By then the namenode has done what was on its way, and the lease of a mount that is silent is over."""
+_RESTED_S: Final = 2.1
+"""By then directories that were looked at are given again."""
+_FIRST_OWNER: Final = 1000
+
+
+class _DriftingMount(Mount):
+    """Its leases are longer or shorter than the namenode's."""
+
+    drift = 0.0
+
+    async def _begin(self) -> None:
+        self.process.drift = self.drift
+        await super()._begin()
+
+
+class Orders:
+    """`untold`: in how many turns the others have found less than the mount had done."""
+
+    def __init__(self, world: World, cluster: Cluster, chance: random.Random) -> None:
+        self._world = world
+        self._cluster = cluster
+        self._chance = chance
+        self._mounts = [_DriftingMount(world, number, completes=True) for number in (10, 11, 12)]
+        self._http = HttpFiles(world, 10)
+        self._owners = itertools.count(_FIRST_OWNER)
+        self._tree: Tree = {}
+        self.untold = 0
+
+    async def run(self, turns: int) -> None:
+        """Raises Broken."""
+        await self._http.ask("POST", TOP, "op=mkdir&parents=true")
+        for mount in self._mounts:
+            mount.drift = self._chance.uniform(-_DRIFT_MAX, _DRIFT_MAX)
+            await mount.start()
+        for _ in range(turns):
+            mount = self._chance.choice(self._mounts)
+            turn = self._chance.choice((self._plain, self._interrupted, self._killed, self._cut_off, self._overtaken))
+            self._world.tell(f"the turn of {mount.name}: {turn.__name__[1:]}")
+            await turn(mount, Program(self._world, mount, self._tree, self._owners, self._chance))
+            await asyncio.sleep(self._chance.choice((0, _RESTED_S, _RESTED_S)))
+        for mount in self._mounts:
+            await self._world.run(mount.process, mount.vfs.close())
+            mount.process.end()
+
+    # Turns.
+
+    async def _plain(self, mount: Mount, program: Program) -> None:
+        await (await self._begin(mount, program))
+        await self._find(mount, program, program.done)
+
+    async def _interrupted(self, mount: Mount, program: Program) -> None:
+        """The connection ends, or the namenode does: nothing is lost, and no call fails."""
+        working = await self._begin(mount, program)
+        if self._chance.random() < 0.5:
+            self._world.network.reset(mount.process)
+        else:
+            (namenode := self._chance.choice(self._cluster.namenodes)).kill()
+            namenode.process.end()
+        await working
+        await self._settle(mount)
+        await self._find(mount, program, program.done)
+
+    async def _killed(self, mount: Mount, program: Program) -> None:
+        working = await self._begin(mount, program)
+        mount.kill(silently=self._chance.random() < 0.5, away_s=_ARRIVED_S)
+        with suppress(Died):
+            await working
+        await asyncio.sleep(_ARRIVED_S)
+        await self._find(mount, program, program.synced)
+        await mount.is_there.wait()
+
+    async def _cut_off(self, mount: Mount, program: Program) -> None:
+        """What it has not told is there when it is back."""
+        waiting = await self._fence(mount, program)
+        await asyncio.sleep(self._chance.choice((0, 0, 7)))  # its session may end
+        await self._mend(mount, waiting)
+        await self._find(mount, program, program.done)
+
+    async def _overtaken(self, mount: Mount, program: Program) -> None:
+        """Another mount works on with what the namenode has."""
+        waiting = await self._fence(mount, program)
+        other = self._chance.choice([one for one in self._mounts if one is not mount])
+        second = Program(self._world, other, self._tree, self._owners, self._chance)
+        second.preferred = program.changed[max(0, program.trees.index(self._tree) - 1) :]
+        await second.run(_CALLS)
+        at_stake = program.target
+        await self._mend(mount, waiting)
+        await self._settle(other)
+        self._tree = await self._reader(mount).tree()
+        _check_both(program, second, at_stake, self._tree)
+
+    # Their parts.
+
+    async def _begin(self, mount: Mount, program: Program) -> asyncio.Task[None]:
+        """Return in the midst of its work."""
+        working = asyncio.create_task(program.run(_CALLS))
+        if self._chance.random() < _LOOKS:
+            await asyncio.sleep(self._chance.random() * _BY_S / 2)
+            with suppress(DfsError, KeyError):  # it is gone, or a file by now
+                await self._reader(mount).list(self._chance.choice([(), *program.trees[-1]])[:-1])
+        await asyncio.wait([working], timeout=self._chance.random() * _BY_S)
+        return working
+
+    async def _fence(self, mount: Mount, program: Program) -> list[asyncio.Task[Any]]:
+        """Its program goes on as long as it can, and others go on without it. What waits for it."""
+        working = await self._begin(mount, program)
+        self._world.tell(f"{mount.name} is cut off")
+        self._cluster.cut_off(mount)
+        await asyncio.sleep(_ARRIVED_S)
+        program.is_stopped = True
+        last = program.changed[-1][:-1] if program.changed else ()
+        looking = asyncio.create_task(Reader(self._world, mount).list(last))
+        await self._find(mount, program, program.synced)
+        if looking.done() and looking.exception() is None:
+            raise Broken(f"{mount.name} relies on what others may have changed since it was heard of")
+        return [working, looking]
+
+    async def _mend(self, mount: Mount, calls: list[asyncio.Task[Any]]) -> None:
+        self._world.tell("the network is whole")
+        self._world.network.mend()
+        for outcome in await asyncio.gather(*calls, return_exceptions=True):
+            if isinstance(outcome, BaseException) and not isinstance(outcome, DfsError):  # done or not, then
+                raise outcome
+        await self._settle(mount)
+
+    async def _settle(self, mount: Mount) -> None:
+        """It has told all, or knows that it is lost."""
+        with suppress(DfsError):
+            await self._world.run(mount.process, mount.vfs.syncfs())
+
+    def _reader(self, but: Mount) -> Reader:
+        others: list[Mount | HttpFiles] = [one for one in self._mounts if one is not but]
+        return Reader(self._world, self._chance.choice([*others, self._http]))
+
+    async def _find(self, mount: Mount, program: Program, first: int) -> None:
+        """Somebody else finds one of the program's trees, from this one on."""
+        reader = self._reader(mount)
+        try:
+            self._tree = await reader.tree(set(program.trees[0].values()) & set(program.trees[-1].values()))
+        except (DfsError, Unknown) as error:
+            raise Broken(f"{reader.name} cannot read what it has listed: {error!r}") from error
+        found = [number for number, tree in enumerate(program.trees) if tree == self._tree]
+        self._world.tell(f"{reader.name} finds the tree as it was behind {found}, of {program.done}")
+        if not found or found[-1] < first:
+            differs = sorted(self._tree.items() ^ program.trees[program.done].items(), key=str)
+            raise Broken(f"{reader.name} finds no tree that {mount.name} has made since its change {first}: {differs}")
+        self.untold += found[-1] < program.done
+
+
+def _check_both(late: Program, second: Program, at_stake: str, tree: Tree) -> None:
+    """`at_stake`: the name that a call of the late one was about, which has waited until it was back."""
+    counts = Counter(node.owner for node in tree.values())
+    if doubled := [owner for owner, count in counts.items() if count > 1]:
+        raise Broken(f"these have two names, and were only renamed: {doubled}")
+    known = {node.owner for one in late.trees for node in one.values()}
+    removed = known - {node.owner for one in late.trees[late.done :] for node in one.values()}
+    removed |= {node.owner for path, node in late.trees[late.done].items() if path[-1] == at_stake}
+    for path, node in second.trees[-1].items():
+        if node.owner not in counts and node.owner not in removed and path[-1] != at_stake:
+            raise Broken(f"{node.owner}, last seen as {'/'.join(path)}, is gone, and nobody has removed it")

@@ -1,0 +1,76 @@
+"""syncfs(2), as kernels ask for it that pass it on."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from dfslib.errors import InputOutput
+from dfslib.model import ROOT
+from dfslib.mount import syncing, untold_steps
+from dfslib.mount.fuse_protocol import Op
+from dfslib.mount.fuse_requests import Owners, Request, Requests
+from dfslib.mount.vfs import VFS
+from tests.deadline import DEADLINE_S, until
+from tests.unit.mount.in_process import InProcess
+from tests.unit.mount.test_completing import make, own_directory
+from tests.unit.mount.test_leaves import PROGRAM, counted, with_mounts
+
+
+async def syncfs(vfs: VFS) -> None:
+    await Requests(vfs, Owners()).handle(Request(Op.SYNCFS, 1, ROOT, PROGRAM, memoryview(bytes(8))))
+
+
+async def copy(vfs: VFS, name: bytes) -> None:
+    """A file that is closed, and of which the mount cannot know that it is on disks."""
+    source = await vfs.open(PROGRAM, await make(vfs, ROOT, b"source", b"content"), os.O_RDONLY)
+    _, target = await vfs.create(PROGRAM, ROOT, name, 0o644, os.O_WRONLY | os.O_CREAT)
+    await vfs.copy_range(PROGRAM, source.handle, 0, target.handle, 0, 7)
+    for opened in (source, target):
+        await vfs.release(opened.handle)
+
+
+def test_files_that_are_open_and_those_that_are_closed_come_to_disks(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(namenode: InProcess, one: VFS) -> None:
+        directory = await own_directory(one)
+        await copy(one, b"closed")
+        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        attr, opened = await one.create(PROGRAM, directory, b"open", 0o644, os.O_WRONLY | os.O_CREAT)
+        await one.write(PROGRAM, opened.handle, 0, b"written", append=False)
+        asked = counted(one)
+        await syncfs(one)
+        assert namenode.content(attr.ino) == b"written"
+        await syncfs(one)
+        assert asked["Sync"] == 1
+
+    with_mounts(1, run, completes=True)
+
+
+def test_a_loss_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = await own_directory(one)
+        await syncfs(one)
+        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        await one.mkdir(PROGRAM, directory, b"new", 0o755)
+        await namenode.cut(0)
+        await other.mkdir(PROGRAM, directory, b"new", 0o755)  # the mount is not waited for any longer
+        namenode.doors[0].is_open = True
+        with pytest.raises(InputOutput):
+            await syncfs(one)
+        await syncfs(one)
+
+    with_mounts(2, run, completes=True)
+
+
+def test_not_all_files_are_remembered_until_somebody_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(syncing, "_UNSYNCED_MAX", 16)
+
+    async def run(namenode: InProcess, one: VFS) -> None:
+        asked = counted(one)
+        for number in range(17):
+            await copy(one, b"%d" % number)
+        await until(lambda: len(one._syncing._unsynced) == 16)
+        assert asked["Sync"] == 1
+
+    with_mounts(1, run)
