@@ -49,7 +49,7 @@ def path_of(number: int) -> str:
 
 def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
     """The keys that so many copies of `/seed` add or change, each kind in its order."""
-    root, seed = records.get_attr(txn, ROOT), lookup.find(txn, lookup.Path([b"seed"]))
+    root, seed = records.get_attr(txn, ROOT), lookup.find(txn, lookup.TreePath([b"seed"]))
     chunk = records.get_chunk(txn, seed.ino, 0)
     block, totals = chunk[0].block, records.get_totals(txn)
     record, first = records.used_block(txn, block), records.last_inode(txn) + 1

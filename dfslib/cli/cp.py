@@ -12,7 +12,7 @@ from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import places, remote_is_directory, remote_source_is_directory
 from dfslib.cli.get import download_pairs
-from dfslib.cli.paths import Place, beside_local, either_path, explained, to_change
+from dfslib.cli.paths import SidedPath, beside_local, either_path, explained, to_change
 from dfslib.cli.put import put_data, upload_pairs
 from dfslib.cli.session import Session
 from dfslib.cli.transferring import add_transfer_arguments, counting, transferring
@@ -46,7 +46,7 @@ def _run(args: argparse.Namespace, session: Session) -> None:
             copy_across(session, pairs, options, to_remote=destination.is_remote)
 
 
-def two_sides(session: Session, sources: Sequence[str], destination: str) -> tuple[list[Place], Place]:
+def two_sides(session: Session, sources: Sequence[str], destination: str) -> tuple[list[SidedPath], SidedPath]:
     """The paths of a command that copies between DFS and local disks, or within DFS. Raises SystemExit."""
     *found, place = beside_local([*sources, destination])
     if any(source.is_remote != found[0].is_remote for source in found):
@@ -56,7 +56,7 @@ def two_sides(session: Session, sources: Sequence[str], destination: str) -> tup
 
 
 def pairs_across(
-    session: Session, sources: Sequence[Place], destination: Place, *, recursive: bool
+    session: Session, sources: Sequence[SidedPath], destination: SidedPath, *, recursive: bool
 ) -> list[tuple[str, str]]:
     """Each source with its exact place on the other side. Raises OSError."""
     paths = [source.path for source in sources]

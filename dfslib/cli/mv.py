@@ -11,7 +11,7 @@ from contextlib import suppress
 from dfslib.cli.command import Command
 from dfslib.cli.cp import copy_across, pairs_across, two_sides
 from dfslib.cli.destinations import places, remote_is_directory, remote_source_is_directory
-from dfslib.cli.paths import Place, either_path, explained, to_take_away
+from dfslib.cli.paths import SidedPath, either_path, explained, to_take_away
 from dfslib.cli.session import Session
 from dfslib.cli.transferring import Transfer, add_transfer_arguments, counting, transferring
 
@@ -68,7 +68,9 @@ def _rename(session: Session, transfer: Transfer, source: str, place: str, *, re
         remove_copied(a, b, transfer.options)
 
 
-def _move_across(args: argparse.Namespace, session: Session, sources: Sequence[Place], destination: Place) -> None:
+def _move_across(
+    args: argparse.Namespace, session: Session, sources: Sequence[SidedPath], destination: SidedPath
+) -> None:
     """One source after the other: what has arrived is gone from here also where a later one fails."""
     from dfslib.client.trees.moving import remove_copied  # a move within DFS reads none of this
     from dfslib.client.trees.sides import LocalSide, RemoteSide

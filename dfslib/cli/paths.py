@@ -39,7 +39,7 @@ def either_path(word: str) -> str:
     return word
 
 
-class Place(NamedTuple):
+class SidedPath(NamedTuple):
     """A path with the side that it is on."""
 
     path: str
@@ -49,12 +49,12 @@ class Place(NamedTuple):
         return SCHEME * self.is_remote + self.path
 
 
-def beside_local(words: Sequence[str]) -> list[Place]:
+def beside_local(words: Sequence[str]) -> list[SidedPath]:
     """Paths of a command that also takes local ones. Where one begins with `dfs:` the others are local, else all are of
     DFS."""
     any_marked = any(word.startswith(SCHEME) for word in words)
     return [
-        Place(remote_path(word), True) if word.startswith(SCHEME) or not any_marked else Place(word, False)
+        SidedPath(remote_path(word), True) if word.startswith(SCHEME) or not any_marked else SidedPath(word, False)
         for word in words
     ]
 

@@ -9,7 +9,7 @@ import stat
 from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import nonempty
-from dfslib.cli.paths import SCHEME, Place, beside_local, missing_beside_local
+from dfslib.cli.paths import SCHEME, SidedPath, beside_local, missing_beside_local
 from dfslib.cli.session import Session
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def two_trees(session: Session, first: str, second: str, *, may_be_new: bool) ->
     return a, b
 
 
-def _side(session: Session, place: Place) -> Side:
+def _side(session: Session, place: SidedPath) -> Side:
     from dfslib.client.trees.sides import LocalSide, RemoteSide
 
     return RemoteSide(session.namenode, place.path) if place.is_remote else LocalSide(place.path)

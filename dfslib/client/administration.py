@@ -27,7 +27,7 @@ from dfslib.client.results import (
     upgrade_of_body,
     usage_of_body,
 )
-from dfslib.client.transport import LONG_ANSWER_S, NoAnswer, Repeat, Request, Transport
+from dfslib.client.transport import LONG_ANSWER_S, HttpRequest, NoAnswer, Repeat, Transport
 from dfslib.errors import DfsError
 from dfslib.wire import messages, routes
 
@@ -48,22 +48,22 @@ class Administration:
         """Whether the namenode is able to serve, asked once; raises nothing."""
         for server in self.transport.urls:
             with contextlib.suppress(DfsError, NoAnswer):
-                if self.transport.attempt(Request("GET", routes.HEALTHZ), server).status == 200:
+                if self.transport.attempt(HttpRequest("GET", routes.HEALTHZ), server).status == 200:
                     return True
         return False
 
     def status(self) -> ClusterStatus:
         """The cluster and its datanodes."""
-        return self._cluster(Request("GET", routes.CLUSTER))
+        return self._cluster(HttpRequest("GET", routes.CLUSTER))
 
     def df(self) -> DiskUsage:
         """Capacity and use of the cluster, in bytes."""
-        answer = self.transport.send(Request("GET", routes.CLUSTER_DF))
+        answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_DF))
         return usage_of_body(self.transport.decode(answer, messages.DfBody))
 
     def fsck(self) -> Health:
         """Verify the metadata and count the copies of every block."""
-        answer = self.transport.send(Request("GET", routes.CLUSTER_FSCK, answer_timeout_s=LONG_ANSWER_S))
+        answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_FSCK, answer_timeout_s=LONG_ANSWER_S))
         return health_of_body(self.transport.decode(answer, messages.FsckBody))
 
     def mounts(self) -> list[MountInfo]:
@@ -83,13 +83,13 @@ class Administration:
         taken away. Raises FileNotFoundError for a datanode that is not known.
         """
         target = f"{routes.CLUSTER_DRAIN}?{query(node=node, cancel=cancel)}"
-        return self._cluster(Request("POST", target, filename=node, own_words=True))
+        return self._cluster(HttpRequest("POST", target, filename=node, own_words=True))
 
     def forget(self, node: str) -> None:
         """Strike a datanode that is gone for good. Raises FileNotFoundError, and OSError(EINVAL) where it is there."""
         target = f"{routes.CLUSTER_FORGET}?{query(node=node)}"
         done = frozenset({"ENOENT"})
-        self.transport.send(Request("POST", target, filename=node, own_words=True, done_codes=done))
+        self.transport.send(HttpRequest("POST", target, filename=node, own_words=True, done_codes=done))
 
     def datanodes(self) -> list[MemberInfo]:
         """All datanodes with their keys, those that wait to be let in, and those that are kept out."""
@@ -142,7 +142,7 @@ class Administration:
 
     def release(self) -> ClusterStatus:
         """End the time after a restore in which nothing is deleted from the datanodes."""
-        return self._cluster(Request("POST", routes.CLUSTER_RELEASE, own_words=True))
+        return self._cluster(HttpRequest("POST", routes.CLUSTER_RELEASE, own_words=True))
 
     def backup(self, file: LocalFile, *, force: bool = False, progress: Progress | None = None) -> BackupInfo:
         """Store all of the metadata, of one moment, as a file that `restore` takes: names, attributes, where the blocks
@@ -187,7 +187,7 @@ class Administration:
             )
         text = query(**{"from": source})
         target = f"{routes.CLUSTER_RESTORE}?{text}" if text else routes.CLUSTER_RESTORE
-        request = Request(
+        request = HttpRequest(
             "POST", target, repeat=Repeat.UNCHANGED, own_words=True, answer_timeout_s=LONG_ANSWER_S, filename=source
         )
         return self._cluster(request)
@@ -199,11 +199,11 @@ class Administration:
         half of them have not shown within the timeout that it is. Raises OSError(EINVAL) where there is none.
         """
         target = f"{routes.CLUSTER_OPEN}?force=true" if force else routes.CLUSTER_OPEN
-        return self._cluster(Request("POST", target, own_words=True))
+        return self._cluster(HttpRequest("POST", target, own_words=True))
 
     def upgrade_status(self) -> UpgradeStatus:
         """Which level the cluster has, what its datanodes and mounts are able to do, and who keeps it from rising."""
-        return self._upgrade(Request("GET", routes.CLUSTER_UPGRADE))
+        return self._upgrade(HttpRequest("GET", routes.CLUSTER_UPGRADE))
 
     def finalize_upgrade(self) -> UpgradeStatus:
         """Raise the cluster's level to the newest one that its namenode knows: the version before cannot be used again.
@@ -211,7 +211,7 @@ class Administration:
         Does nothing where it has that level. Raises OSError(EINVAL), and changes nothing, where a datanode or a mount
         is of a version before, or is away; the message names them.
         """
-        return self._upgrade(Request("POST", routes.CLUSTER_UPGRADE, own_words=True))
+        return self._upgrade(HttpRequest("POST", routes.CLUSTER_UPGRADE, own_words=True))
 
     def tokens(self) -> list[TokenInfo]:
         """The tokens of the cluster's clients, without what they open."""
@@ -241,7 +241,7 @@ class Administration:
             raise ValueError("a token is revoked by its id, or all of a path are")
         return tokens.revoke(self.transport, token_id, path)
 
-    def _upgrade(self, request: Request) -> UpgradeStatus:
+    def _upgrade(self, request: HttpRequest) -> UpgradeStatus:
         try:
             answer = self.transport.send(request)
         except FileNotFoundError as error:  # by the address itself: nothing is named in it that could be missing
@@ -249,5 +249,5 @@ class Administration:
             raise OSError(errno.EOPNOTSUPP, text) from error
         return upgrade_of_body(self.transport.decode(answer, messages.UpgradeBody))
 
-    def _cluster(self, request: Request) -> ClusterStatus:
+    def _cluster(self, request: HttpRequest) -> ClusterStatus:
         return status_of_body(self.transport.decode(self.transport.send(request), messages.ClusterBody))

@@ -25,10 +25,10 @@ from dfslib.client.part_files import naming, new_part
 from dfslib.client.results import BackupInfo, backup_of_body
 from dfslib.client.transport import (
     LONG_ANSWER_S,
-    Answer,
+    HttpAnswer,
+    HttpRequest,
     NoAnswer,
     Repeat,
-    Request,
     Transport,
     WrongServer,
     error_of,
@@ -82,12 +82,14 @@ def _pass_on(transport: Transport, sink: BinaryIO, progress: Progress | None) ->
     return found
 
 
-def send(transport: Transport, target: str, source: LocalFile, repeat: Repeat) -> Answer:
+def send(transport: Transport, target: str, source: LocalFile, repeat: Repeat) -> HttpAnswer:
     """Send a backup to the namenode, which says what it thinks of it. Raises OSError."""
     with contextlib.ExitStack() as stack:
         if isinstance(source, (str, os.PathLike)):
             source = stack.enter_context(open(source, "rb"))  # noqa: PTH123
-        request = Request("POST", target, Body(source), repeat=repeat, own_words=True, answer_timeout_s=LONG_ANSWER_S)
+        request = HttpRequest(
+            "POST", target, Body(source), repeat=repeat, own_words=True, answer_timeout_s=LONG_ANSWER_S
+        )
         try:
             return transport.send(request)
         except OSError as error:

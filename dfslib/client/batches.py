@@ -11,7 +11,7 @@ from urllib.parse import urljoin
 
 from dfslib.client import remote_paths
 from dfslib.client.bodies import Body
-from dfslib.client.content import Content
+from dfslib.client.content import RemoteContent
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.transport import NoAnswer, Transport, error_of, failure_of, os_error, read_all
 from dfslib.errors import DfsError, Exported
@@ -38,7 +38,7 @@ def read_many(transport: Transport, paths: Iterable[RemotePath]) -> Iterator[tup
                     raise failure.as_os_error() from failure
             except Exported:  # each of them has its own place then
                 while some:
-                    data = b"".join(Content(transport, some[0]).pieces())
+                    data = b"".join(RemoteContent(transport, some[0]).pieces())
                     yield some.pop(0), data
             except DfsError as refusal:
                 if not refusal.retryable or not retries.pause(refusal.message):

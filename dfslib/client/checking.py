@@ -15,7 +15,7 @@ import urllib3.exceptions
 
 from dfslib.client.operations import Operations
 from dfslib.client.results import FileInfo
-from dfslib.client.transport import NoAnswer, Request, error_of, failure_of, read_all
+from dfslib.client.transport import HttpRequest, NoAnswer, error_of, failure_of, read_all
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, InodeId, format_block
 from dfslib.wire import messages, routes
@@ -72,7 +72,7 @@ class Checker:
         )
 
     def _copies(self, path: str, info: FileInfo) -> messages.CopiesBody:
-        answer = self._transport.send(Request("GET", routes.copies(InodeId(info.ino)), filename=path))
+        answer = self._transport.send(HttpRequest("GET", routes.copies(InodeId(info.ino)), filename=path))
         return self._transport.decode(answer, messages.CopiesBody)
 
     def _block(self, block: BlockId, urls: Sequence[str], shown: str) -> _Block:

@@ -42,7 +42,7 @@ class ContentChanged(OSError):
         super().__init__(errno.ESTALE, "the content changed while it was read", filename)
 
 
-class Content:
+class RemoteContent:
     """One file's content at one time. `etag` and `size` (bytes) are known from the first piece on.
 
     `etag`, where given, is the content that is meant: other content raises ContentChanged.

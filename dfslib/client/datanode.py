@@ -10,7 +10,7 @@ from typing import Self
 
 from dfslib.client.bodies import Body, Data
 from dfslib.client.retrying import Timing
-from dfslib.client.transport import NoAnswer, Repeat, Request, Transport
+from dfslib.client.transport import HttpRequest, NoAnswer, Repeat, Transport
 from dfslib.errors import DfsError
 from dfslib.model import BlockId
 from dfslib.security.key_file import NAME, decode_keys
@@ -65,7 +65,7 @@ class HttpDataNode:
     def ping_alive(self) -> bool:
         """Whether the datanode is able to serve, asked once; raises nothing."""
         try:
-            return self._transport.attempt(Request("GET", routes.HEALTHZ)).status == 200
+            return self._transport.attempt(HttpRequest("GET", routes.HEALTHZ)).status == 200
         except (DfsError, NoAnswer):
             return False
 
@@ -80,7 +80,7 @@ class HttpDataNode:
     def block_size(self, block: BlockId) -> int:
         """Bytes in a block. Raises FileNotFoundError."""
         answer = self._transport.send(
-            Request("HEAD", routes.block(block), headers=self._shown(), filename=routes.block(block))
+            HttpRequest("HEAD", routes.block(block), headers=self._shown(), filename=routes.block(block))
         )
         return int(answer.headers.get("Content-Length", "0"))
 
@@ -97,7 +97,7 @@ class HttpDataNode:
         if offset or length is not None:
             headers["Range"] = f"bytes={offset}-{'' if length is None else offset + length - 1}"
         return self._transport.send(
-            Request("GET", routes.block(block), headers=headers, filename=routes.block(block))
+            HttpRequest("GET", routes.block(block), headers=headers, filename=routes.block(block))
         ).data
 
     def write_block(self, block: BlockId, data: Data, crc32c: int | None = None) -> int:
@@ -107,16 +107,16 @@ class HttpDataNode:
         """
         headers = self._shown() | ({} if crc32c is None else {routes.HEADER_CRC32C: f"{crc32c:08x}"})
         target = routes.block(block)
-        answer = self._transport.send(Request("PUT", target, Body(data), headers, filename=target))
+        answer = self._transport.send(HttpRequest("PUT", target, Body(data), headers, filename=target))
         return messages.decode(answer.data, messages.BlockBody).size
 
     def delete_block(self, block: BlockId) -> None:
         """Remove a block. Raises FileNotFoundError."""
         target = routes.block(block)
         self._transport.send(
-            Request("DELETE", target, headers=self._shown(), filename=target, done_codes=frozenset({"ENOENT"}))
+            HttpRequest("DELETE", target, headers=self._shown(), filename=target, done_codes=frozenset({"ENOENT"}))
         )
 
     def metrics(self) -> str:
         """The datanode's metrics, as Prometheus reads them."""
-        return self._transport.send(Request("GET", routes.METRICS, repeat=Repeat.ALWAYS)).data.decode()
+        return self._transport.send(HttpRequest("GET", routes.METRICS, repeat=Repeat.ALWAYS)).data.decode()

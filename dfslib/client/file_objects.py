@@ -20,7 +20,7 @@ from typing import IO, Any, Final, cast
 
 from dfslib.client import remote_paths
 from dfslib.client.bodies import Body
-from dfslib.client.content import PIECE_BYTES, Content
+from dfslib.client.content import PIECE_BYTES, RemoteContent
 from dfslib.client.operations import Operations, WriteOptions
 from dfslib.client.remote_paths import RemotePath
 
@@ -68,7 +68,7 @@ class RemoteReader(io.RawIOBase):
         super().__init__()
         self.name = os.fspath(path)
         self.mode = "rb"
-        self._content = Content(operations.transport, path)
+        self._content = RemoteContent(operations.transport, path)
         self._content.locate()
         self._position = 0
         self._pieces: Iterator[bytes] | None = None
@@ -306,7 +306,7 @@ class RemoteUpdater(RemoteWriter):
     def _fetch(self) -> None:
         if self._kind in ("w", "x"):
             return
-        content = Content(self._operations.transport, self._path)
+        content = RemoteContent(self._operations.transport, self._path)
         with self._collecting() as spool:
             try:
                 for piece in content.pieces():

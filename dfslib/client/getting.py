@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from dfslib.client import remote_paths, special_files
-from dfslib.client.content import Content, ContentChanged
+from dfslib.client.content import ContentChanged, RemoteContent
 from dfslib.client.entry import Entry
 from dfslib.client.operations import Operations
 from dfslib.client.parallel import Tally, run_all
@@ -202,7 +202,7 @@ class Downloader:
             self._tally.add(done, filename)
             try:
                 if info.size > done:
-                    for piece in Content(self._operations.transport, item.remote, info.etag).pieces(done):
+                    for piece in RemoteContent(self._operations.transport, item.remote, info.etag).pieces(done):
                         part.write(piece)
                         done += len(piece)
                         self._tally.add(len(piece), filename)
@@ -219,7 +219,7 @@ class Downloader:
 
     def _write_into(self, item: _File) -> None:
         with special_files.open_special(item.local, "wb") as sink:
-            for piece in Content(self._operations.transport, item.remote, item.info.etag).pieces():
+            for piece in RemoteContent(self._operations.transport, item.remote, item.info.etag).pieces():
                 view = memoryview(piece)
                 while view:
                     try:

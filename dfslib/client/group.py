@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from dfslib.client.operations import query
 from dfslib.client.results import NamenodeInfo, namenodes_of_body
-from dfslib.client.transport import Request, Transport
+from dfslib.client.transport import HttpRequest, Transport
 from dfslib.wire import routes
 from dfslib.wire.group import GroupBody
 
 
 def namenodes(transport: Transport) -> list[NamenodeInfo]:
     """See `Administration.namenodes`."""
-    answer = transport.send(Request("GET", routes.CLUSTER_NAMENODES, own_words=True))
+    answer = transport.send(HttpRequest("GET", routes.CLUSTER_NAMENODES, own_words=True))
     return list(namenodes_of_body(transport.decode(answer, GroupBody)))
 
 
@@ -35,5 +35,5 @@ def _change(
 ) -> list[NamenodeInfo]:
     """Each may be asked twice. Who has led before does not know how it stands behind it: so that is asked anew."""
     target = f"{path}?{query(namenode=namenode)}"
-    transport.send(Request("POST", target, filename=namenode, own_words=True, done_codes=done_codes))
+    transport.send(HttpRequest("POST", target, filename=namenode, own_words=True, done_codes=done_codes))
     return namenodes(transport)

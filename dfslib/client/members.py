@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfslib.client.operations import query
 from dfslib.client.results import Result
-from dfslib.client.transport import Request, Transport
+from dfslib.client.transport import HttpRequest, Transport
 from dfslib.wire import routes
 from dfslib.wire.members import MembersBody
 
@@ -27,22 +27,22 @@ class MemberInfo(Result, frozen=True):
 
 def members(transport: Transport) -> list[MemberInfo]:
     """See `Administration.datanodes`."""
-    return _ask(transport, Request("GET", routes.CLUSTER_NODES, own_words=True))
+    return _ask(transport, HttpRequest("GET", routes.CLUSTER_NODES, own_words=True))
 
 
 def approve(transport: Transport, node: str) -> list[MemberInfo]:
     """See `Administration.approve`."""
     target = f"{routes.CLUSTER_APPROVE}?{query(node=node)}"
-    return _ask(transport, Request("POST", target, filename=node, own_words=True))
+    return _ask(transport, HttpRequest("POST", target, filename=node, own_words=True))
 
 
 def revoke(transport: Transport, node: str, *, force: bool) -> list[MemberInfo]:
     """See `Administration.revoke`."""
     target = f"{routes.CLUSTER_REVOKE}?{query(node=node, force=force)}"
-    return _ask(transport, Request("POST", target, filename=node, own_words=True))
+    return _ask(transport, HttpRequest("POST", target, filename=node, own_words=True))
 
 
-def _ask(transport: Transport, request: Request) -> list[MemberInfo]:
+def _ask(transport: Transport, request: HttpRequest) -> list[MemberInfo]:
     body = transport.decode(transport.send(request), MembersBody)
     return [
         MemberInfo(one.id, one.url, one.state, one.root, one.since, one.blocks, one.used, one.asks)

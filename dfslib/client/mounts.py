@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfslib.client.older_namenodes import explained
 from dfslib.client.results import Result, fields_of
-from dfslib.client.transport import Request, Transport, WrongServer
+from dfslib.client.transport import HttpRequest, Transport, WrongServer
 from dfslib.errors import NoSuchAddress, NotFound
 from dfslib.wire import routes
 from dfslib.wire.mounts import MountsBody
@@ -33,7 +33,7 @@ class MountInfo(Result, frozen=True):
 def mounts(transport: Transport) -> list[MountInfo]:
     """See `Administration.mounts`."""
     try:
-        answer = transport.send(Request("GET", routes.CLUSTER_MOUNTS))
+        answer = transport.send(HttpRequest("GET", routes.CLUSTER_MOUNTS))
     except OSError as error:
         if isinstance(error.__cause__, (NoSuchAddress, NotFound, WrongServer)):
             raise explained(transport, error, "a list of mounts") from error.__cause__

@@ -17,7 +17,7 @@ from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 from dfslib.client import file_objects, remote_paths, walking
 from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
-from dfslib.client.content import Content, ContentChanged, Sink
+from dfslib.client.content import ContentChanged, RemoteContent, Sink
 from dfslib.client.copying import copy_file, copy_tree
 from dfslib.client.entry import Entry, local_path
 from dfslib.client.getting import Downloader
@@ -324,7 +324,7 @@ class HttpNameNode(Administration):
             info = self._operations.attributes(path)
             etag = info.etag
             start, end, _ = slice(start, end).indices(info.size)
-        content = Content(self._operations.transport, path, etag)
+        content = RemoteContent(self._operations.transport, path, etag)
         if end is not None and end <= start:
             content.locate()
             return iter(())

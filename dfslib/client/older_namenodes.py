@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 
-from dfslib.client.transport import NoAnswer, Request, Transport
+from dfslib.client.transport import HttpRequest, NoAnswer, Transport
 from dfslib.errors import DfsError
 from dfslib.wire import routes
 
@@ -12,7 +12,7 @@ from dfslib.wire import routes
 def explained(transport: Transport, error: OSError, lacking: str) -> OSError:
     """That a version without `lacking` answers, or `error` where none does."""
     try:
-        transport.attempt(Request("GET", routes.CLUSTER))
+        transport.attempt(HttpRequest("GET", routes.CLUSTER))
     except (NoAnswer, DfsError):
         return error
     text = f"the namenode at {transport.url} is of a version without {lacking}: update it first"

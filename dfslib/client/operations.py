@@ -22,9 +22,9 @@ from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo, info_of_attr, info_of_body
 from dfslib.client.transport import (
     CHANGE_ANSWER_S,
-    Answer,
+    HttpAnswer,
+    HttpRequest,
     Repeat,
-    Request,
     Transport,
     os_error,
 )
@@ -140,7 +140,7 @@ class Operations:
     def attributes(self, path: RemotePath, *, follow: bool = True) -> FileInfo:
         """Attributes of a file; of a final symbolic link itself where `follow` is false."""
         target = remote_paths.target(path, "" if follow else "follow=false")
-        answer = self._send(Request("HEAD", target, filename=os.fspath(path)))
+        answer = self._send(HttpRequest("HEAD", target, filename=os.fspath(path)))
         try:
             return info_of_attr(attr_of_headers(answer.headers))
         except DfsError as error:
@@ -153,7 +153,7 @@ class Operations:
         after = _before(os.fsencode(begin))
         while True:
             parameters = f"limit={PAGE_ENTRIES}" + ("" if after is None else f"&after={encode_name(after)}")
-            answer = self._send(Request("GET", remote_paths.target(path, parameters), filename=os.fspath(path)))
+            answer = self._send(HttpRequest("GET", remote_paths.target(path, parameters), filename=os.fspath(path)))
             if answer.status in (301, 302, 303, 307, 308):
                 raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), os.fspath(path))
             listing = self.transport.decode(answer, messages.ListingBody)
@@ -166,7 +166,7 @@ class Operations:
             after = os.fsencode(entry.name)
 
     def extended_attributes(self, path: RemotePath) -> dict[str, bytes]:
-        answer = self._send(Request("GET", remote_paths.target(path, "op=xattrs"), filename=os.fspath(path)))
+        answer = self._send(HttpRequest("GET", remote_paths.target(path, "op=xattrs"), filename=os.fspath(path)))
         body = self.transport.decode(answer, messages.XattrsBody)
         return {os.fsdecode(decode_component(name)): base64.b64decode(value) for name, value in body.xattrs.items()}
 
@@ -175,7 +175,7 @@ class Operations:
     def write(self, path: RemotePath, body: Body, options: WriteOptions) -> FileInfo:
         """Make `body` the content of a file, atomically: on any error the old content stays, or nothing."""
         return self._change(
-            Request(
+            HttpRequest(
                 "PUT",
                 remote_paths.target(path, options.query()),
                 body=body,
@@ -189,7 +189,7 @@ class Operations:
     def append(self, path: RemotePath, body: Body) -> FileInfo:
         """Add `body` to the end of a file, atomically."""
         return self._change(
-            Request(
+            HttpRequest(
                 "POST",
                 remote_paths.target(path, "op=append"),
                 body=body,
@@ -205,7 +205,7 @@ class Operations:
         """Remove a file, a link or a directory; one that is not empty only where `recursive`. `if_match`: only a file
         of this ETag, else FileExistsError."""
         self._send(
-            Request(
+            HttpRequest(
                 "DELETE",
                 remote_paths.target(path, query(recursive=recursive)),
                 headers={"If-Match": if_match} if if_match else {},
@@ -219,7 +219,7 @@ class Operations:
         error. True where it is new."""
         text = query(op="mkdir", parents=parents, mode=None if mode is None else format_mode(mode))
         answer = self._send(
-            Request(
+            HttpRequest(
                 "POST",
                 remote_paths.target(path, text),
                 repeat=Repeat.ONCE,
@@ -244,7 +244,7 @@ class Operations:
         """Make `path` a symbolic link to `target`."""
         text = query(op="symlink", to=remote_paths.to_bytes(target))
         return self._change(
-            Request(
+            HttpRequest(
                 "POST",
                 remote_paths.target(path, text),
                 repeat=Repeat.ONCE,
@@ -256,7 +256,7 @@ class Operations:
     def _two_paths(self, source: RemotePath, destination: RemotePath, text: str) -> FileInfo:
         to = encode_path(remote_paths.absolute(destination))
         return self._change(
-            Request(
+            HttpRequest(
                 "POST",
                 remote_paths.target(source, f"{text}&to={to}"),
                 repeat=Repeat.ONCE,
@@ -294,7 +294,7 @@ class Operations:
         self, path: RemotePath, name: str, value: bytes, *, create: bool = False, replace: bool = False
     ) -> None:
         self._send(
-            Request(
+            HttpRequest(
                 "POST",
                 remote_paths.target(path, query(op="setxattr", name=os.fsencode(name), create=create, replace=replace)),
                 body=Body(value),
@@ -305,7 +305,7 @@ class Operations:
 
     def remove_extended_attribute(self, path: RemotePath, name: str) -> None:
         self._send(
-            Request(
+            HttpRequest(
                 "POST",
                 remote_paths.target(path, query(op="removexattr", name=os.fsencode(name))),
                 repeat=Repeat.ONCE,
@@ -313,12 +313,12 @@ class Operations:
             )
         )
 
-    def _send(self, request: Request) -> Answer:
+    def _send(self, request: HttpRequest) -> HttpAnswer:
         return self.transport.send(request)
 
     def _change_path(self, path: RemotePath, text: str) -> FileInfo:
         target = remote_paths.target(path, text)
-        return self._change(Request("POST", target, repeat=Repeat.ONCE, filename=os.fspath(path)))
+        return self._change(HttpRequest("POST", target, repeat=Repeat.ONCE, filename=os.fspath(path)))
 
-    def _change(self, request: Request) -> FileInfo:
+    def _change(self, request: HttpRequest) -> FileInfo:
         return info_of_body(self.transport.decode(self._send(request), messages.AttrBody))

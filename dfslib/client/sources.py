@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
 from dfslib.client.connections import Response
-from dfslib.client.transport import NoAnswer, Request, Transport, WrongServer, error_of, os_error, read_all
+from dfslib.client.transport import HttpRequest, NoAnswer, Transport, WrongServer, error_of, os_error, read_all
 from dfslib.errors import DfsError
 from dfslib.wire import messages, routes
 from dfslib.wire.servers import UNREACHED
@@ -129,7 +129,7 @@ class Sources:
         if _is_of_exporter(url):
             return url  # no other machine has it
         try:
-            answer = self._transport.attempt(Request("GET", routes.CLUSTER))
+            answer = self._transport.attempt(HttpRequest("GET", routes.CLUSTER))
             nodes = messages.decode(answer.data, messages.ClusterBody).nodes
         except (NoAnswer, DfsError):
             return url  # no more than advice was asked for

@@ -9,7 +9,7 @@ from dfslib.client import remote_paths
 from dfslib.client.operations import query
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import Result, fields_of
-from dfslib.client.transport import Answer, Repeat, Request, Transport
+from dfslib.client.transport import HttpAnswer, HttpRequest, Repeat, Transport
 from dfslib.wire import routes
 from dfslib.wire.tokens import NewTokenBody, TokensBody
 
@@ -49,13 +49,13 @@ def create(
         groups=",".join(map(str, groups)) or None,
     )  # fmt: skip
     # The namenode does not know it by an id, and says it once: sent again, it would make another one.
-    request = Request("POST", f"{routes.TOKENS}?{text}", repeat=Repeat.UNCHANGED, own_words=True)
+    request = HttpRequest("POST", f"{routes.TOKENS}?{text}", repeat=Repeat.UNCHANGED, own_words=True)
     return NewToken(**fields_of(transport.decode(transport.send(request), NewTokenBody), NewToken))
 
 
 def existing(transport: Transport) -> list[TokenInfo]:
     """See `Administration.tokens`."""
-    return _listed(transport, transport.send(Request("GET", routes.TOKENS, own_words=True)))
+    return _listed(transport, transport.send(HttpRequest("GET", routes.TOKENS, own_words=True)))
 
 
 def revoke(transport: Transport, token_id: str | None, path: RemotePath | None) -> list[TokenInfo]:
@@ -63,11 +63,11 @@ def revoke(transport: Transport, token_id: str | None, path: RemotePath | None) 
     text = query(id=token_id, path=None if path is None else remote_paths.absolute(path))
     filename = token_id if path is None else os.fspath(path)
     done = frozenset({"ENOENT"})
-    request = Request("DELETE", f"{routes.TOKENS}?{text}", filename=filename, own_words=True, done_codes=done)
+    request = HttpRequest("DELETE", f"{routes.TOKENS}?{text}", filename=filename, own_words=True, done_codes=done)
     answer = transport.send(request)
     return _listed(transport, answer) if answer.data else existing(transport)  # else it was done, and the answer lost
 
 
-def _listed(transport: Transport, answer: Answer) -> list[TokenInfo]:
+def _listed(transport: Transport, answer: HttpAnswer) -> list[TokenInfo]:
     body = transport.decode(answer, TokensBody)
     return [TokenInfo(**fields_of(one, TokenInfo)) for one in body.tokens]

@@ -68,7 +68,7 @@ class Repeat(enum.Enum):
     """Only where the failure guarantees that nothing has changed."""
 
 
-class Request(msgspec.Struct, frozen=True):
+class HttpRequest(msgspec.Struct, frozen=True):
     """One request. `filename`s are what errors name; with `own_words` they say what the server said. An answer
     whose code is in `done_codes`, after an answer that was lost, means that the lost one had been a success."""
 
@@ -84,7 +84,7 @@ class Request(msgspec.Struct, frozen=True):
     answer_timeout_s: float | None = None
 
 
-class Answer(msgspec.Struct, frozen=True):
+class HttpAnswer(msgspec.Struct, frozen=True):
     """A whole answer with a status below 400."""
 
     status: int
@@ -180,7 +180,7 @@ class WrongServer(NoAnswer):
 class _Lost:
     """The answers to one request that did not come, and what they allow."""
 
-    def __init__(self, request: Request, clock: Callable[[], float], answer_timeout_s: float) -> None:
+    def __init__(self, request: HttpRequest, clock: Callable[[], float], answer_timeout_s: float) -> None:
         self._repeat = request.repeat
         self._clock = clock
         self._answer_timeout_s = answer_timeout_s
@@ -257,7 +257,7 @@ class Transport:
     def retries(self) -> Retries:
         return Retries(self.timeout_s, self._timing)
 
-    def send(self, request: Request) -> Answer:
+    def send(self, request: HttpRequest) -> HttpAnswer:
         """The answer to `request`, repeated as it allows.
 
         Raises the OSError that the answer stands for, ConnectionError where there is none in time, and
@@ -282,7 +282,7 @@ class Transport:
                 reason, error = str(failure), failure.as_os_error()
             except DfsError as refusal:
                 if lost.any and refusal.code in request.done_codes:
-                    return Answer(204, {}, b"")
+                    return HttpAnswer(204, {}, b"")
                 again = refusal.retryable
                 reason = f"{server}: {refusal.message}"
                 error = os_error(refusal, request.filename, request.filename2, own_words=request.own_words)
@@ -299,21 +299,21 @@ class Transport:
                 finally:
                     del error  # it refers to this frame, and so, else, to itself: kept with all of its callers
 
-    def decode(self, answer: Answer, kind: type[T]) -> T:
+    def decode(self, answer: HttpAnswer, kind: type[T]) -> T:
         """The message in an answer. Raises OSError(EIO) where it is none: something else answers there."""
         try:
             return messages.decode(answer.data, kind)
         except DfsError as error:
             raise OSError(errno.EIO, f"{self.url} did not answer as a namenode does: {error}") from error
 
-    def attempt(self, request: Request, server: str | None = None) -> Answer:
+    def attempt(self, request: HttpRequest, server: str | None = None) -> HttpAnswer:
         """Send once, to one of the servers. Raises NoAnswer, or the DfsError in the answer."""
         url = (server or self.url)[:-1] + request.target
         response = self.ask(request.method, url, request.headers, request.body, request.answer_timeout_s)
         data = read_all(response, url)
         if response.status_code >= 400:
             raise error_of(response, data, url)
-        return Answer(response.status_code, response.headers, data)
+        return HttpAnswer(response.status_code, response.headers, data)
 
     def ask(
         self,

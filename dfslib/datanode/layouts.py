@@ -22,7 +22,7 @@ _EXTENTS_MAX: Final = 500_000
 
 
 @dataclass(frozen=True)
-class Piece:
+class BodyPiece:
     """The bytes [start, end) of a block. Where there is no block: `text`, or without it `end - start` zeros."""
 
     block: BlockId | None
@@ -34,7 +34,7 @@ class Piece:
         return self.end - self.start
 
 
-class Layout:
+class VersionLayout:
     """One version of one file."""
 
     def __init__(self, body: LayoutBody) -> None:
@@ -47,23 +47,23 @@ class Layout:
                 raise InputOutput(f"the namenode's layout of inode {body.ino} makes no sense at {extent}")
             end = extent.end
 
-    def pieces(self, start: int, end: int) -> list[Piece]:
+    def pieces(self, start: int, end: int) -> list[BodyPiece]:
         """What makes up the bytes [start, end), in order; gaps and all past the last extent are zeros."""
-        found: list[Piece] = []
+        found: list[BodyPiece] = []
         position = start
         for index in range(bisect.bisect_right(self._ends, start), len(self._ends)):
             extent = self.body.extents[index]
             if extent.offset >= end:
                 break
             if extent.offset > position:
-                found.append(Piece(None, 0, extent.offset - position))
+                found.append(BodyPiece(None, 0, extent.offset - position))
                 position = extent.offset
             stop = min(end, extent.end)
             shift = extent.block_offset - extent.offset
-            found.append(Piece(extent.block, position + shift, stop + shift))
+            found.append(BodyPiece(extent.block, position + shift, stop + shift))
             position = stop
         if position < end:
-            found.append(Piece(None, 0, end - position))
+            found.append(BodyPiece(None, 0, end - position))
         return found
 
 
@@ -72,11 +72,11 @@ class Layouts:
 
     def __init__(self, namenode: NamenodeClient, extents_max: int = _EXTENTS_MAX) -> None:
         self._namenode = namenode
-        self._kept: OrderedDict[tuple[int, int], Layout] = OrderedDict()
+        self._kept: OrderedDict[tuple[int, int], VersionLayout] = OrderedDict()
         self._extents_max = extents_max
         self._extents = 0
 
-    async def get(self, ino: InodeId, version: int, path: bytes = b"") -> Layout:
+    async def get(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
         """The layout of this version, or of the current one where the file has been replaced since.
 
         Raises NotFound where the file is gone, Unavailable where the namenode does not answer, and Stale where the
@@ -86,7 +86,7 @@ class Layouts:
         if layout is not None:
             self._kept.move_to_end((ino, version))
             return layout
-        layout = Layout(await self._namenode.layout(ino, version, path))
+        layout = VersionLayout(await self._namenode.layout(ino, version, path))
         if layout.body.version == version:
             self._keep((ino, version), layout)
         return layout
@@ -94,14 +94,14 @@ class Layouts:
     def learn(self, bodies: Iterable[LayoutBody]) -> None:
         """Remember what the namenode has told of many files. Raises InputOutput."""
         for body in bodies:
-            self._keep((InodeId(body.ino), body.version), Layout(body))
+            self._keep((InodeId(body.ino), body.version), VersionLayout(body))
 
-    async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> Layout:
+    async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
         """As `get`, without believing what is remembered."""
         self._drop((ino, version))
         return await self.get(ino, version, path)
 
-    def _keep(self, key: tuple[int, int], layout: Layout) -> None:
+    def _keep(self, key: tuple[int, int], layout: VersionLayout) -> None:
         self._drop(key)
         self._kept[key] = layout
         self._extents += _weight(layout)
@@ -114,6 +114,6 @@ class Layouts:
             self._extents -= _weight(layout)
 
 
-def _weight(layout: Layout) -> int:
+def _weight(layout: VersionLayout) -> int:
     """In extents; an entry without any costs memory too."""
     return len(layout.body.extents) + 4

@@ -24,8 +24,7 @@ from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.pacing import Pace
 from dfslib.datanode.registration import Registration
 from dfslib.datanode.replication import Replication
-from dfslib.datanode.scrub import Scrubber
-from dfslib.datanode.scrub import Volume as ScrubbedVolume
+from dfslib.datanode.scrub import Scrubbed, Scrubber
 from dfslib.datanode.services import Services
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.key_ring import KeyRing
@@ -237,7 +236,7 @@ class DataNode:
             )
             stack.callback(self._forget_registration)
             scrubber = Scrubber(
-                ScrubbedVolume(store, metadata, volume.root / "scrub.json"),
+                Scrubbed(store, metadata, volume.root / "scrub.json"),
                 settings.scrub_every_s,
                 metrics,
                 CLOCK,

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from dfslib.datanode.pacing import Pace
 from dfslib.datanode.store.block_store import BlockStore
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.volume_sync import VolumeSync
 from dfslib.errors import ChecksumMismatch, DfsError, NotFound
 from dfslib.model import BlockId, format_block
@@ -139,7 +139,7 @@ class Replication:
             await self._receive(new, urls, described.size)
 
     async def _receive(self, new: NewBlock, urls: Sequence[str], block_bytes: int) -> None:
-        writer = await self._in_thread(BlockWriter, self._store, new, block_bytes)
+        writer = await self._in_thread(IncomingBlock, self._store, new, block_bytes)
         try:
             gathered: list[bytes] = []
             size = 0

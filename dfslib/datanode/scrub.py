@@ -46,7 +46,7 @@ _SAVE_EVERY_S: Final = 60.0
 _RETRY_S: Final = 60.0
 
 
-class Place(msgspec.Struct, frozen=True):
+class ScrubCursor(msgspec.Struct, frozen=True):
     """How far the present pass has come: all of the directories before `directory`, and the blocks up to `after`
     in that one. Times in seconds since the epoch; `finished_s` is the last whole pass's end, or 0. `resting`: the
     pass that was begun has ended."""
@@ -59,7 +59,7 @@ class Place(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True)
-class Volume:
+class Scrubbed:
     """What is scrubbed, and where the place is kept."""
 
     store: BlockStore
@@ -76,7 +76,7 @@ class Scrubber:
 
     def __init__(
         self,
-        volume: Volume,
+        volume: Scrubbed,
         every_s: float,
         metrics: Metrics,
         clock: Clock,
@@ -116,7 +116,7 @@ class Scrubber:
                 if self._place.resting:
                     # The clock may have been set back since: then the wait is a period, and no longer.
                     self._pause(min(self._every_s, self._place.started_s + self._every_s - self._now()))
-                    self._place = Place(self._now(), self._place.finished_s)
+                    self._place = ScrubCursor(self._now(), self._place.finished_s)
                 try:
                     self.run_once()
                 except _Stopped:
@@ -137,7 +137,7 @@ class Scrubber:
             self._advance(self._place.directory + 1, -1)
         for file in self._metadata.all():
             self._check_metadata(file.name)
-        self._place = Place(self._place.started_s, self._now(), resting=True)
+        self._place = ScrubCursor(self._place.started_s, self._now(), resting=True)
         self._save()
         self._metrics.scrub_finished.set(self._place.finished_s)
         usage = self._store.usage()
@@ -208,12 +208,12 @@ class Scrubber:
         except OSError as error:  # a full disk: the place is only a convenience
             log.warning(event("the scrubber's place cannot be kept", path=self._path, reason=error))
 
-    def _load(self) -> Place:
+    def _load(self) -> ScrubCursor:
         try:
-            place = msgspec.json.decode(self._path.read_bytes(), type=Place)
+            place = msgspec.json.decode(self._path.read_bytes(), type=ScrubCursor)
         except FileNotFoundError:
-            return Place(self._now())
+            return ScrubCursor(self._now())
         except (OSError, msgspec.MsgspecError) as error:
             log.warning(event("the scrubber's place cannot be read", path=self._path, reason=error, action="anew"))
-            return Place(self._now())
+            return ScrubCursor(self._now())
         return replace(place, started_s=min(place.started_s, self._now()), directory=max(0, place.directory))

@@ -73,7 +73,7 @@ def _run(export: Export, asked: _Work, asker: Asker) -> wire.Result:
         case wire.ReadDirectory():
             return _list(folder, asked, asker)
         case wire.Open():
-            return wire.Content(*folder.content(asked.path, min(asked.most, wire.SHORT_MAX), user))
+            return wire.ExportContent(*folder.content(asked.path, min(asked.most, wire.SHORT_MAX), user))
         case wire.Seek():
             return wire.Position(folder.seek(asked.path, asked.version, asked.start, user, hole=asked.hole))
         case wire.GetXattrs():

@@ -84,11 +84,11 @@ class _Conversation:
 def _size(said: wire.Said) -> int:
     """Bytes, of what may be long."""
     match said:
-        case wire.Answer(_, wire.Data(data) | wire.Content(_, bytes(data))):
+        case wire.ExportAnswer(_, wire.Data(data) | wire.ExportContent(_, bytes(data))):
             return len(data)
-        case wire.Answer(_, wire.Pieces(pieces)):
+        case wire.ExportAnswer(_, wire.Pieces(pieces)):
             return sum(map(len, pieces))
-        case wire.Answer(_, wire.Entries() | wire.Xattrs()):
+        case wire.ExportAnswer(_, wire.Entries() | wire.Xattrs()):
             return wire.SHORT_MAX
     return 0
 
@@ -157,4 +157,4 @@ def _from_memory(services: Services, export: Export, asked: wire.Ask, user: User
 def _said(asked: wire.Ask, found: wire.Result | DfsError) -> wire.Said:
     if isinstance(found, DfsError):
         return wire.Failure(asked.number, found.code, found.message)
-    return wire.Answer(asked.number, found)
+    return wire.ExportAnswer(asked.number, found)

@@ -46,13 +46,13 @@ class Reading:
         self._neighbours = Neighbours(pool, monotonic_s)
         self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s))
 
-    def content_from_memory(self, folder: Folder, asked: wire.Open) -> wire.Content | None:
+    def content_from_memory(self, folder: Folder, asked: wire.Open) -> wire.ExportContent | None:
         """See Folder.content_from_memory."""
         content = folder.content_from_memory(asked.path, min(asked.most, wire.SHORT_MAX), self._quick[folder])
         if content is None:
             self._neighbours.missed(folder, asked.path)
             return None
-        return wire.Content(*content)
+        return wire.ExportContent(*content)
 
     def from_memory(self, folder: Folder, asked: wire.Read | wire.ReadShort, user: User | None) -> list[bytes] | None:
         """As `read`, of a file that was read a moment ago; None where it would have to wait for the disk."""

@@ -13,7 +13,7 @@ from dfslib.model import Attr, InodeId
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.known_tree import KnownTree
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
@@ -29,7 +29,7 @@ class Accesses:
     """`files`: those that are open. `is_unsure` is told of a file whose attributes are to be asked for."""
 
     def __init__(
-        self, session: Session, clock: Clock, files: Mapping[InodeId, File], invalidations: Invalidations,
+        self, session: SessionClient, clock: Clock, files: Mapping[InodeId, File], invalidations: Invalidations,
         tree: KnownTree, is_unsure: Callable[[InodeId], None],
     ) -> None:  # fmt: skip
         self._session = session

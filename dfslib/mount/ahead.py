@@ -13,7 +13,7 @@ from typing import Final
 from dfslib.errors import DfsError
 from dfslib.model import Attr, InodeId
 from dfslib.mount.invalidations import Invalidations
-from dfslib.mount.layout import Layout
+from dfslib.mount.layout import KnownExtents
 from dfslib.mount.leaves import Leaves
 from dfslib.mount.names import Names
 from dfslib.mount.reader import Reader
@@ -106,4 +106,4 @@ class Ahead:
         if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
             self._leaves.learn(attr, content)
         if attr.size <= _BYTES_MOST:
-            self._reader.expect(Layout(content.extents, content.holders, content.deferred), attr.size)
+            self._reader.expect(KnownExtents(content.extents, content.holders, content.deferred), attr.size)

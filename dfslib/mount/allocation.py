@@ -17,7 +17,7 @@ from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.layout import WINDOW, window_of
 from dfslib.mount.open_files import OpenFiles
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 
 _KEEP_SIZE: Final = 0x01
@@ -26,7 +26,9 @@ _ZERO_RANGE: Final = 0x10
 
 
 class Allocation:
-    def __init__(self, session: Session, files: OpenFiles, invalidations: Invalidations, kernel: KernelCache) -> None:
+    def __init__(
+        self, session: SessionClient, files: OpenFiles, invalidations: Invalidations, kernel: KernelCache
+    ) -> None:
         self._session = session
         self._files = files
         self._invalidations = invalidations

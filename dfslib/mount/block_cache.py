@@ -32,7 +32,7 @@ Fetch = Callable[[BlockId, int, int, Sequence[NodeId], Callable[[Buffer | Except
 """Begin to fetch bytes of a block; what is given as the last is called with them, or with what went wrong, later."""
 
 
-class Piece:
+class CachedPiece:
     """Bytes [start, start + length) of a block, `data` when they are here; fewer where the block ends before.
     `error` where they could not be had."""
 
@@ -87,9 +87,9 @@ class BlockCache:
     def __init__(self, limit_bytes: int, fetch: Fetch) -> None:
         self._limit = limit_bytes
         self._fetch = fetch
-        self._pieces: OrderedDict[Piece, BlockId] = OrderedDict()
-        self._units: dict[tuple[BlockId, int], Piece] = {}
-        self._pages: dict[tuple[BlockId, int], Piece] = {}
+        self._pieces: OrderedDict[CachedPiece, BlockId] = OrderedDict()
+        self._units: dict[tuple[BlockId, int], CachedPiece] = {}
+        self._pages: dict[tuple[BlockId, int], CachedPiece] = {}
         self._used = 0
 
     @property
@@ -101,14 +101,14 @@ class BlockCache:
         self._limit = limit_bytes
         self._shrink()
 
-    def find(self, block: BlockId, position: int) -> Piece | None:
+    def find(self, block: BlockId, position: int) -> CachedPiece | None:
         """The piece that has this byte of the block, arrived or on its way."""
         piece = self._units.get((block, position // UNIT)) or self._pages.get((block, position // PAGE))
         if piece is not None:
             self._pieces.move_to_end(piece)
         return piece
 
-    def start(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], grain: int) -> Piece:
+    def start(self, block: BlockId, start: int, end: int, holders: Sequence[NodeId], grain: int) -> CachedPiece:
         """Begin to fetch [start, end), widened to multiples of `grain` (PAGE or UNIT), up to the first of these that
         is here already. `start` is not."""
         first = start // grain
@@ -116,7 +116,7 @@ class BlockCache:
         while last * grain < end and not self._has(block, last * grain, grain):
             last += 1
         start, end = first * grain, last * grain
-        piece = Piece(start, end - start)
+        piece = CachedPiece(start, end - start)
         piece.fetching = self._fetch(block, start, end, holders, partial(self._arrived, piece))
         self._pieces[piece] = block
         table, size = self._table(piece)
@@ -130,13 +130,13 @@ class BlockCache:
         """Pages of a unit that are here do not keep it from being fetched as a whole."""
         return (block, position // UNIT) in self._units or (grain == PAGE and (block, position // PAGE) in self._pages)
 
-    def _table(self, piece: Piece) -> tuple[dict[tuple[BlockId, int], Piece], int]:
+    def _table(self, piece: CachedPiece) -> tuple[dict[tuple[BlockId, int], CachedPiece], int]:
         """Where it is found, and by what."""
         if piece.start % UNIT or piece.length % UNIT:
             return self._pages, PAGE
         return self._units, UNIT
 
-    def _arrived(self, piece: Piece, found: Buffer | Exception) -> None:
+    def _arrived(self, piece: CachedPiece, found: Buffer | Exception) -> None:
         if isinstance(found, Exception):
             self._remove(piece)  # whoever waits gets the error; the next one asks again
         piece.settle(found)
@@ -145,7 +145,7 @@ class BlockCache:
         while self._used > self._limit and len(self._pieces) > 1:
             self._remove(next(iter(self._pieces)))
 
-    def _remove(self, piece: Piece) -> None:
+    def _remove(self, piece: CachedPiece) -> None:
         block = self._pieces.pop(piece, None)
         if block is None:
             return

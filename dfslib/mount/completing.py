@@ -20,7 +20,7 @@ from dfslib.model import Attr, InodeId
 from dfslib.mount.given_keys import GivenKeys, NotGiven
 from dfslib.mount.own_contents import OwnContents
 from dfslib.mount.own_directories import OwnDirectories
-from dfslib.mount.session import Call, Session
+from dfslib.mount.session import Call, SessionClient
 from dfslib.mount.untold_steps import UNTOLD_MAX, UntoldSteps
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
@@ -41,7 +41,7 @@ _Naming = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
 
 
 class Completing:
-    def __init__(self, session: Session, clock: Clock, tasks: Tasks, forget: Callable[[InodeId], object]) -> None:
+    def __init__(self, session: SessionClient, clock: Clock, tasks: Tasks, forget: Callable[[InodeId], object]) -> None:
         self._session = session
         self._clock = clock
         self._given = GivenKeys(UNTOLD_MAX)

@@ -16,7 +16,7 @@ from dfslib.mount.batch import Batch
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.file import File
 from dfslib.mount.grants import Grants
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
@@ -69,7 +69,9 @@ class Generations(Protocol):
 class Delivery:
     """Of one file's batches."""
 
-    def __init__(self, file: File, locks: Generations, clock: Clock, session: Session, datanodes: Datanodes) -> None:
+    def __init__(
+        self, file: File, locks: Generations, clock: Clock, session: SessionClient, datanodes: Datanodes
+    ) -> None:
         self._file = file
         self._ino = file.ino
         self._locks = locks

@@ -8,7 +8,7 @@ from dfslib.model import InodeId
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
 
@@ -17,7 +17,7 @@ _TOLD_AT: Final = 1000
 
 class Forgetting:
     def __init__(
-        self, session: Session, tree: KnownTree, kernel: KernelCache, invalidations: Invalidations, tasks: Tasks
+        self, session: SessionClient, tree: KnownTree, kernel: KernelCache, invalidations: Invalidations, tasks: Tasks
     ) -> None:
         self._session = session
         self._tree = tree

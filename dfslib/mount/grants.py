@@ -11,7 +11,7 @@ from typing import Any, Final
 from dfslib.errors import BlockGone, DfsError
 from dfslib.model import BlockId, InodeId, NodeId
 from dfslib.mount.datanodes import Datanodes
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 
 _UPLOADS: Final = 2
@@ -21,7 +21,7 @@ _AHEAD_MAX: Final = 8
 
 
 class Grants:
-    def __init__(self, ino: InodeId, session: Session, datanodes: Datanodes) -> None:
+    def __init__(self, ino: InodeId, session: SessionClient, datanodes: Datanodes) -> None:
         self._ino = ino
         self._session = session
         self._datanodes = datanodes

@@ -20,7 +20,7 @@ _WORK_MAX: Final = 1 << 16
 """Comparisons that bringing a layout up to date may cost; asking for it again is cheaper than more."""
 
 
-class Layout:
+class KnownExtents:
     """Some extents of a file; what lies between them is zeros."""
 
     def __init__(
@@ -51,7 +51,7 @@ class Layout:
             if low < high:
                 yield Extent(low, high - low, extent.block, extent.block_offset + low - extent.offset)
 
-    def with_changes(self, extents: Sequence[Extent], holders: Holders) -> Layout:
+    def with_changes(self, extents: Sequence[Extent], holders: Holders) -> KnownExtents:
         """This layout with `extents` laid over it."""
         kept: list[Extent] = []
         for old in self._extents:
@@ -59,30 +59,30 @@ class Layout:
             for new in extents:
                 parts = [left for part in parts for left in _without(part, new.offset, new.end)]
             kept += parts
-        return Layout([*kept, *extents], {**self._holders, **holders}, self._deferred)
+        return KnownExtents([*kept, *extents], {**self._holders, **holders}, self._deferred)
 
 
 class Layouts:
     """What is known of one file: the layout of all of it, where it is small, or of windows of it."""
 
     def __init__(self) -> None:
-        self._whole: Layout | None = None
-        self._windows: OrderedDict[int, Layout] = OrderedDict()
+        self._whole: KnownExtents | None = None
+        self._windows: OrderedDict[int, KnownExtents] = OrderedDict()
 
     def forget(self) -> None:
         self._whole = None
         self._windows.clear()
 
-    def learn_whole(self, layout: Layout) -> None:
+    def learn_whole(self, layout: KnownExtents) -> None:
         self.forget()
         self._whole = layout
 
-    def learn_window(self, start: int, layout: Layout) -> None:
+    def learn_window(self, start: int, layout: KnownExtents) -> None:
         self._windows[start] = layout
         if len(self._windows) > _WINDOWS_MAX:
             self._windows.popitem(last=False)
 
-    def find(self, position: int) -> tuple[Layout, int] | None:
+    def find(self, position: int) -> tuple[KnownExtents, int] | None:
         """The layout that knows the byte at `position`, and up to where."""
         if self._whole is not None:
             return self._whole, 1 << 62

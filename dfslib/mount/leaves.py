@@ -15,7 +15,7 @@ import msgspec
 from dfslib.model import Attr, InodeId
 from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.names import Names
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.wire.session import Attributes, Content
 
 _BYTES_MAX: Final = 32 << 20
@@ -38,7 +38,7 @@ _decode = msgspec.msgpack.Decoder(_Told).decode
 
 
 class Leaves:
-    def __init__(self, session: Session, tree: KnownTree, names: Names) -> None:
+    def __init__(self, session: SessionClient, tree: KnownTree, names: Names) -> None:
         self._session = session
         self._tree = tree
         self._names = names

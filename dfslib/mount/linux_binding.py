@@ -25,7 +25,7 @@ from dfslib.mount.filesystem import Buffer, Caller, FileSystem, Handle
 from dfslib.mount.fuse_mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
 from dfslib.mount.fuse_notify import KernelBackings, KernelNotifier
 from dfslib.mount.fuse_protocol import Init, Op
-from dfslib.mount.fuse_requests import Answer, Malformed, Owners, Request, Requests
+from dfslib.mount.fuse_requests import KernelAnswer, KernelRequest, Malformed, Owners, Requests
 from dfslib.mount.guard import Guard, open_abort
 from dfslib.runtime.eager_tasks import EagerTasks
 from dfslib.runtime.logs import event
@@ -195,9 +195,9 @@ class LinuxBinding:
                 self._take_special(op, unique, message[_HEAD:end])
                 return
             if op == Op.WRITE:
-                request = Request(op, unique, node, caller, message[_HEAD:_WRITE_HEAD], message[_WRITE_HEAD:end])
+                request = KernelRequest(op, unique, node, caller, message[_HEAD:_WRITE_HEAD], message[_WRITE_HEAD:end])
             else:
-                request = Request(op, unique, node, caller, message[_HEAD:end])
+                request = KernelRequest(op, unique, node, caller, message[_HEAD:end])
             if op == Op.FORGET or op == Op.BATCH_FORGET:
                 self._forget(request)
                 return
@@ -225,7 +225,7 @@ class LinuxBinding:
         else:
             self._begin(request)
 
-    def _begin(self, request: Request) -> None:
+    def _begin(self, request: KernelRequest) -> None:
         unique = request.unique
         self._waits[unique] = request.op, request.caller.pid
         task = self._tasks.start(self._serve(request))
@@ -237,13 +237,13 @@ class LinuxBinding:
         if request.op == Op.WRITE and not self._requests.is_refused(request):
             self._brought.add(unique)
 
-    def _begin_read(self, request: Request) -> bool:
+    def _begin_read(self, request: KernelRequest) -> bool:
         """Whether it is answered, or going to be, without a task. Raises struct.error."""
         handle, offset, size, *_ = fuse.READ_IN.unpack_from(request.data)
         self._waits[request.unique] = request.op, request.caller.pid
         return self._fs.begin_read(Handle(handle), offset, size, partial(self._end_read, request))
 
-    def _end_read(self, request: Request, found: Buffer | DfsError | None) -> None:
+    def _end_read(self, request: KernelRequest, found: Buffer | DfsError | None) -> None:
         """Bytes may come from another thread."""
         if request.unique not in self._waits:
             return  # it was interrupted
@@ -259,7 +259,7 @@ class LinuxBinding:
             elif self._loop is not None:
                 self._loop.call_soon_threadsafe(self._is_over, request.unique)
 
-    def _read_again(self, request: Request) -> None:
+    def _read_again(self, request: KernelRequest) -> None:
         if request.unique in self._waits:
             self._begin(request)
 
@@ -271,7 +271,7 @@ class LinuxBinding:
         else:
             self._reply(unique, ())
 
-    def _forget(self, request: Request) -> None:
+    def _forget(self, request: KernelRequest) -> None:
         """Has no answer."""
         try:
             if request.op == Op.FORGET:
@@ -327,7 +327,7 @@ class LinuxBinding:
 
     # ---------------------------------------------------------------------------------------------- answering
 
-    async def _serve(self, request: Request) -> None:
+    async def _serve(self, request: KernelRequest) -> None:
         unique = request.unique
         try:
             # no await between the call's return and the answer: the kernel hears of later changes after it
@@ -356,7 +356,7 @@ class LinuxBinding:
         if not self._waits:
             self._quiet.set()
 
-    def _answer(self, unique: int, answer: Answer) -> None:
+    def _answer(self, unique: int, answer: KernelAnswer) -> None:
         if answer.error:
             self._reply_error(unique, answer.error)
             return

@@ -23,7 +23,7 @@ from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable
 from dfslib.model import InodeId
 from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
 from dfslib.mount.held_locks import HeldLocks, Holder, LockedThrough
-from dfslib.mount.session import Call, Session
+from dfslib.mount.session import Call, SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
@@ -33,7 +33,7 @@ log = logging.getLogger("dfs.locks")
 _EVERYTHING: Final = Lock(LockKind.UNLOCK, 0, wire.LOCK_END, 0)
 
 
-class Content(Protocol):
+class LockedFiles(Protocol):
     """Of open files, as far as locks are concerned."""
 
     async def written(self, ino: InodeId) -> DfsError | None:
@@ -52,7 +52,7 @@ class Content(Protocol):
 class Locks:
     """`timeout_s`: how long a program waits until the namenode has heard that it gives up a lock."""
 
-    def __init__(self, session: Session, content: Content, tasks: Tasks, timeout_s: float) -> None:
+    def __init__(self, session: SessionClient, content: LockedFiles, tasks: Tasks, timeout_s: float) -> None:
         self._session = session
         self._content = content
         self._tasks = tasks

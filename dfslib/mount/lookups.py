@@ -21,7 +21,7 @@ from dfslib.mount.leaves import Leaves
 from dfslib.mount.names import Name
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.retries import LOOK_S, Found, Retries
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 
 _KNOWN_ENTRIES: Final = 4096
@@ -46,7 +46,7 @@ class _Listing:
 
 class Lookups:
     def __init__(
-        self, session: Session, files: OpenFiles, directories: OpenDirectories, tree: KnownTree,
+        self, session: SessionClient, files: OpenFiles, directories: OpenDirectories, tree: KnownTree,
         leaves: Leaves, invalidations: Invalidations, kernel: KernelCache, retries: Retries, forgetting: Forgetting,
     ) -> None:  # fmt: skip
         self._session = session

@@ -23,7 +23,7 @@ from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.leaves import Leaves
 from dfslib.mount.parts import Parts
 from dfslib.mount.reader import Reader
-from dfslib.mount.session import Call, Session
+from dfslib.mount.session import Call, SessionClient
 from dfslib.mount.untold_opens import UntoldOpens
 from dfslib.mount.writer import Outlets, Writer
 from dfslib.runtime.clocks import Clock
@@ -47,7 +47,7 @@ class OpenFiles:
     """`outlets` without the two callbacks that are this object's: see `_outlets`."""
 
     def __init__(
-        self, session: Session, reader: Reader, parts: Parts, invalidations: Invalidations, tree: KnownTree,
+        self, session: SessionClient, reader: Reader, parts: Parts, invalidations: Invalidations, tree: KnownTree,
         leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock,
     ) -> None:  # fmt: skip
         self._session = session

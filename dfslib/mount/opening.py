@@ -18,7 +18,7 @@ from dfslib.mount.leaves import Leaves
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.passthrough import Passthrough
 from dfslib.mount.retries import OPEN_S, Retries
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
@@ -28,7 +28,7 @@ log = logging.getLogger("dfs.opening")
 
 class Opening:
     def __init__(
-        self, session: Session, files: OpenFiles, tree: KnownTree, leaves: Leaves, invalidations: Invalidations,
+        self, session: SessionClient, files: OpenFiles, tree: KnownTree, leaves: Leaves, invalidations: Invalidations,
         kernel: KernelCache, retries: Retries, ahead: Ahead, passthrough: Passthrough, tasks: Tasks,
     ) -> None:  # fmt: skip
         self._session = session

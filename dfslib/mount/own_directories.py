@@ -16,7 +16,7 @@ from typing import Final
 from dfslib.errors import DfsError
 from dfslib.model import InodeId
 from dfslib.mount.given_keys import GivenKeys, NotGiven
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.mount.untold_steps import UntoldSteps
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -42,7 +42,7 @@ class OwnDirectories:
     here."""
 
     def __init__(
-        self, session: Session, clock: Clock, tasks: Tasks, given: GivenKeys, steps: UntoldSteps,
+        self, session: SessionClient, clock: Clock, tasks: Tasks, given: GivenKeys, steps: UntoldSteps,
         forget: Callable[[InodeId], object],
     ) -> None:  # fmt: skip
         self._forget = forget

@@ -11,7 +11,7 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from dfslib.model import BlockId, Extent
-from dfslib.mount.layout import Layout
+from dfslib.mount.layout import KnownExtents
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 
@@ -33,14 +33,14 @@ class Parts:
         """By their paths, the one used last at the end."""
         self._parts: dict[BlockId, Part] = {}
 
-    def layout(self, answer: wire.Layout | wire.Attributes) -> Layout:
+    def layout(self, answer: wire.Layout | wire.Attributes) -> KnownExtents:
         """As the namenode has told it."""
         extents = answer.extents or []
         if not answer.passes:
-            return Layout(extents, answer.holders, answer.deferred)
+            return KnownExtents(extents, answer.holders, answer.deferred)
         own = [self._own(*pair) for pair in zip(extents, answer.passes, strict=True)]
         holders = {new.block: answer.holders.get(old.block, ()) for old, new in zip(extents, own, strict=True)}
-        return Layout(own, holders, answer.deferred)
+        return KnownExtents(own, holders, answer.deferred)
 
     def _own(self, extent: Extent, shown: str) -> Extent:
         if not shown:  # the namenode has it

@@ -26,11 +26,11 @@ from dfslib.model import BlockId, InodeId, NodeId
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Backings, Handle, Opened
 from dfslib.mount.kernel_cache import KernelCache
-from dfslib.mount.layout import WINDOW, Layout
+from dfslib.mount.layout import WINDOW, KnownExtents
 from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.parts import Parts
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
@@ -84,7 +84,7 @@ class Passthrough:
     loop."""
 
     def __init__(
-        self, session: Session, files: OpenFiles, kernel: KernelCache, parts: Parts, local: LocalBlocks, tasks: Tasks,
+        self, session: SessionClient, files: OpenFiles, kernel: KernelCache, parts: Parts, local: LocalBlocks, tasks: Tasks,
         monotonic: Callable[[], float], unchanging: bool,
     ) -> None:  # fmt: skip
         self._session = session
@@ -227,7 +227,7 @@ class Passthrough:
         """The blocks whose bytes are those of the file, in order, where a datanode of this host has all of them."""
         blocks: list[WholeBlock] = []
         holders: set[NodeId] = set()
-        layout, known_to, position = Layout([], {}), 0, 0
+        layout, known_to, position = KnownExtents([], {}), 0, 0
         while position < size:
             if position >= known_to:
                 known_to = position + WINDOW

@@ -8,14 +8,14 @@ from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, NotFound
 from dfslib.model import Extent
-from dfslib.mount.block_cache import PAGE, UNIT, BlockCache, Piece
+from dfslib.mount.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Buffer, ReadDone
 from dfslib.mount.invalidations import Invalidations
-from dfslib.mount.layout import WINDOW, Layout, window_of
+from dfslib.mount.layout import WINDOW, KnownExtents, window_of
 from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.parts import Parts
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import Writer
 from dfslib.wire import session as wire
 
@@ -35,7 +35,7 @@ _ZEROS: Final = memoryview(bytes(1 << 20))
 
 class Reader:
     def __init__(
-        self, session: Session, parts: Parts, invalidations: Invalidations, cache: BlockCache, local: LocalBlocks,
+        self, session: SessionClient, parts: Parts, invalidations: Invalidations, cache: BlockCache, local: LocalBlocks,
         limit_bytes: int,
     ) -> None:  # fmt: skip
         self._session = session
@@ -95,7 +95,7 @@ class Reader:
             _tell(piece, start, stop, file, done)
         return True
 
-    def _begin_here(self, handle: OpenFile, layout: Layout, extent: Extent, size: int, done: ReadDone) -> None:
+    def _begin_here(self, handle: OpenFile, layout: KnownExtents, extent: Extent, size: int, done: ReadDone) -> None:
         """From this host's disk. The kernel keeps what was read and what lies ahead, and nothing is kept here."""
         window = self._read_ahead(handle, extent.offset, size)
         block, start, end = extent.block, extent.block_offset, extent.block_offset + extent.length
@@ -143,7 +143,7 @@ class Reader:
             handle.window, handle.next_offset = 0, offset + size
         return handle.window
 
-    async def _layout(self, file: File, position: int) -> tuple[Layout, int]:
+    async def _layout(self, file: File, position: int) -> tuple[KnownExtents, int]:
         if (known := file.layouts.find(position)) is not None:
             return known
         start = window_of(position)
@@ -161,10 +161,10 @@ class Reader:
         return layout, start + WINDOW
 
     async def _fetch(
-        self, file: File, layout: Layout, wanted: Sequence[tuple[tuple[int, int], list[Extent]]], window: int
+        self, file: File, layout: KnownExtents, wanted: Sequence[tuple[tuple[int, int], list[Extent]]], window: int
     ) -> list[tuple[int, Buffer]]:
         """The bytes of the gaps, holes as zeros; by offset."""
-        parts: list[tuple[int, Buffer | tuple[Piece, int, int]]] = []
+        parts: list[tuple[int, Buffer | tuple[CachedPiece, int, int]]] = []
         for (start, end), extents in wanted:
             position = start
             for extent in extents:
@@ -186,7 +186,9 @@ class Reader:
             data = answer.value
         return memoryview(data)[extent.block_offset : extent.block_offset + extent.length]
 
-    def _pieces(self, layout: Layout, extent: Extent, window: int) -> Iterator[tuple[int, tuple[Piece, int, int]]]:
+    def _pieces(
+        self, layout: KnownExtents, extent: Extent, window: int
+    ) -> Iterator[tuple[int, tuple[CachedPiece, int, int]]]:
         """The pieces of blocks that make up an extent, asked for where they are not here."""
         position, end = extent.block_offset, extent.block_offset + extent.length
         while position < end:
@@ -208,11 +210,11 @@ class Reader:
             layout, known_to = known
             self._begin_fetching(layout, start, min(end, known_to))
 
-    def expect(self, layout: Layout, end: int) -> None:
+    def expect(self, layout: KnownExtents, end: int) -> None:
         """Have all of a file on its way that is not open."""
         self._begin_fetching(layout, 0, end)
 
-    def _begin_fetching(self, layout: Layout, start: int, end: int) -> None:
+    def _begin_fetching(self, layout: KnownExtents, start: int, end: int) -> None:
         for extent in layout.find(start, end):
             if layout.deferred(extent.block) is not None:
                 continue
@@ -233,7 +235,7 @@ def _is_in_order(handle: OpenFile, offset: int) -> bool:
     return -near <= offset - handle.next_offset <= near
 
 
-def _tell(piece: Piece, start: int, end: int, file: File, done: ReadDone) -> None:
+def _tell(piece: CachedPiece, start: int, end: int, file: File, done: ReadDone) -> None:
     """The piece is settled."""
     found: Buffer | DfsError | None = None
     if piece.error is None:
@@ -253,7 +255,7 @@ def _tell_whole(length: int, done: ReadDone, data: Buffer | None) -> None:
     done(data if data is not None and len(data) == length else None)
 
 
-async def _slice(piece: Piece, start: int, end: int) -> memoryview:
+async def _slice(piece: CachedPiece, start: int, end: int) -> memoryview:
     """Bytes [start, end) of the block. Raises what fetching them raised."""
     if piece.data is None:
         await piece.arrival()

@@ -13,12 +13,12 @@ from dfslib.errors import Unavailable
 from dfslib.mount.budget import Budget
 from dfslib.mount.filesystem import Handle
 from dfslib.mount.open_files import OpenFiles
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 
 
 class Reserve:
-    def __init__(self, session: Session, files: OpenFiles, budget: Budget) -> None:
+    def __init__(self, session: SessionClient, files: OpenFiles, budget: Budget) -> None:
         self._session = session
         self._files = files
         self._budget = budget

@@ -6,7 +6,7 @@ up, is told first what is open and locked here (`Listener.recover`); until it ha
 nothing else is sent.
 
 One that refuses the mount's token is as good as away: calls wait, until another token is shown or their time is up.
-Programs need not wait with them (`Session.refusal`).
+Programs need not wait with them (`SessionClient.refusal`).
 """
 
 from __future__ import annotations
@@ -86,11 +86,11 @@ Call = Callable[[Operation], Awaitable[Result]]
 
 class Completing(Protocol):
     def at_once(self, operation: Operation) -> Result | None:
-        """See `Session.at_once`."""
+        """See `SessionClient.at_once`."""
         ...
 
     async def call(self, operation: Operation, ask: Call, limit_s: float | None) -> Result:
-        """As `Session.call`, for what `at_once` has no answer to: within the time, if there is a limit."""
+        """As `SessionClient.call`, for what `at_once` has no answer to: within the time, if there is a limit."""
         ...
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
@@ -132,7 +132,7 @@ class _Pending:
         self.sent_s = 0.0
 
 
-class Session:
+class SessionClient:
     """`url`: of the namenode, or of several of a group with commas between them: where one does not answer, the next is
     asked. `timeout_s`: how long a call waits for a namenode that is away. `name`: of the mount, for operators.
     `chance`: keeps apart those that come back after a restart. `since_boot_s` goes on while the machine sleeps, and

@@ -9,7 +9,7 @@ from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.open_files import OpenFiles
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
 
@@ -18,7 +18,12 @@ log = logging.getLogger("dfs.delegation")
 
 class StrangeDirectories:
     def __init__(
-        self, session: Session, tree: KnownTree, files: OpenFiles, invalidations: Invalidations, kernel: KernelCache
+        self,
+        session: SessionClient,
+        tree: KnownTree,
+        files: OpenFiles,
+        invalidations: Invalidations,
+        kernel: KernelCache,
     ) -> None:
         self._session = session
         self._tree = tree

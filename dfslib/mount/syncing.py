@@ -11,7 +11,7 @@ from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import InodeId
 from dfslib.mount.completing import Completing
 from dfslib.mount.open_files import OpenFiles
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
 
@@ -24,7 +24,7 @@ class Syncing:
     """`timeout_s`: how long a program waits for each answer."""
 
     def __init__(
-        self, session: Session, files: OpenFiles, completing: Completing, tasks: Tasks, timeout_s: float
+        self, session: SessionClient, files: OpenFiles, completing: Completing, tasks: Tasks, timeout_s: float
     ) -> None:
         self._session = session
         self._files = files

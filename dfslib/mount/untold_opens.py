@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from dfslib.errors import DfsError, NotFound, Stale
 from dfslib.model import InodeId
 from dfslib.mount.file import File
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
@@ -22,7 +22,7 @@ class UntoldOpens:
 
     def __init__(
         self,
-        session: Session,
+        session: SessionClient,
         tasks: Tasks,
         files: Mapping[InodeId, File],
         close: Callable[[File], Awaitable[None]],

@@ -11,7 +11,7 @@ from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, SessionLost
 from dfslib.model import InodeId
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
@@ -35,7 +35,7 @@ _LAST_MAX: Final = 8 * UNTOLD_MAX
 
 
 class UntoldSteps:
-    def __init__(self, session: Session, tasks: Tasks) -> None:
+    def __init__(self, session: SessionClient, tasks: Tasks) -> None:
         self._session = session
         self._tasks = tasks
         self._lost: OrderedDict[InodeId, DfsError] = OrderedDict()

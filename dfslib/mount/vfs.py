@@ -61,7 +61,7 @@ from dfslib.mount.reader import Reader
 from dfslib.mount.reading_directories import ReadingDirectories
 from dfslib.mount.reserve import Reserve
 from dfslib.mount.retries import OPEN_S, Retries
-from dfslib.mount.session import Call, Session
+from dfslib.mount.session import Call, SessionClient
 from dfslib.mount.strange_directories import StrangeDirectories
 from dfslib.mount.syncing import Syncing
 from dfslib.mount.writer import Outlets
@@ -101,7 +101,7 @@ class VFS:
         self._tasks = Tasks()
         tls = ClientTls.of_environment()
         since_boot_s = (lease_clock or clock).monotonic_s
-        self._session = Session(
+        self._session = SessionClient(
             url, name, self, options.timeout_s, chance, since_boot_s, options.token, tls,
             Predecessors(options.local_folders, url),
         )  # fmt: skip

@@ -30,7 +30,7 @@ from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.delivery import Delivered, Delivery, Generations
 from dfslib.mount.file import File, Loss, OpenFile
 from dfslib.mount.filesystem import Buffer
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
@@ -54,7 +54,7 @@ class Outlets(NamedTuple):
     """What all writers of a mount share. `committed` is told after the fact; `content_is_off`: the file is other than
     was believed."""
 
-    session: Session
+    session: SessionClient
     datanodes: Datanodes
     budget: Budget
     timeout_s: float

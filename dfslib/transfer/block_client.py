@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import BlockId
 from dfslib.runtime.tls import ClientTls, why_no_tls
-from dfslib.transfer.block_connection import Answer, Buffer, Connection
+from dfslib.transfer.block_connection import Buffer, Connection, DatanodeAnswer
 from dfslib.transfer.short_reads import PendingRead, ReadLine, error_of, range_of
 from dfslib.wire import messages, routes
 from dfslib.wire.grants import encode_grant
@@ -142,7 +142,7 @@ class BlockClient:
 
     async def _request(
         self, url: str, method: str, path: str, head: str, body: Sequence[Buffer], wanted: int | None
-    ) -> Answer:
+    ) -> DatanodeAnswer:
         site = _site(url)
         size = sum(map(len, body)) if wanted is None else wanted
         short = size <= _SHORT_BYTES and routes.HEADER_GRANT not in head
@@ -163,7 +163,9 @@ class BlockClient:
             self._give_back(idle, connection, answer, short=short)
             return answer
 
-    def _give_back(self, idle: list[Connection], connection: Connection, answer: Answer, *, short: bool) -> None:
+    def _give_back(
+        self, idle: list[Connection], connection: Connection, answer: DatanodeAnswer, *, short: bool
+    ) -> None:
         strayed = short and b"server" in answer.headers  # off the shorter way, and will not come back to it
         if connection.reusable and not strayed and len(idle) < _IDLE_MAX:
             idle.append(connection)

@@ -25,7 +25,7 @@ _SHORT_ANSWER: Final = re.compile(
 """The head with which datanodes answer short requests; thousands a second of them."""
 
 
-class Answer(NamedTuple):
+class DatanodeAnswer(NamedTuple):
     status: int
     headers: dict[bytes, bytes]
     body: bytearray
@@ -46,7 +46,7 @@ class Connection(asyncio.BufferedProtocol):
         self._wanted: int | None = None
         self._status = 0
         self._headers: dict[bytes, bytes] = {}
-        self._done: Callable[[Answer | DfsError], None] | None = None
+        self._done: Callable[[DatanodeAnswer | DfsError], None] | None = None
         self._writable: asyncio.Future[None] | None = None
         self._watch: asyncio.TimerHandle | None = None
         self._progress = 0
@@ -94,12 +94,12 @@ class Connection(asyncio.BufferedProtocol):
 
     # One request.
 
-    async def request(self, head: bytes, body: Sequence[Buffer], wanted: int | None) -> Answer:
+    async def request(self, head: bytes, body: Sequence[Buffer], wanted: int | None) -> DatanodeAnswer:
         """`wanted`: what the body of a good answer may have at most. Raises Unavailable."""
         assert self._transport is not None
-        answer: asyncio.Future[Answer] = self._loop.create_future()
+        answer: asyncio.Future[DatanodeAnswer] = self._loop.create_future()
 
-        def done(result: Answer | DfsError) -> None:
+        def done(result: DatanodeAnswer | DfsError) -> None:
             if not answer.done():
                 answer.set_exception(result) if isinstance(result, DfsError) else answer.set_result(result)
 
@@ -127,7 +127,7 @@ class Connection(asyncio.BufferedProtocol):
             self.abort()
         return result
 
-    def begin(self, head: bytes, wanted: int, done: Callable[[Answer | DfsError], None]) -> None:
+    def begin(self, head: bytes, wanted: int, done: Callable[[DatanodeAnswer | DfsError], None]) -> None:
         """As `request`, without a body and without waiting: `done` is called later, however late unless `watch` is."""
         assert self._transport is not None
         self._expect(wanted, done)
@@ -148,7 +148,7 @@ class Connection(asyncio.BufferedProtocol):
             self._watch.cancel()
             self._watch = None
 
-    def _expect(self, wanted: int | None, done: Callable[[Answer | DfsError], None]) -> None:
+    def _expect(self, wanted: int | None, done: Callable[[DatanodeAnswer | DfsError], None]) -> None:
         self._head_end, self._body, self._body_view, self._body_end = 0, None, None, 0
         self._wanted = wanted
         self._done = done
@@ -217,13 +217,13 @@ class Connection(asyncio.BufferedProtocol):
         body, self._body = self._body, None
         self._body_view, self._head_end = None, 0
         assert body is not None
-        self._tell(Answer(self._status, self._headers, body))
+        self._tell(DatanodeAnswer(self._status, self._headers, body))
 
     def _break(self, reason: str) -> None:
         self._tell(Unavailable(reason))
         self.abort()
 
-    def _tell(self, result: Answer | DfsError) -> None:
+    def _tell(self, result: DatanodeAnswer | DfsError) -> None:
         if self._done is not None:
             done, self._done = self._done, None
             self._unwatch()

@@ -40,7 +40,7 @@ _LOOK_EVERY_S: Final = 0.25
 """While a datanode is waited for: whether the others have gone ahead, or it is gone."""
 
 
-class Target(NamedTuple):
+class Recipient(NamedTuple):
     """`writing`: the pass to be shown there; "": none."""
 
     node: NodeId
@@ -66,7 +66,7 @@ class Delivery(NamedTuple):
     `sync`: on disk before it counts; else in the datanode's memory, until it is told to sync."""
 
     block: BlockId
-    targets: Sequence[Target]
+    targets: Sequence[Recipient]
     origins: Sequence[Origin]
     patience: Patience
     home: NodeId | None = None
@@ -132,7 +132,7 @@ class FanOut:
     async def _run(
         self,
         session: aiohttp.ClientSession,
-        target: Target,
+        target: Recipient,
         headers: dict[str, str],
         local: Callable[[AsyncIterator[bytes]], Awaitable[BlockBody]] | None,
     ) -> BlockBody:
@@ -259,13 +259,13 @@ def _headers(delivery: Delivery) -> dict[str, str]:
     return headers
 
 
-def _pass(target: Target) -> dict[str, str]:
+def _pass(target: Recipient) -> dict[str, str]:
     return {routes.HEADER_PASS: target.writing} if target.writing else {}
 
 
 async def _put(
     session: aiohttp.ClientSession,
-    target: Target,
+    target: Recipient,
     block: BlockId,
     data: AsyncIterator[bytes],
     headers: dict[str, str],

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from dfslib.errors import DfsError, InputOutput, Unavailable
-from dfslib.transfer.block_connection import Answer, Connection
+from dfslib.transfer.block_connection import Connection, DatanodeAnswer
 from dfslib.wire import messages, routes
 from dfslib.wire.reads import READ_BYTES_MAX, READS_MAX, BlockRange, answer_bytes, reads_url, split_answer
 
@@ -35,7 +35,7 @@ class ReadLine:
         self,
         url: str,
         take: Callable[[], Connection | None],
-        give_back: Callable[[Connection, Answer], None],
+        give_back: Callable[[Connection, DatanodeAnswer], None],
         request: Callable[[str, str, str], bytes],
     ) -> None:
         self.url = url
@@ -69,9 +69,9 @@ class ReadLine:
         connection.begin(head, most, self._under_way.end)
         return True
 
-    def _ended(self, together: _Together, answer: Answer | DfsError | None) -> None:
+    def _ended(self, together: _Together, answer: DatanodeAnswer | DfsError | None) -> None:
         self._under_way = None
-        if isinstance(answer, Answer):
+        if isinstance(answer, DatanodeAnswer):
             self._give_back(together.connection, answer)
             found = _found(answer, self.url, [read.wanted for read in together.reads])
         else:
@@ -127,7 +127,10 @@ class _Together:
     """Reads that went with one request."""
 
     def __init__(
-        self, reads: list[_Read], connection: Connection, ended: Callable[[_Together, Answer | DfsError | None], None]
+        self,
+        reads: list[_Read],
+        connection: Connection,
+        ended: Callable[[_Together, DatanodeAnswer | DfsError | None], None],
     ) -> None:
         self.reads = reads
         self.connection = connection
@@ -149,14 +152,14 @@ class _Together:
             self.connection.give_up()
             self.end(None)
 
-    def end(self, answer: Answer | DfsError | None) -> None:
+    def end(self, answer: DatanodeAnswer | DfsError | None) -> None:
         """None: it was given up."""
         for read in self.reads:
             read.together = None
         self._ended(self, answer)
 
 
-def _found(answer: Answer, url: str, ranges: Sequence[BlockRange]) -> Sequence[bytearray | DfsError]:
+def _found(answer: DatanodeAnswer, url: str, ranges: Sequence[BlockRange]) -> Sequence[bytearray | DfsError]:
     """What each of the reads came to."""
     try:
         if len(ranges) == 1:
@@ -168,7 +171,7 @@ def _found(answer: Answer, url: str, ranges: Sequence[BlockRange]) -> Sequence[b
         return [error.again() for _ in ranges]
 
 
-def range_of(answer: Answer, url: str, start: int, end: int) -> bytearray:
+def range_of(answer: DatanodeAnswer, url: str, start: int, end: int) -> bytearray:
     """The bytes asked for. Raises what the answer says, or InputOutput where it is another one."""
     if answer.status != 206:
         raise error_of(answer)
@@ -180,6 +183,6 @@ def range_of(answer: Answer, url: str, start: int, end: int) -> bytearray:
     return answer.body
 
 
-def error_of(answer: Answer) -> DfsError:
+def error_of(answer: DatanodeAnswer) -> DfsError:
     """What an answer that is none says."""
     return messages.decode_error(bytes(answer.body), answer.status)

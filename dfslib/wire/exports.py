@@ -323,7 +323,7 @@ class HeldLock(msgspec.Struct, frozen=True, array_like=True, tag=8):
     end: int
 
 
-class Content(msgspec.Struct, frozen=True, array_like=True, tag=9):
+class ExportContent(msgspec.Struct, frozen=True, array_like=True, tag=9):
     attr: Attr
     data: bytes | None = None
 
@@ -332,7 +332,7 @@ class Pieces(msgspec.Struct, frozen=True, array_like=True, tag=10):
     data: list[bytes]
 
 
-Result = Found | Entries | Data | Position | Xattrs | Space | Done | HeldLock | Content | Pieces
+Result = Found | Entries | Data | Position | Xattrs | Space | Done | HeldLock | ExportContent | Pieces
 
 
 class Ask(msgspec.Struct, frozen=True, array_like=True):
@@ -343,7 +343,7 @@ class Ask(msgspec.Struct, frozen=True, array_like=True):
     request: Annotated[str, msgspec.Meta(max_length=128)] = ""
 
 
-class Answer(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class ExportAnswer(msgspec.Struct, frozen=True, array_like=True, tag=1):
     number: int
     result: Result
 
@@ -366,7 +366,7 @@ class Changed(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 ASKS_MAX: Final = 32
 """In one frame."""
-Said = Answer | Failure | Changed
+Said = ExportAnswer | Failure | Changed
 
 
 def require_listing(entries: Sequence[Entry], after: bytes) -> None:

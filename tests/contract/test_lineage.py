@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, MetadataEngine, Txn, Writes
-from dfslib.namenode.metadata.history import UNKNOWN_RUN, Place, place_of
+from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship, place_of
 from dfslib.namenode.metadata.lineage import (
     LINEAGE,
     OWN_KEYS,
@@ -199,8 +199,8 @@ def test_two_copies_that_go_on_have_parted(tmp_path: Path) -> None:
         engine.close()
     a, b = heads
     assert a.head.number == b.head.number
-    assert place_of(a.head.run, a.head.number, a.head.chain, b) is Place.APART
-    assert place_of(common.run, common.number, common.chain, b) is Place.PAST
+    assert place_of(a.head.run, a.head.number, a.head.chain, b) is Kinship.APART
+    assert place_of(common.run, common.number, common.chain, b) is Kinship.PAST
 
 
 def made(path: Path) -> Path:
@@ -227,8 +227,8 @@ def test_what_a_release_without_lineage_did_is_an_unknown_run(tmp_path: Path, ca
     assert engine.history.head.number == 3
     assert added_up(engine) == engine.history.head.digest
     assert [(run.first, run.before) for run in engine.history.runs] == [(1, bytes(16)), (2, known.chain)]
-    assert place_of(known.run, known.number, known.chain, engine.history) is Place.PAST
-    assert place_of(known.run, 2, b"", engine.history) is Place.APART
+    assert place_of(known.run, known.number, known.chain, engine.history) is Kinship.PAST
+    assert place_of(known.run, 2, b"", engine.history) is Kinship.APART
     write(engine, {b"d": b"1"})
     assert added_up(engine) == engine.history.head.digest
     assert [run.first for run in engine.history.runs] == [1, 2, 4]
@@ -282,5 +282,5 @@ def test_the_runs_that_are_remembered_are_bounded(tmp_path: Path, monkeypatch: p
         write(engine, {b"k": b"%d" % number})
         first = first or engine.history.head
         assert len(engine.history.runs) == min(3, number + 1)
-        assert place_of(first.run, first.number, first.chain, engine.history) is Place.PAST
+        assert place_of(first.run, first.number, first.chain, engine.history) is Kinship.PAST
         engine.close()

@@ -14,7 +14,7 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.namenode.events.app import concerns
 from dfslib.namenode.events.changes import Changes
-from dfslib.namenode.events.kept import LAST, Kept, Place
+from dfslib.namenode.events.kept import LAST, EventCursor, Kept
 from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
@@ -108,7 +108,7 @@ def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> Non
         engine.follow(changes)
         names = engine.read(lambda txn: [(d.ino, (parent, name)) for parent, name, d in records.scan_all_dentries(txn)])
         kept.fill(names, engine.history.head.number)
-        place = Place(engine.history.head.number, LAST)
+        place = EventCursor(engine.history.head.number, LAST)
         mirror = engine.read(tree)
         corner = {path: value for path, value in mirror.items() if path.startswith(b"/a/b")}
         for _ in range(ROUNDS // 5):

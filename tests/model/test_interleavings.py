@@ -14,7 +14,7 @@ from crc32c import crc32c
 from dfslib.errors import NotEnoughDatanodes
 from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId, Origin
 from dfslib.namenode.blocks import deferral as deferral_module
-from dfslib.namenode.files.receive import Content
+from dfslib.namenode.files.receive import ReceivedBody
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.check import check
@@ -195,7 +195,7 @@ class Worker:
             if parts.service.remembered(context):
                 return
 
-            def put(new: Content) -> Put:
+            def put(new: ReceivedBody) -> Put:
                 return Put(place, new.size, new.pieces, new.blocks, deferred=new.deferred)
 
             await parts.storing.store(request.passing(body(parts, data)), len(data), origin, 3, context, put)
@@ -211,7 +211,7 @@ class Worker:
             request = IdentifiedRequest(request_id, b"append")
             context = Context(identity=request)
 
-            def write(added: Content) -> Write:
+            def write(added: ReceivedBody) -> Write:
                 return Write(inode, added.pieces, added.blocks, added.deferred, append=True)
 
             await parts.storing.store(request.passing(body(parts, data)), len(data), origin, 3, context, write)

@@ -228,11 +228,11 @@ class NamespaceModel(RuleBasedStateMachine):
         )
 
     def create(self, txn: Txn, path: Path, new: NewInode, *, follow: bool) -> Attr:
-        place = lookup.resolve(txn, lookup.Path(*path), follow=follow)
+        place = lookup.resolve(txn, lookup.TreePath(*path), follow=follow)
         if place.attr:
             raise Exists
         foreseen = None
-        if lookup.resolve(txn, lookup.Path(*path), follow=False).attr is None:
+        if lookup.resolve(txn, lookup.TreePath(*path), follow=False).attr is None:
             foreseen = lookup.nearest(txn, path.names).replication
         attr = create(txn, place.parent, place.name, new, self.now)
         assert foreseen in (None, attr.replication)
@@ -248,8 +248,8 @@ class NamespaceModel(RuleBasedStateMachine):
     @rule(source=PATHS, to=FREE)
     def link(self, source: Path, to: Path) -> None:
         def fn(txn: Txn) -> Attr:
-            attr = lookup.find(txn, lookup.Path(*source), follow=False)
-            place = lookup.resolve(txn, lookup.Path(*to), follow=False)
+            attr = lookup.find(txn, lookup.TreePath(*source), follow=False)
+            place = lookup.resolve(txn, lookup.TreePath(*to), follow=False)
             return link(txn, attr.ino, place.parent, place.name, self.now)
 
         self.both(lambda: self.reference.link(source, to, self.now), fn)
@@ -323,7 +323,7 @@ class NamespaceModel(RuleBasedStateMachine):
         )
 
     def entry(self, txn: Txn, path: Path) -> Name:
-        place = lookup.resolve(txn, lookup.Path(*path), follow=False)
+        place = lookup.resolve(txn, lookup.TreePath(*path), follow=False)
         return Name(place.parent, place.name)
 
     # Attributes
@@ -344,7 +344,7 @@ class NamespaceModel(RuleBasedStateMachine):
     )
     def set_attrs(self, path: Path, follow: bool, changes: dict[str, int]) -> None:
         def fn(txn: Txn) -> Attr:
-            ino = lookup.find(txn, lookup.Path(*path), follow=follow).ino
+            ino = lookup.find(txn, lookup.TreePath(*path), follow=follow).ino
             return set_attrs(txn, ino, AttrChange(**changes), self.now)
 
         self.both(lambda: self.reference.set_attrs(path, changes, self.now, follow=follow), fn)
@@ -358,7 +358,7 @@ class NamespaceModel(RuleBasedStateMachine):
     )
     def set_xattr(self, path: Path, name: bytes, value: bytes, create: bool, replace: bool) -> None:
         def fn(txn: Txn) -> None:
-            ino = lookup.find(txn, lookup.Path(*path)).ino
+            ino = lookup.find(txn, lookup.TreePath(*path)).ino
             set_xattr(txn, ino, name, value, self.now, create=create, replace_only=replace)
 
         self.both(
@@ -374,7 +374,7 @@ class NamespaceModel(RuleBasedStateMachine):
     def remove_xattr(self, path: Path, name: bytes) -> None:
         self.both(
             lambda: self.reference.remove_xattr(path, name, self.now),
-            lambda txn: remove_xattr(txn, lookup.find(txn, lookup.Path(*path)).ino, name, self.now) and None,
+            lambda txn: remove_xattr(txn, lookup.find(txn, lookup.TreePath(*path)).ino, name, self.now) and None,
         )
 
     @rule(place=st.runner().flatmap(_with_xattrs))
@@ -400,7 +400,7 @@ class NamespaceModel(RuleBasedStateMachine):
 
     def with_blocks(self, path: Path, refs: list[BlockRef], change: Callable[[Txn, InodeId], Attr]) -> Any:
         def fn(txn: Txn) -> Attr:
-            ino = lookup.find(txn, lookup.Path(*path)).ino
+            ino = lookup.find(txn, lookup.TreePath(*path)).ino
             for ref in refs:
                 extents.add_block(txn, ref)
             return change(txn, ino)
@@ -442,10 +442,10 @@ class NamespaceModel(RuleBasedStateMachine):
     @rule(source=FILES, to=ANYWHERE)
     def copy(self, source: Path, to: Path) -> None:
         def fn(txn: Txn) -> Attr:
-            old = lookup.resolve(txn, lookup.Path(*source))
+            old = lookup.resolve(txn, lookup.TreePath(*source))
             if old.attr is None:
                 raise NotFound
-            return copy(txn, old, lookup.resolve(txn, lookup.Path(*to)), self.now)
+            return copy(txn, old, lookup.resolve(txn, lookup.TreePath(*to)), self.now)
 
         self.both(lambda: self.reference.copy(source, to, self.now), fn)
 
@@ -455,7 +455,7 @@ class NamespaceModel(RuleBasedStateMachine):
     def look_up(self, path: Path, follow: bool) -> None:
         self.both(
             lambda: self.reference.find(path, follow=follow),
-            lambda txn: lookup.find(txn, lookup.Path(*path), follow=follow),
+            lambda txn: lookup.find(txn, lookup.TreePath(*path), follow=follow),
         )
 
     @rule(path=DIRECTORIES, after=st.sampled_from([b"", b"0", *NAMES]))
@@ -463,7 +463,7 @@ class NamespaceModel(RuleBasedStateMachine):
         names: list[bytes] = []
 
         def fn(txn: Txn) -> None:
-            directory = records.get_directory(txn, lookup.find(txn, lookup.Path(*path)).ino)
+            directory = records.get_directory(txn, lookup.find(txn, lookup.TreePath(*path)).ino)
             names.extend(entry.name for entry in records.scan_entries(txn, directory.ino, after))
 
         expected: list[bytes] = []

@@ -33,7 +33,7 @@ from dfslib.namenode.operations.places import (
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Nearest
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import Target, parse_target
+from dfslib.namenode.operations.targets import AskedPath, parse_target
 from dfslib.security.keys import root_of
 from tests.interleaving import chance
 
@@ -43,7 +43,7 @@ FILE, DIRECTORY = NewInode(type=FileType.FILE, mode=0o644), NewInode(type=FileTy
 YOURS = ("/yours/a/b", "/yours/a/c", "/yours/b")
 
 
-def somewhere(random: Random) -> Target:
+def somewhere(random: Random) -> AskedPath:
     names = random.choices(NAMES, k=random.randint(0, 5))
     return parse_target("/" + "/".join([random.choice(["mine", "mine", "mine", "yours", ""]), *names]))
 

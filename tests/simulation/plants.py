@@ -10,12 +10,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from dfslib.datanode.store.block_writer import BlockWriter
+from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
 from dfslib.mount import completing
 from dfslib.mount.own_directories import OwnDirectories
-from dfslib.mount.session import Session as MountSession
+from dfslib.mount.session import SessionClient
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.checkpoint.comparing import Comparing
 from dfslib.namenode.checkpoint.second_log import SecondLog
@@ -25,7 +25,7 @@ from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.history import Place
+from dfslib.namenode.metadata.history import Kinship
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
@@ -98,7 +98,7 @@ def lost_ledger() -> None:
 def false_sync() -> None:
     """Datanodes say that blocks are on disk, and ask no disk."""
     FilesystemSync.sync = lambda self: None  # type: ignore[method-assign]
-    BlockWriter.sync = lambda self: None  # type: ignore[method-assign]
+    IncomingBlock.sync = lambda self: None  # type: ignore[method-assign]
 
 
 def unfollowed_log() -> None:
@@ -108,7 +108,7 @@ def unfollowed_log() -> None:
 
 def stale_backup() -> None:
     """Whatever datanodes were brought, a namenode takes its own metadata for the newest."""
-    Comparing.place = lambda self, position: Place.PAST  # type: ignore[method-assign]
+    Comparing.place = lambda self, position: Kinship.PAST  # type: ignore[method-assign]
 
 
 def second_clone() -> None:
@@ -133,7 +133,7 @@ def unchecked_reads() -> None:
 
 def endless_lease() -> None:
     """A mount goes on with what is its own, whether the namenode has heard of it lately or not."""
-    MountSession.has_leave = property(lambda session: True)  # type: ignore[assignment,method-assign]
+    SessionClient.has_leave = property(lambda session: True)  # type: ignore[assignment,method-assign]
 
 
 def early_grant() -> None:

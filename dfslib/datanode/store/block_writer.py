@@ -56,7 +56,7 @@ class Stored:
     created: bool
 
 
-class BlockWriter:
+class IncomingBlock:
     """One block on its way to the disk. Calls may come from different threads; they take turns.
 
     `write` and then `finish`; or `abort`, at any time and from any thread. Raises NoSpace, InputOutput,
@@ -194,16 +194,16 @@ class BlockWriter:
 
 
 def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> list[Stored | DfsError]:
-    """Store small blocks together, each as `BlockWriter` does; one that fails fails alone, but for a disk that fails to
+    """Store small blocks together, each as `IncomingBlock` does; one that fails fails alone, but for a disk that fails to
     sync: that fails all of them.
 
     The disk is told of all files before the first is waited for, and each directory is synced once: in
     batches of 16 a file costs a quarter of the CPU time and half of the waiting that it costs alone.
     """
     results: dict[int, Stored | DfsError] = {}
-    writers: dict[int, BlockWriter] = {}
+    writers: dict[int, IncomingBlock] = {}
 
-    def each(step: Callable[[BlockWriter], Stored | None]) -> None:
+    def each(step: Callable[[IncomingBlock], Stored | None]) -> None:
         for index, writer in list(writers.items()):
             try:
                 with disk_errors():
@@ -217,14 +217,14 @@ def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> l
 
     for index, (new, data) in enumerate(batch):
         try:
-            writer = BlockWriter(store, new, len(data))
+            writer = IncomingBlock(store, new, len(data))
             writer.write([data])
             writers[index] = writer
         except DfsError as error:
             results[index] = error
-    each(BlockWriter.seal)
+    each(IncomingBlock.seal)
     if len(writers) > 1:
-        each(BlockWriter.start_sync)  # for those without `sync`, too: there is less to wait for later
+        each(IncomingBlock.start_sync)  # for those without `sync`, too: there is less to wait for later
     try:
         with disk_errors():
             for writer in writers.values():
@@ -234,6 +234,6 @@ def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> l
             writer.abort()
             results[index] = error
         writers.clear()
-    each(BlockWriter.publish)
-    each(BlockWriter.confirm)  # the first one in a directory for all of them
+    each(IncomingBlock.publish)
+    each(IncomingBlock.confirm)  # the first one in a directory for all of them
     return [results[index] for index in range(len(batch))]

@@ -19,7 +19,7 @@ from typing import Final
 
 from dfslib.datanode.store.block_check import BlockCheck, new_buffer
 from dfslib.datanode.store.block_store import BlockStore
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
@@ -144,7 +144,7 @@ class VolumeSync:
                 with self._store.opened(block) as opened:
                     footer = opened.footer
                     new = NewBlock(block, footer.origins, footer.crc32c, intent=intent)
-                    writer = BlockWriter(self._store, new, footer.size)
+                    writer = IncomingBlock(self._store, new, footer.size)
                     try:
                         for start in range(0, footer.size, _PIECE_BYTES):
                             writer.write([opened.read(start, min(start + _PIECE_BYTES, footer.size))])

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import Piece
+from dfslib.datanode.layouts import BodyPiece
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan, Sender
 from dfslib.transfer.content_answer import Planned, plan
@@ -18,14 +18,14 @@ from dfslib.wire.conditions import Selected
 
 
 @dataclass(frozen=True)
-class Content:
+class Representation:
     """`pieces(start, end)` tells what makes up a range. `etag` has its quotes. `replan(position)`: as
     sending.Replan, with the position in the content."""
 
     what: str
     size: int
     etag: str
-    pieces: Callable[[int, int], list[Piece]]
+    pieces: Callable[[int, int], list[BodyPiece]]
     mtime_ns: int | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
     replan: Callable[[int, int], Replan] | None = None
@@ -33,7 +33,7 @@ class Content:
     from_peers: bool = True
 
 
-async def answer(request: web.Request, services: Services, content: Content) -> web.StreamResponse:
+async def answer(request: web.Request, services: Services, content: Representation) -> web.StreamResponse:
     """Answer with the content, the ranges asked for, 304 or 416.
 
     Raises ConditionFailed; NotFound, InputOutput or Unavailable where the first bytes cannot be had.
@@ -54,14 +54,14 @@ async def answer(request: web.Request, services: Services, content: Content) -> 
     return response
 
 
-def _pieces(content: Content, planned: Planned) -> list[Piece]:
-    found: list[Piece] = []
+def _pieces(content: Representation, planned: Planned) -> list[BodyPiece]:
+    found: list[BodyPiece] = []
     for part in planned.parts:
-        found += [Piece(None, 0, len(part), part)] if isinstance(part, bytes) else content.pieces(*part)
+        found += [BodyPiece(None, 0, len(part), part)] if isinstance(part, bytes) else content.pieces(*part)
     return found
 
 
-def _replan(content: Content, planned: Planned) -> Replan | None:
+def _replan(content: Representation, planned: Planned) -> Replan | None:
     """None of several ranges: such an answer is cut off where blocks move while it is sent."""
     first = planned.parts[0]
     if content.replan is None or len(planned.parts) > 1 or isinstance(first, bytes):

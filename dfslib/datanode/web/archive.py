@@ -12,7 +12,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import Layout, Piece
+from dfslib.datanode.layouts import BodyPiece, VersionLayout
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.reads import read_together
 from dfslib.datanode.web.sending import SMALL_BYTES, Sender
@@ -32,7 +32,7 @@ class Member:
     """A header, and behind it the bytes from `start` up to `end` of a file, where there is one."""
 
     header: bytes
-    layout: Layout | None = None
+    layout: VersionLayout | None = None
     start: int = 0
     end: int = 0
 
@@ -79,7 +79,7 @@ class Archive:
     async def _read(self, wanted: list[BlockRange]) -> list[bytes | None]:
         return await in_thread(self._services.pool, partial(read_together, self._services.store, wanted))
 
-    async def _contents(self, layout: Layout, at: int, end: int) -> AsyncIterator[bytes]:
+    async def _contents(self, layout: VersionLayout, at: int, end: int) -> AsyncIterator[bytes]:
         """In steps, from wherever they can be had."""
         ino = InodeId(layout.body.ino)
         sender = Sender(self._services, from_peers=True, what=f"archived file of inode {ino}")
@@ -106,6 +106,6 @@ def _short_range(member: Member) -> BlockRange | None:
     if member.layout is None or not 0 < member.end - member.start <= SMALL_BYTES:
         return None
     match member.layout.pieces(member.start, member.end):
-        case [Piece(block=int(block), start=start, end=end)]:
+        case [BodyPiece(block=int(block), start=start, end=end)]:
             return BlockRange(block, start, end)
     return None

@@ -14,7 +14,7 @@ from urllib.parse import quote_from_bytes
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import Layout
+from dfslib.datanode.layouts import VersionLayout
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.archive import Archive, Member
 from dfslib.errors import DfsError, InvalidArgument, NotFound, Stale
@@ -75,7 +75,7 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
     services = request.app[SERVICES]
     within = parse_query(request.rel_url.raw_query_string).get("within", b"")
     batch = decode(await whole_body(request, _BATCH_BYTES_MAX), BatchBody)
-    layouts = [Layout(body) for body in await services.namenode.layouts(batch, within)]
+    layouts = [VersionLayout(body) for body in await services.namenode.layouts(batch, within)]
     response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
     await response.prepare(request)
     archive = Archive(services, response)

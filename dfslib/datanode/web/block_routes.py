@@ -11,11 +11,11 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import Piece
+from dfslib.datanode.layouts import BodyPiece
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.block_writer import NewBlock
-from dfslib.datanode.web.answers import Content, answer
+from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.receiving import check_length, parse_crc32c, receive_block
 from dfslib.datanode.web.relaying import relay_block
 from dfslib.errors import InvalidArgument, NotFound
@@ -74,11 +74,11 @@ async def get_block(request: web.Request) -> web.StreamResponse:
     block = _block_of(request)
     local = _parse_local(request.rel_url.raw_query_string)
     found = await _describe(request.app[SERVICES], block, local)
-    content = Content(
+    content = Representation(
         what=f"block {format_block(block)}",
         size=found.size,
         etag=f'"{found.crc32c:08x}"',
-        pieces=lambda start, end: [Piece(block, start, end)],
+        pieces=lambda start, end: [BodyPiece(block, start, end)],
         headers={
             routes.HEADER_CRC32C: f"{found.crc32c:08x}",
             routes.HEADER_ORIGIN: encode_origins(found.origins),
@@ -92,11 +92,11 @@ async def get_part(request: web.Request) -> web.StreamResponse:
     """Some bytes of a block, for who may read no more of it. Others' bytes are beside them, so nothing is told of the
     block itself."""
     block, start, end = _block_of(request), *_parse_part(request.match_info["part"])
-    content = Content(
+    content = Representation(
         what=f"block {format_block(block)}",
         size=end - start,
         etag=f'"{format_block(block)}-{start}-{end}"',
-        pieces=lambda first, last: [Piece(block, start + first, start + last)],
+        pieces=lambda first, last: [BodyPiece(block, start + first, start + last)],
     )
     return await answer(request, request.app[SERVICES], content)
 

@@ -10,9 +10,9 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import Layout, Piece
+from dfslib.datanode.layouts import BodyPiece, VersionLayout
 from dfslib.datanode.services import SERVICES, Services
-from dfslib.datanode.web.answers import Content, answer
+from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import Replan
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound
 from dfslib.model import Attr, FileType, InodeId, format_etag
@@ -51,10 +51,10 @@ async def get_file(request: web.Request) -> web.StreamResponse:
         return await _answer(request, again, encoded)
 
 
-async def _answer(request: web.Request, layout: Layout, encoded: str) -> web.StreamResponse:
+async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> web.StreamResponse:
     body = layout.body
     attr = Attr(ino=InodeId(body.ino), type=FileType.FILE, mode=0, version=body.version)
-    content = Content(
+    content = Representation(
         what=f"file {display(encoded)!r} (inode {body.ino})",
         size=body.size,
         etag=format_etag(attr),
@@ -72,8 +72,8 @@ def _headers(request: web.Request, name: bytes) -> Mapping[str, str]:
     return {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private"}
 
 
-def _replan(services: Services, layout: Layout, start: int, end: int) -> Replan:
-    async def replan(sent: int) -> list[Piece] | None:
+def _replan(services: Services, layout: VersionLayout, start: int, end: int) -> Replan:
+    async def replan(sent: int) -> list[BodyPiece] | None:
         try:
             again = await services.layouts.refetch(InodeId(layout.body.ino), layout.body.version)
         except DfsError as error:

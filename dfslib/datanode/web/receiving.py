@@ -10,7 +10,7 @@ from typing import Final, Protocol, TypeVar
 
 from dfslib.datanode.commit_queue import SMALL_BYTES
 from dfslib.datanode.services import Services
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock, Stored
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, Stored
 from dfslib.errors import FileTooLarge, InvalidArgument
 from dfslib.model import BLOCK_SIZE
 from dfslib.wire import routes
@@ -45,7 +45,7 @@ async def receive_block(services: Services, new: NewBlock, pieces: AsyncIterator
         if length is not None and length <= SMALL_BYTES:
             stored = await services.commits.store(known, b"".join([piece async for piece in pieces]))
         else:
-            stored = await receive(services, pieces, lambda: BlockWriter(services.store, known, length or 0))
+            stored = await receive(services, pieces, lambda: IncomingBlock(services.store, known, length or 0))
     services.metrics.received_blocks.inc()
     services.metrics.received_bytes.inc(stored.size)
     return stored

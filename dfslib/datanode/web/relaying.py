@@ -13,7 +13,7 @@ from dfslib.datanode.web.receiving import receive_block
 from dfslib.errors import AccessDenied, ChecksumMismatch, InvalidArgument, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import format_block
 from dfslib.security.passes import of_grant
-from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Here, Patience, Target
+from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Here, Patience, Recipient
 from dfslib.wire.messages import BlockBody, GrantedBody
 from dfslib.wire.session import Grant
 
@@ -45,7 +45,7 @@ async def relay_block(
 
     delivery = Delivery(
         new.block,
-        [Target(*msgspec.structs.astuple(target)) for target in grant.targets],
+        [Recipient(*msgspec.structs.astuple(target)) for target in grant.targets],
         new.origins,
         Patience(_STALL_TIMEOUT_S, grant.required),
         home=grant.targets[0].node,

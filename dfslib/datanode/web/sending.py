@@ -19,7 +19,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import Piece
+from dfslib.datanode.layouts import BodyPiece
 from dfslib.datanode.services import Services
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, format_block
@@ -41,7 +41,7 @@ _STALL_S: Final = 300
 """A client that takes less than a window in this time is cut off: it holds files and pins."""
 _ZEROS: Final = bytes(_WINDOW_BYTES)
 
-Replan = Callable[[int], Awaitable[list[Piece] | None]]
+Replan = Callable[[int], Awaitable[list[BodyPiece] | None]]
 """Where the bytes from this position of the answer on lie by now; None where they cannot be had any more."""
 
 
@@ -55,12 +55,12 @@ class Sender:
         self._from_peers = from_peers
         self._what = what
 
-    async def read(self, pieces: list[Piece]) -> bytes:
+    async def read(self, pieces: list[BodyPiece]) -> bytes:
         """The bytes of a small answer. Raises NotFound or InputOutput where a block cannot be had."""
         parts = [await self._read_piece(piece) for piece in pieces]
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
-    async def _read_piece(self, piece: Piece) -> bytes:
+    async def _read_piece(self, piece: BodyPiece) -> bytes:
         block = piece.block
         if block is None:
             return piece.text or _ZEROS[: len(piece)]
@@ -95,7 +95,7 @@ class Sender:
         return read_block(self._services.peers, urls, block, start, end)
 
     async def send(
-        self, request: web.Request, response: web.StreamResponse, pieces: list[Piece], replan: Replan | None
+        self, request: web.Request, response: web.StreamResponse, pieces: list[BodyPiece], replan: Replan | None
     ) -> None:
         """Send a large answer. Raises NotFound, InputOutput or Unavailable while nothing was sent.
 
@@ -128,7 +128,7 @@ class Sender:
             stream.abort()
             raise ConnectionAbortedError("the answer was cut off") from final
 
-    def start_check(self, window: Piece) -> Future[OpenBlock | None] | None:
+    def start_check(self, window: BodyPiece) -> Future[OpenBlock | None] | None:
         """Check a window in a thread; the result is the block, acquired, or None where it is not good here."""
         if window.block is None:
             return None
@@ -151,7 +151,7 @@ class Sender:
             raise
         return opened
 
-    def peer_source(self, window: Piece) -> Awaitable[AsyncGenerator[bytes, None]]:
+    def peer_source(self, window: BodyPiece) -> Awaitable[AsyncGenerator[bytes, None]]:
         assert window.block is not None
         return self._from_peer(window.block, window.start, window.end, NotFound("missing or bad"))
 
@@ -187,7 +187,7 @@ class _Stream:
         self._response = response
         self.sent = 0
 
-    async def send(self, pieces: list[Piece]) -> None:
+    async def send(self, pieces: list[BodyPiece]) -> None:
         rest = deque(pieces)
         window = _take_window(rest)
         checking = self._sender.start_check(window) if window else None
@@ -211,20 +211,20 @@ class _Stream:
             if checking is not None:
                 self._sender.release_unused(checking)
 
-    async def _send_window(self, window: Piece, opened: OpenBlock | None) -> None:
+    async def _send_window(self, window: BodyPiece, opened: OpenBlock | None) -> None:
         if opened is not None:
             await self._prepare()
             sent = await self._send_file(opened, window.start, len(window))
             if sent < len(window):  # the file was cut off after it was checked
                 await self._sender.cut_off(opened)
-                await self._send_from_peer(Piece(window.block, window.start + sent, window.end))
+                await self._send_from_peer(BodyPiece(window.block, window.start + sent, window.end))
         elif window.block is None:
             await self._prepare()
             await self._write(window.text or memoryview(_ZEROS)[: len(window)])
         else:
             await self._send_from_peer(window)
 
-    async def _send_from_peer(self, window: Piece) -> None:
+    async def _send_from_peer(self, window: BodyPiece) -> None:
         async with aclosing(await self._sender.peer_source(window)) as source:
             async for part in source:
                 await self._prepare()  # only now: until the first byte an error can still be answered properly
@@ -271,7 +271,7 @@ def _require(opened: OpenBlock, end: int) -> None:
         raise NotFound(f"block {format_block(opened.block)} has {opened.size} bytes, and {end} were expected")
 
 
-def _take_window(rest: deque[Piece]) -> Piece | None:
+def _take_window(rest: deque[BodyPiece]) -> BodyPiece | None:
     """The next window off `rest`. Cut at multiples of _WINDOW_BYTES in the block, so that no slice is
     checked twice."""
     if not rest:
@@ -279,12 +279,12 @@ def _take_window(rest: deque[Piece]) -> Piece | None:
     piece = rest.popleft()
     stop = min(piece.end, (piece.start // _WINDOW_BYTES + 1) * _WINDOW_BYTES)
     if stop < piece.end:
-        rest.appendleft(Piece(piece.block, stop, piece.end))
+        rest.appendleft(BodyPiece(piece.block, stop, piece.end))
     return replace(piece, end=stop)
 
 
-def _with_rest_of_piece(window: Piece, rest: deque[Piece]) -> Piece:
+def _with_rest_of_piece(window: BodyPiece, rest: deque[BodyPiece]) -> BodyPiece:
     """What is not here comes from another datanode in one request, and not window by window."""
     if window.block is not None and rest and (rest[0].block, rest[0].start) == (window.block, window.end):
-        return Piece(window.block, window.start, rest.popleft().end)
+        return BodyPiece(window.block, window.start, rest.popleft().end)
     return window

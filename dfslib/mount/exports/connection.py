@@ -216,7 +216,7 @@ class ExporterConnection:
     def _take(self, said: wire.Said) -> None:
         if isinstance(said, wire.Changed):
             self._when_changed(said)
-        elif isinstance(said, wire.Answer):
+        elif isinstance(said, wire.ExportAnswer):
             self._end(said.number, said.result)
         else:
             self._end(said.number, from_code(said.error, said.message))

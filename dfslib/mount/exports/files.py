@@ -32,7 +32,7 @@ from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.locks import ExporterLocks
 from dfslib.mount.exports.open_file import OpenFile, OpenFiles
-from dfslib.mount.exports.places import Place, Places
+from dfslib.mount.exports.places import ExportedInode, Places
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.exports.told import Dropped, Told, ToldNames
 from dfslib.mount.filesystem import (
@@ -125,10 +125,10 @@ class ExportedFiles:
         await asyncio.sleep(_TAKEN_S)
         await self._notifier.expire(names, inodes)
 
-    def find(self, ino: InodeId) -> Place | None:
+    def find(self, ino: InodeId) -> ExportedInode | None:
         return self._places.find(ino)
 
-    def place(self, ino: InodeId) -> Place:
+    def place(self, ino: InodeId) -> ExportedInode:
         """Raises Stale."""
         return self._places.get(ino)
 
@@ -161,7 +161,11 @@ class ExportedFiles:
         self._told.changed(root, changed.directory, changed.names)
 
     async def _ask(
-        self, place: Place, operation: wire.Operation, kind: type[R], require: Callable[[], object] = lambda: None
+        self,
+        place: ExportedInode,
+        operation: wire.Operation,
+        kind: type[R],
+        require: Callable[[], object] = lambda: None,
     ) -> R:
         """`place`: of which something is asked, or the directory in which a name is."""
         try:
@@ -179,7 +183,7 @@ class ExportedFiles:
         return found
 
     async def _change(
-        self, place: Place, operation: wire.Change, kind: type[R], require: Callable[[], object] = lambda: None
+        self, place: ExportedInode, operation: wire.Change, kind: type[R], require: Callable[[], object] = lambda: None
     ) -> R:
         self._changes += 1
         try:
@@ -189,7 +193,7 @@ class ExportedFiles:
             self._told.forget()
 
     async def _change_file(
-        self, place: Place, operation: wire.Change, require: Callable[[], object] = lambda: None
+        self, place: ExportedInode, operation: wire.Change, require: Callable[[], object] = lambda: None
     ) -> Attr:
         """A change that gives it another version."""
         async with place.turn:
@@ -198,7 +202,9 @@ class ExportedFiles:
                 place.changed(found.before, found.attr.version)
         return found.attr
 
-    async def _change_name(self, parent: Place, operation: wire.Link | wire.Rename, to: Place, name: bytes) -> Attr:
+    async def _change_name(
+        self, parent: ExportedInode, operation: wire.Link | wire.Rename, to: ExportedInode, name: bytes
+    ) -> Attr:
         """A file gets a name in the directory `to`: that is another version of the same content."""
         found = await self._change(parent, operation, wire.Found)
         attr = self._enter(to, name, found.attr)
@@ -208,29 +214,29 @@ class ExportedFiles:
 
     # -------------------------------------------------------------------------------------- names, attributes
 
-    def find_name(self, parent: Place, name: bytes) -> Attr | None:
+    def find_name(self, parent: ExportedInode, name: bytes) -> Attr | None:
         """What was said of it and may still be believed."""
         if (told := self._told.find(parent, name)) is None:
             return None
         parent.asked = name
         return self._again_told(parent, name, told, told.until_s)
 
-    def is_missing(self, parent: Place, name: bytes) -> bool:
+    def is_missing(self, parent: ExportedInode, name: bytes) -> bool:
         return self._told.is_missing(parent, name)
 
-    def find_attr(self, place: Place, ino: InodeId) -> Attr | None:
+    def find_attr(self, place: ExportedInode, ino: InodeId) -> Attr | None:
         if place.parent is None or (told := self._told.find(place.parent, place.name)) is None or told.attr.ino != ino:
             return None
         return self._again_told(place.parent, place.name, told, told.until_s)
 
-    def _again_told(self, parent: Place, name: bytes, told: Told, until_s: float) -> Attr:
+    def _again_told(self, parent: ExportedInode, name: bytes, told: Told, until_s: float) -> Attr:
         place = self._places.find(told.attr.ino)
         if place is None or place.parent is not parent or place.name != name:
             return self._places.enter(parent, name, replace(told.attr, ino=told.theirs), until_s)
         place.until_s, place.shown = until_s, told.attr.version
         return told.attr
 
-    async def lookup(self, parent: Place, name: bytes) -> Attr:
+    async def lookup(self, parent: ExportedInode, name: bytes) -> Attr:
         before, ahead = parent.asked, self._told.ahead(parent, name)
         parent.asked = name
         if ahead:
@@ -241,13 +247,13 @@ class ExportedFiles:
         answer = await self._ask(parent, wire.Stat(parent.beneath(name)), wire.Found)
         return self._enter(parent, name, answer.attr)
 
-    def _enter(self, parent: Place, name: bytes, attr: Attr) -> Attr:
+    def _enter(self, parent: ExportedInode, name: bytes, attr: Attr) -> Attr:
         """What the exporter has just said of a name."""
         found = self._places.enter(parent, name, attr, self._clock.monotonic_s() + wire.CACHED_S)
         self._told.heard(parent, name, found)
         return found
 
-    async def _list(self, directory: Place, after: bytes, limit: int) -> tuple[list[Entry], bool]:
+    async def _list(self, directory: ExportedInode, after: bytes, limit: int) -> tuple[list[Entry], bool]:
         """Up to `limit` entries behind the name `after`, and whether there are more."""
         with self._told.listing(directory) as listing:
             operation = wire.ReadDirectory(directory.path, after, min(limit, wire.ENTRIES_MAX))
@@ -264,7 +270,7 @@ class ExportedFiles:
             self._told.add(directory, after, found, told, listing)
         return [Entry(entry.name, one.attr) for entry, one in zip(found.entries, told, strict=True)], found.more
 
-    def _listed(self, directory: Place, after: bytes, limit: int) -> tuple[list[Entry], bool] | None:
+    def _listed(self, directory: ExportedInode, after: bytes, limit: int) -> tuple[list[Entry], bool] | None:
         """As `_list`, where that is known."""
         if (known := self._told.entries(directory, after, limit)) is None:
             return None
@@ -274,18 +280,18 @@ class ExportedFiles:
             for name, told, is_right in found
         ], more
 
-    async def getattr(self, place: Place) -> Attr:
+    async def getattr(self, place: ExportedInode) -> Attr:
         found = await self._ask(place, wire.Stat(place.path), wire.Found)
         return self._again(place, found.attr)
 
-    def _again(self, place: Place, attr: Attr) -> Attr:
+    def _again(self, place: ExportedInode, attr: Attr) -> Attr:
         """What the exporter has just said of what was known. Raises Stale where its name leads to something else."""
         if place.parent is None or not self._places.is_same(place, attr):
             self._told.doubt(place)
             raise Stale
         return self._enter(place.parent, place.name, attr)
 
-    async def setattr(self, place: Place, update: AttrUpdate, *, is_open: bool = False) -> Attr:
+    async def setattr(self, place: ExportedInode, update: AttrUpdate, *, is_open: bool = False) -> Attr:
         now_ns = self._clock.wall_ns()
         operation = wire.SetAttr(
             place.path,
@@ -300,28 +306,30 @@ class ExportedFiles:
         )
         return self._again(place, await self._change_file(place, operation))
 
-    async def readlink(self, place: Place) -> bytes:
+    async def readlink(self, place: ExportedInode) -> bytes:
         return (await self.getattr(place)).target
 
-    async def make(self, caller: Caller, parent: Place, name: bytes, kind: FileType, mode: int, target: bytes) -> Attr:
+    async def make(
+        self, caller: Caller, parent: ExportedInode, name: bytes, kind: FileType, mode: int, target: bytes
+    ) -> Attr:
         operation = wire.Create(parent.beneath(name), kind, mode, caller.uid, caller.gid, target)
         found = await self._change(parent, operation, wire.Found)
         return self._enter(parent, name, found.attr)
 
-    async def mknod(self, caller: Caller, parent: Place, name: bytes, mode: int) -> Attr:
+    async def mknod(self, caller: Caller, parent: ExportedInode, name: bytes, mode: int) -> Attr:
         kind = _KINDS.get(stat.S_IFMT(mode))
         if kind is None:
             raise NotSupported("devices and sockets are not made on the disk of another machine")
         return await self.make(caller, parent, name, kind, stat.S_IMODE(mode), b"")
 
-    async def link(self, place: Place, parent: Place, name: bytes) -> Attr:
+    async def link(self, place: ExportedInode, parent: ExportedInode, name: bytes) -> Attr:
         old_parent, old_name = place.parent, place.name
         attr = await self._change_name(parent, wire.Link(place.path, parent.beneath(name)), parent, name)
         if old_parent is not None:  # the exporter tells of the new name alone
             self._told.changed(place.root, old_parent.theirs, [old_name])
         return attr
 
-    async def remove(self, parent: Place, name: bytes, what: wire.Removal) -> None:
+    async def remove(self, parent: ExportedInode, name: bytes, what: wire.Removal) -> None:
         """A file that programs here have open has another name until they close it, as over NFS."""
         if any(file.place.parent is parent and file.place.name == name for file in self._files):
             hidden = _HIDDEN + self._chance.randbytes(8).hex().encode()
@@ -332,13 +340,15 @@ class ExportedFiles:
         else:
             await self._change(parent, wire.Remove(parent.beneath(name), what), wire.Done)
 
-    async def _remove_closed(self, place: Place) -> None:
+    async def _remove_closed(self, place: ExportedInode) -> None:
         while place.hidden and not place.opened:
             parent, name = place.hidden.pop()
             with suppress(NotFound, Stale):
                 await self._change(parent, wire.Remove(parent.beneath(name), wire.Removal.FILE), wire.Done)
 
-    async def rename(self, parent: Place, name: bytes, new_parent: Place, new_name: bytes, flags: int) -> None:
+    async def rename(
+        self, parent: ExportedInode, name: bytes, new_parent: ExportedInode, new_name: bytes, flags: int
+    ) -> None:
         if flags & ~1:  # RENAME_NOREPLACE
             raise InvalidArgument("files of another machine cannot be exchanged")
         operation = wire.Rename(parent.beneath(name), new_parent.beneath(new_name), noreplace=bool(flags))
@@ -346,7 +356,9 @@ class ExportedFiles:
 
     # ------------------------------------------------------------------------------------------------- files
 
-    async def create(self, caller: Caller, parent: Place, name: bytes, mode: int, flags: int) -> tuple[Attr, Opened]:
+    async def create(
+        self, caller: Caller, parent: ExportedInode, name: bytes, mode: int, flags: int
+    ) -> tuple[Attr, Opened]:
         operation = wire.Create(
             parent.beneath(name), FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
             exclusive=bool(flags & os.O_EXCL),
@@ -358,23 +370,25 @@ class ExportedFiles:
             attr = await self.setattr(place, AttrUpdate(size=0))
         return attr, self._open(place, attr, flags)
 
-    async def open(self, place: Place, flags: int) -> Opened:
+    async def open(self, place: ExportedInode, flags: int) -> Opened:
         """A short file that is to be read comes with what is in it, unless the kernel may have that."""
         if flags & os.O_TRUNC:
             return self._open(place, await self.setattr(place, AttrUpdate(size=0)), flags)
         shown = place.shown
         if flags & os.O_ACCMODE == os.O_RDONLY:
             found = await self._ask(
-                place, wire.Open(place.path, 0 if place.has_pages else wire.SHORT_MAX), wire.Content
+                place, wire.Open(place.path, 0 if place.has_pages else wire.SHORT_MAX), wire.ExportContent
             )
         else:  # refused now, where nothing can be written
-            found = wire.Content(await self._change_file(place, wire.SetAttr(place.path, follow=False, opens=True)))
+            found = wire.ExportContent(
+                await self._change_file(place, wire.SetAttr(place.path, follow=False, opens=True))
+            )
         attr = self._again(place, found.attr)
         if attr.version != shown and self._notifier is not None:  # it would read as far as the file went before
             await self._notifier.invalidate_inode(attr.ino, attributes_only=True)
         return self._open(place, attr, flags, found.data)
 
-    def _open(self, place: Place, attr: Attr, flags: int, content: bytes | None = None) -> Opened:
+    def _open(self, place: ExportedInode, attr: Attr, flags: int, content: bytes | None = None) -> Opened:
         """`content`: all that is in it, where that is known."""
 
         async def fetch(start: int, end: int) -> bytes:
@@ -498,7 +512,7 @@ class ExportedFiles:
             await self._notifier.invalidate_inode(place.ino)  # behind what it is told of the names
             place.cached = max(place.cached, contents)
 
-    async def _renew(self, place: Place) -> None:
+    async def _renew(self, place: ExportedInode) -> None:
         """Find out what it has now. Raises Stale where its name leads to another file."""
         async with place.turn:
             place.found((await self.getattr(place)).version)
@@ -518,7 +532,7 @@ class ExportedFiles:
 
     # ------------------------------------------------------------------------------------------- directories
 
-    async def opendir(self, place: Place, ino: InodeId) -> Opened:
+    async def opendir(self, place: ExportedInode, ino: InodeId) -> Opened:
         async def fetch(_: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
             return self._listed(place, after, limit) or await self._list(place, after, limit)
 
@@ -537,23 +551,23 @@ class ExportedFiles:
     def releasedir(self, handle: Handle) -> None:
         self._directories.remove(Handle(handle ^ FIRST_INODE))
 
-    async def statfs(self, place: Place) -> Space:
+    async def statfs(self, place: ExportedInode) -> Space:
         found = await self._ask(place, wire.GetSpace(), wire.Space)
         return Space(found.total, found.free, found.available, found.files - found.files_free, found.files_free)
 
     # ------------------------------------------------------------------------------------ extended attributes
 
-    async def xattrs(self, place: Place) -> dict[bytes, bytes]:
+    async def xattrs(self, place: ExportedInode) -> dict[bytes, bytes]:
         return (await self._ask(place, wire.GetXattrs(place.path), wire.Xattrs)).values
 
-    async def getxattr(self, place: Place, name: bytes) -> bytes:
+    async def getxattr(self, place: ExportedInode, name: bytes) -> bytes:
         if not name.startswith(b"user."):  # asked at every write, and by ls(1) for each file
             raise NoAttribute
         if (value := (await self.xattrs(place)).get(name)) is None:
             raise NoAttribute
         return value
 
-    async def setxattr(self, place: Place, name: bytes, value: bytes | None, flags: int) -> None:
+    async def setxattr(self, place: ExportedInode, name: bytes, value: bytes | None, flags: int) -> None:
         """`value` None: it is taken away."""
         operation = wire.SetXattr(place.path, name, value, create=bool(flags & _CREATE), replace=bool(flags & _REPLACE))
         await self._change_file(place, operation)

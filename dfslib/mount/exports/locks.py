@@ -11,7 +11,7 @@ from typing import Final
 
 from dfslib.errors import DfsError, ExporterAway, InputOutput, WouldBlock
 from dfslib.model import Attr, InodeId
-from dfslib.mount.exports.places import Place
+from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
 from dfslib.mount.held_locks import HeldLocks, Holder, LockedThrough
 from dfslib.runtime.logs import event
@@ -54,7 +54,7 @@ class ExporterLocks:
     def are_held(self) -> bool:
         return bool(self._held.inodes())
 
-    def is_locked(self, place: Place) -> bool:
+    def is_locked(self, place: ExportedInode) -> bool:
         """By any program of this mount."""
         return place.theirs in self._held.inodes()
 
@@ -62,18 +62,18 @@ class ExporterLocks:
         """Through this open file."""
         return self._through.knows(handle)
 
-    def holds(self, place: Place, owner: LockOwner) -> bool:
+    def holds(self, place: ExportedInode, owner: LockOwner) -> bool:
         """By fcntl(2)."""
         return self._held.holds(Holder(place.theirs, owner, flock=False))
 
-    async def get(self, place: Place, owner: LockOwner, lock: Lock) -> Lock | None:
+    async def get(self, place: ExportedInode, owner: LockOwner, lock: Lock) -> Lock | None:
         is_write = lock.kind is LockKind.WRITE
         found = await self._ask(wire.GetLock(place.path, place.theirs, owner, is_write, lock.start, lock.end))
         if not isinstance(found, wire.HeldLock):
             return None
         return Lock(LockKind.WRITE if found.write else LockKind.READ, found.start, found.end, 0)
 
-    async def set(self, place: Place, handle: Handle, holder: Holder, lock: Lock, *, wait: bool) -> Attr | None:
+    async def set(self, place: ExportedInode, handle: Handle, holder: Holder, lock: Lock, *, wait: bool) -> Attr | None:
         """The file as it is under the lock; None where one is given up. Raises WouldBlock. Cancelled while it waits, it
         leaves what was locked before."""
         if lock.kind is LockKind.UNLOCK:
@@ -95,7 +95,7 @@ class ExporterLocks:
             await asyncio.sleep(pause_s)
             pause_s = min(_PAUSE_MAX_S, 2 * pause_s)
 
-    async def _try(self, place: Place, holder: Holder, lock: Lock) -> Attr:
+    async def _try(self, place: ExportedInode, holder: Holder, lock: Lock) -> Attr:
         if (leaving := self._leaving.get(holder)) is not None:
             heard, _ = await asyncio.wait([leaving], timeout=_HEARD_S)
             if not heard:
@@ -114,7 +114,7 @@ class ExporterLocks:
         self._held.set(holder, lock)
         return found.attr
 
-    async def flushed(self, place: Place, owner: LockOwner) -> None:
+    async def flushed(self, place: ExportedInode, owner: LockOwner) -> None:
         """A program has closed the file: it has no locks of fcntl(2) on it any more."""
         if self.holds(place, owner):
             await self._give_up(Holder(place.theirs, owner, flock=False), _EVERYTHING)

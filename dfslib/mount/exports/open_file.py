@@ -9,7 +9,7 @@ from typing import Final
 
 from dfslib.errors import BadHandle, LockLost
 from dfslib.model import FIRST_INODE
-from dfslib.mount.exports.places import Place
+from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.filesystem import Handle
 from dfslib.wire.exports import WATCHED_S
@@ -19,7 +19,7 @@ _SQLITE: Final = b"SQLite format 3\0"
 
 
 class OpenFile:
-    def __init__(self, place: Place, reading: Reading, *, shares_pages: bool) -> None:
+    def __init__(self, place: ExportedInode, reading: Reading, *, shares_pages: bool) -> None:
         """`shares_pages`: the kernel may give it what others have read, without asking."""
         self.place = place
         self.version = place.version
@@ -60,13 +60,13 @@ class OpenFile:
 class OpenFiles:
     """By their handles."""
 
-    def __init__(self, is_locked: Callable[[Place], bool], monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, is_locked: Callable[[ExportedInode], bool], monotonic_s: Callable[[], float]) -> None:
         """`is_locked`: now, by a program of this mount."""
         self._is_locked = is_locked
         self._monotonic_s = monotonic_s
         self._numbers = itertools.count(FIRST_INODE)
         self._files: dict[Handle, OpenFile] = {}
-        self._lockers: dict[OpenFile, Place] = {}
+        self._lockers: dict[OpenFile, ExportedInode] = {}
         """Those through which a lock was had, each with its directory of then."""
 
     def __iter__(self) -> Iterator[OpenFile]:
@@ -93,14 +93,14 @@ class OpenFiles:
         file.place.opened -= 1
         self._leave(self._lockers.pop(file, None))
 
-    def locked(self, file: OpenFile, directory: Place) -> None:
+    def locked(self, file: OpenFile, directory: ExportedInode) -> None:
         """A program has got a lock through it."""
         before, self._lockers[file] = self._lockers.get(file), directory
         self._leave(before)
         file.place.gets_locked = True
         directory.locked_until_s = math.inf
 
-    def _leave(self, directory: Place | None) -> None:
+    def _leave(self, directory: ExportedInode | None) -> None:
         """Not at once: programs that open a database for each query come again."""
         if directory is not None and directory not in self._lockers.values():
             directory.locked_until_s = self._monotonic_s() + WATCHED_S
@@ -111,11 +111,11 @@ class OpenFiles:
             return False
         return not any(_is_journal(file.place, one.place) and self._is_locked(one.place) for one in self._lockers)
 
-    def are_behind(self, place: Place) -> bool:
+    def are_behind(self, place: ExportedInode) -> bool:
         """Whether any that has it open is."""
         return place.last_read >= 0 and any(file.place is place and self.is_behind(file) for file in self)
 
 
-def _is_journal(place: Place, database: Place) -> bool:
+def _is_journal(place: ExportedInode, database: ExportedInode) -> bool:
     """Under a shared lock on a database, SQLite looks into the journal that another program is writing."""
     return place.parent is database.parent and place.name == database.name + b"-journal"

@@ -26,7 +26,7 @@ def is_exported(number: int) -> bool:
     return number >= FIRST_INODE
 
 
-class Place:
+class ExportedInode:
     """A file or a directory, by the name that led to it last. `theirs`: the inode that the exporter says. `version`: of
     the content that this mount knows of."""
 
@@ -53,7 +53,7 @@ class Place:
         "version",
     )
 
-    def __init__(self, root: InodeId, parent: Place | None, name: bytes, theirs: InodeId) -> None:
+    def __init__(self, root: InodeId, parent: ExportedInode | None, name: bytes, theirs: InodeId) -> None:
         """`root`: the directory that the tree has for the export; its own place has no `parent`."""
         self.root = root
         self.ino = root
@@ -80,7 +80,7 @@ class Place:
         """How often others have been found to have changed it."""
         self.cached = 0
         """`contents` when the kernel's pages were right."""
-        self.hidden: list[tuple[Place, bytes]] = []
+        self.hidden: list[tuple[ExportedInode, bytes]] = []
         """Names that it has until it is closed, in place of those that were removed."""
         self.is_read = False
         """Some of the present content has been given to the kernel."""
@@ -128,9 +128,9 @@ class Place:
             place = place.parent
         return b"/".join(reversed(names))
 
-    def is_within(self, other: Place) -> bool:
+    def is_within(self, other: ExportedInode) -> bool:
         """Whether it is the other one, or lies somewhere below it."""
-        place: Place | None = self
+        place: ExportedInode | None = self
         while place is not None and place is not other:
             place = place.parent
         return place is not None
@@ -145,19 +145,19 @@ class Places:
         """`is_known`: to the kernel."""
         self._key = chance.randbytes(16)
         self._is_known = is_known
-        self._places: dict[InodeId, Place] = {}
+        self._places: dict[InodeId, ExportedInode] = {}
         self._most = _KNOWN_MIN
 
-    def get(self, ino: InodeId) -> Place:
+    def get(self, ino: InodeId) -> ExportedInode:
         """Raises Stale."""
         if (place := self._places.get(ino)) is None:
             raise Stale
         return place
 
-    def find(self, ino: InodeId) -> Place | None:
+    def find(self, ino: InodeId) -> ExportedInode | None:
         return self._places.get(ino)
 
-    def is_same(self, place: Place, attr: Attr) -> bool:
+    def is_same(self, place: ExportedInode, attr: Attr) -> bool:
         """Whether the exporter says this of that very file."""
         return self._number(place.root, attr) == place.ino
 
@@ -166,12 +166,12 @@ class Places:
         if (place := self._places.get(ino)) is not None:
             place.cached = place.shown = 0
 
-    def enter(self, parent: Place, name: bytes, attr: Attr, until_s: float) -> Attr:
+    def enter(self, parent: ExportedInode, name: bytes, attr: Attr, until_s: float) -> Attr:
         """What an exporter says of a name, with the number that it has here. `until_s`: see Place."""
         ino = self._number(parent.root, attr)
         place = self._places.get(ino)
         if place is None:
-            place = self._places[ino] = Place(parent.root, parent, name, attr.ino)
+            place = self._places[ino] = ExportedInode(parent.root, parent, name, attr.ino)
             place.ino = ino
             if len(self._places) > self._most:
                 self._drop_unknown()

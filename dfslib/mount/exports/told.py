@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.mount.exports.places import Place
+from dfslib.mount.exports.places import ExportedInode
 from dfslib.wire.exports import CACHED_S, ENTRIES_MAX, WATCHED_S, Entries
 
 _MOST: Final = 50_000
@@ -88,22 +88,24 @@ class ToldNames:
         self._listings: dict[_Key, list[Listing]] = {}
         self._turn = 1
 
-    def find(self, directory: Place, name: bytes) -> Told | None:
+    def find(self, directory: ExportedInode, name: bytes) -> Told | None:
         known = self._directories.get((directory.root, directory.theirs))
         told = None if known is None else known.names.get(name)
         return told if told is not None and not self.has_locks(directory) and self._is_right(told) else None
 
-    def has_locks(self, directory: Place) -> bool:
+    def has_locks(self, directory: ExportedInode) -> bool:
         return directory.locked_until_s > 0 and self._monotonic_s() < directory.locked_until_s
 
     def _is_right(self, told: Told) -> bool:
         return told.turn in (0, self._turn) and self._monotonic_s() < told.until_s
 
-    def is_missing(self, directory: Place, name: bytes) -> bool:
+    def is_missing(self, directory: ExportedInode, name: bytes) -> bool:
         known = self._listed(directory)
         return known is not None and known.is_whole and name not in known.names
 
-    def entries(self, directory: Place, after: bytes, limit: int) -> tuple[list[tuple[bytes, Told, bool]], bool] | None:
+    def entries(
+        self, directory: ExportedInode, after: bytes, limit: int
+    ) -> tuple[list[tuple[bytes, Told, bool]], bool] | None:
         """Up to `limit` names behind `after`, each with whether what was said of it may still be believed, and whether
         there are more names; None where that is not known."""
         known = self._listed(directory)
@@ -116,13 +118,13 @@ class ToldNames:
         found = [(name, told := known.names[name], self._is_right(told)) for name in names]
         return found, len(known.order) > start + limit or not known.is_whole
 
-    def _listed(self, directory: Place) -> _Directory | None:
+    def _listed(self, directory: ExportedInode) -> _Directory | None:
         known = self._directories.get((directory.root, directory.theirs))
         if known is None or self.has_locks(directory) or self._monotonic_s() >= known.until_s:
             return None
         return known
 
-    def ahead(self, directory: Place, name: bytes) -> int:
+    def ahead(self, directory: ExportedInode, name: bytes) -> int:
         """How many names behind the one that was asked for before are to be asked for, and not this one alone."""
         if self.has_locks(directory) or not directory.asked or name <= directory.asked:
             directory.ahead = 0
@@ -131,7 +133,7 @@ class ToldNames:
         return directory.ahead
 
     @contextmanager
-    def listing(self, directory: Place) -> Iterator[Listing]:
+    def listing(self, directory: ExportedInode) -> Iterator[Listing]:
         """For as long as the exporter is asked for names of a directory."""
         key = directory.root, directory.theirs
         known = self._directories.get(key)
@@ -145,7 +147,9 @@ class ToldNames:
             if not self._listings[key]:
                 del self._listings[key]
 
-    def add(self, directory: Place, after: bytes, found: Entries, told: Sequence[Told], listing: Listing) -> None:
+    def add(
+        self, directory: ExportedInode, after: bytes, found: Entries, told: Sequence[Told], listing: Listing
+    ) -> None:
         """`found`: what is behind the name `after`; `told`: the same."""
         key = directory.root, directory.theirs
         known = self._directories.setdefault(key, _Directory(directory.ino))
@@ -169,7 +173,7 @@ class ToldNames:
         while self._count > _MOST:
             self._forget(next(iter(self._directories)))
 
-    def heard(self, directory: Place, name: bytes, attr: Attr) -> None:
+    def heard(self, directory: ExportedInode, name: bytes, attr: Attr) -> None:
         """The exporter has answered this for a name alone. It may know more than the kernel has told it of."""
         known = self._directories.get((directory.root, directory.theirs))
         told = None if known is None else known.names.get(name)
@@ -206,7 +210,7 @@ class ToldNames:
         self._count -= len(there)
         self._drop(dropped)
 
-    def doubt(self, place: Place) -> None:
+    def doubt(self, place: ExportedInode) -> None:
         """The way to it does not lead there any more."""
         while place.parent is not None:
             self.changed(place.root, place.parent.theirs, [place.name])

@@ -13,7 +13,7 @@ from random import Random
 from dfslib.errors import DfsError, Exported, InvalidArgument, NotSupported, Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.exports.files import ExportedFiles
-from dfslib.mount.exports.places import Place, is_exported
+from dfslib.mount.exports.places import ExportedInode, is_exported
 from dfslib.mount.filesystem import (
     AttrUpdate,
     Buffer,
@@ -40,7 +40,7 @@ class TreeWithExports:
         exports. Not behind libfuse, which cannot drop them, and has one set for all files that have had a path."""
         self._vfs = vfs
         self._exports = ExportedFiles(self._address, clock, chance, uses_pages=uses_pages)
-        self._roots: dict[InodeId, Place] = {}
+        self._roots: dict[InodeId, ExportedInode] = {}
         """Directories of the tree that are exports."""
 
     async def close(self) -> None:
@@ -54,17 +54,17 @@ class TreeWithExports:
             self._roots.pop(ino, None)
             raise Stale from None
 
-    def _place(self, ino: InodeId) -> Place | None:
+    def _place(self, ino: InodeId) -> ExportedInode | None:
         """None of what lies in the tree. Raises Stale."""
         return self._exports.place(ino) if is_exported(ino) else self._roots.get(ino)
 
-    def _inside(self, ino: InodeId) -> Place | None:
+    def _inside(self, ino: InodeId) -> ExportedInode | None:
         """As `_place`, but for the directory that the tree has for an export: its attributes are the tree's."""
         return self._exports.place(ino) if is_exported(ino) else None
 
-    def _root(self, ino: InodeId) -> Place:
+    def _root(self, ino: InodeId) -> ExportedInode:
         """Of a directory of which the namenode has said that it is an export."""
-        return self._roots.setdefault(ino, Place(ino, None, b"", ino))
+        return self._roots.setdefault(ino, ExportedInode(ino, None, b"", ino))
 
     # -------------------------------------------------------------------------------------- names, attributes
 
@@ -327,7 +327,7 @@ class TreeWithExports:
         await files.set_lock(handle, owner, lock, flock=flock, wait=wait)
 
 
-def _both(one: Place | None, other: Place | None) -> tuple[Place, Place]:
+def _both(one: ExportedInode | None, other: ExportedInode | None) -> tuple[ExportedInode, ExportedInode]:
     """Raises Exported unless both lie in the same export: then mv(1) copies."""
     if one is None or other is None or one.root != other.root:
         raise Exported("this leads from one machine's disk to another's")

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from dfslib.errors import DfsError
 from dfslib.mount.volumes.driver import Driver
-from dfslib.mount.volumes.state import Volume
+from dfslib.mount.volumes.state import DockerVolume
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.volumes")
@@ -87,11 +87,11 @@ def _handler(work: Callable[[_Request], Awaitable[Answer]]) -> Callable[[web.Req
     return handle
 
 
-def _mountpoint(driver: Driver, volume: Volume) -> str:
+def _mountpoint(driver: Driver, volume: DockerVolume) -> str:
     return str(driver.path(volume)) if volume.users else ""
 
 
-def _describe(driver: Driver, volume: Volume) -> Answer:
+def _describe(driver: Driver, volume: DockerVolume) -> Answer:
     return {
         "Name": volume.name,
         "Mountpoint": _mountpoint(driver, volume),

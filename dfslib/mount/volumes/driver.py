@@ -19,7 +19,7 @@ from dfslib.errors import Exists, InvalidArgument, NotFound, Unavailable
 from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Life, is_mounted, life_of
 from dfslib.mount.volumes.binding import bind, current, release
-from dfslib.mount.volumes.state import State, Volume
+from dfslib.mount.volumes.state import DockerVolume, State
 
 _NAME_MAX: Final = 255
 """Bytes: of a directory's name."""
@@ -27,7 +27,7 @@ _ANSWER_S: Final = 20.0
 """Docker waits for a plugin for about so long before it tries again."""
 
 
-class Place(NamedTuple):
+class PluginFolders(NamedTuple):
     """`mountpoint`: of the tree; with a token of its own, it is beside it. `attach` mounts it, with the token in this
     file, if one is named; raises DfsError. `volumes`: where each has a directory."""
 
@@ -45,7 +45,9 @@ class Place(NamedTuple):
 class Driver:
     """Calls come one at a time. `now`: the time, in UTC."""
 
-    def __init__(self, state: State, place: Place, now: Callable[[], datetime] = lambda: datetime.now(UTC)) -> None:
+    def __init__(
+        self, state: State, place: PluginFolders, now: Callable[[], datetime] = lambda: datetime.now(UTC)
+    ) -> None:
         self._state = state
         self._place = place
         self._now = now
@@ -64,7 +66,7 @@ class Driver:
                     raise Exists(f"the volume {name} has the token in {known.token_file or 'no file of its own'}")
                 return
             created = self._now().isoformat(timespec="seconds").replace("+00:00", "Z")
-            self._state.volumes[name] = Volume(name, subdir, created, token_file=token_file)
+            self._state.volumes[name] = DockerVolume(name, subdir, created, token_file=token_file)
             self._state.save()
 
     async def remove(self, name: str) -> None:
@@ -76,21 +78,21 @@ class Driver:
             del self._state.volumes[name]
             self._state.save()
 
-    def get(self, name: str) -> Volume:
+    def get(self, name: str) -> DockerVolume:
         """Raises NotFound."""
         volume = self._state.volumes.get(name)
         if volume is None:
             raise NotFound(f"there is no volume {name}")
         return volume
 
-    def all(self) -> list[Volume]:
+    def all(self) -> list[DockerVolume]:
         return list(self._state.volumes.values())
 
-    def path(self, volume: Volume) -> Path:
+    def path(self, volume: DockerVolume) -> Path:
         """Where a volume is, while it is mounted."""
         return current(self._places(volume))
 
-    def _places(self, volume: Volume) -> Path:
+    def _places(self, volume: DockerVolume) -> Path:
         return self._place.volumes / volume.name
 
     async def mount(self, name: str, user: str) -> Path:

@@ -10,7 +10,7 @@ from dfslib.errors import InputOutput
 from dfslib.runtime.durable_files import replace_file
 
 
-class Volume(msgspec.Struct):
+class DockerVolume(msgspec.Struct):
     """`subdir`: of the tree, absolute. `users`: the ids under which Docker has it mounted. `token_file`: has the token
     with which it is mounted; "": as the plugin itself would be."""
 
@@ -28,7 +28,7 @@ class State:
     def __init__(self, path: Path) -> None:
         """Raises InputOutput where the file is there and cannot be read."""
         self._path = path
-        self.volumes: dict[str, Volume] = {}
+        self.volumes: dict[str, DockerVolume] = {}
         try:
             data = path.read_bytes()
         except FileNotFoundError:
@@ -36,7 +36,7 @@ class State:
         except OSError as error:
             raise InputOutput(str(error), str(path)) from error
         try:
-            self.volumes = {volume.name: volume for volume in msgspec.json.decode(data, type=list[Volume])}
+            self.volumes = {volume.name: volume for volume in msgspec.json.decode(data, type=list[DockerVolume])}
         except msgspec.MsgspecError as error:
             raise InputOutput(f"not the state of a volume plugin: {error}", str(path)) from None
 

@@ -17,7 +17,7 @@ from dfslib.namenode.access.admission import COOKIE
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.create import make_directories
-from dfslib.namenode.namespace.lookup import Path, resolve
+from dfslib.namenode.namespace.lookup import TreePath, resolve
 from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, put_token, scan_tokens
 from dfslib.namenode.params import Params
 from dfslib.namenode.upgrade.level import Level
@@ -183,7 +183,7 @@ def _require_directory(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
     """It is made where it is missing. Raises NotADirectory, InvalidArgument."""
     make_directories(txn, path, now_ns)
     for depth in range(1, len(path) + 1):
-        attr = resolve(txn, Path(path[:depth]), follow=False).attr
+        attr = resolve(txn, TreePath(path[:depth]), follow=False).attr
         if attr is None or not attr.is_dir:  # others could have it lead elsewhere
             raise NotADirectory("a token is for a directory itself, and not for a link to it", _text(path[:depth]))
 

@@ -18,7 +18,7 @@ from dfslib.namenode.operations.names import Create, MakeDirectories
 from dfslib.namenode.operations.operation import Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, followed
 from dfslib.namenode.operations.queries import FindWritable, GetAttr, Nearest
-from dfslib.namenode.operations.targets import Target
+from dfslib.namenode.operations.targets import AskedPath
 
 _OF_ANY: Final = (GetAttr, FindWritable, Nearest)
 """Tell no more than attributes, also of the directories above."""
@@ -98,7 +98,7 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
     places = {
         field: value if isinstance(value, ByPath) else ByPath(value, followed)
         for field, value in fields.items()
-        if isinstance(value, ByPath | Target)
+        if isinstance(value, ByPath | AskedPath)
     }
     if not places or any(isinstance(value, ByNumber | Named) for value in fields.values()):
         raise AccessDenied("a token for a directory is for paths")

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
 from dfslib.model import BLOCK_SIZE, BlockId, NodeId
-from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, Piece, pieces_of
+from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, UsedPiece, pieces_of
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
@@ -26,7 +26,7 @@ _BATCH_BYTES: Final = BLOCK_SIZE // 2
 class _Sparse(NamedTuple):
     """Blocks to be rewritten into one."""
 
-    pieces: list[Piece]
+    pieces: list[UsedPiece]
     nodes: dict[BlockId, tuple[NodeId, ...]]
     copies: int
 
@@ -62,7 +62,7 @@ class Compaction:
 
     def _choose(self, txn: ReadTxn) -> _Sparse:
         """Sparse blocks of files with the same number of copies, as many as fit."""
-        chosen: list[Piece] = []
+        chosen: list[UsedPiece] = []
         nodes: dict[BlockId, tuple[NodeId, ...]] = {}
         copies: int | None = None
         room = _BATCH_BYTES

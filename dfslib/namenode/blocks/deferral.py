@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import REPLICATION_ALL, Attr, BlockId, InodeId, format_block
-from dfslib.namenode.blocks.moving import Mover, Piece, Writer, pieces_of
+from dfslib.namenode.blocks.moving import Mover, UsedPiece, Writer, pieces_of
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.deferred import drop_unused, find_deferred, scan_deferred
@@ -45,7 +45,7 @@ _ROUNDS_MAX: Final = 8
 class _Batch(NamedTuple):
     """What goes into one new block."""
 
-    pieces: list[Piece]
+    pieces: list[UsedPiece]
     data: bytes
     copies: int
 
@@ -255,7 +255,7 @@ class Deferral:
         extents."""
         deferred = dict(scan_deferred(txn)) if ino is None else _deferred_of(txn, ino)
         pieces = pieces_of(txn, deferred)
-        by_copies: dict[int, list[Piece]] = {}
+        by_copies: dict[int, list[UsedPiece]] = {}
         paths: dict[InodeId, bytes] = {}
         in_order = sorted((p for used in pieces.values() for p in used), key=attrgetter("ino", "offset"))
         for owner, of_file in groupby(in_order, attrgetter("ino")):
@@ -270,8 +270,8 @@ class Deferral:
         return _Plan(batches, [block for block, used in pieces.items() if not used], paths)
 
 
-def _batches(pieces: list[Piece], paths: Mapping[InodeId, bytes]) -> Iterator[list[Piece]]:
-    batch: list[Piece] = []
+def _batches(pieces: list[UsedPiece], paths: Mapping[InodeId, bytes]) -> Iterator[list[UsedPiece]]:
+    batch: list[UsedPiece] = []
     size = origins = 0
     for piece in pieces:
         origin = len(paths[piece.ino]) + ORIGIN_OVERHEAD

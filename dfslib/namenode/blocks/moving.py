@@ -24,7 +24,7 @@ PIECES_MAX: Final = 1000
 """Pieces in one new block: what its origins' header has room for."""
 
 
-class Piece(NamedTuple):
+class UsedPiece(NamedTuple):
     """Bytes of an old block that are in use, and for whom."""
 
     block: BlockId
@@ -79,7 +79,11 @@ class Mover:
         self._confirm = confirm
 
     async def move(
-        self, pieces: Sequence[Piece], data: bytes, copies: int, paths: Mapping[InodeId, bytes] = MappingProxyType({})
+        self,
+        pieces: Sequence[UsedPiece],
+        data: bytes,
+        copies: int,
+        paths: Mapping[InodeId, bytes] = MappingProxyType({}),
     ) -> BlockRef:
         """Write `data`, the bytes of the pieces one behind the other, as a new block in so many copies, and point
         the files there. `paths`: of the files, as far as they are known. Raises NotEnoughDatanodes or NoSpace; then
@@ -95,19 +99,19 @@ class Mover:
         return confirmed
 
 
-def pieces_of(txn: ReadTxn, blocks: Iterable[BlockId]) -> dict[BlockId, list[Piece]]:
+def pieces_of(txn: ReadTxn, blocks: Iterable[BlockId]) -> dict[BlockId, list[UsedPiece]]:
     """The parts of blocks that extents use, each byte once, however many files share it; in order."""
-    wanted: dict[BlockId, list[Piece]] = {block: [] for block in blocks}
+    wanted: dict[BlockId, list[UsedPiece]] = {block: [] for block in blocks}
     for ino, index in _chunks(txn, wanted):
         for extent in records.get_chunk(txn, ino, index):
             if (used := wanted.get(extent.block)) is not None:
                 start = extent.block_offset
-                used.append(Piece(extent.block, start, start + extent.length, ino, extent.offset))
+                used.append(UsedPiece(extent.block, start, start + extent.length, ino, extent.offset))
     return {block: _merged(used) for block, used in wanted.items()}
 
 
-def _merged(pieces: list[Piece]) -> list[Piece]:
-    merged: list[Piece] = []
+def _merged(pieces: list[UsedPiece]) -> list[UsedPiece]:
+    merged: list[UsedPiece] = []
     for piece in sorted(pieces, key=lambda piece: piece.start):
         if merged and piece.start <= merged[-1].end:
             merged[-1] = merged[-1]._replace(end=max(merged[-1].end, piece.end))
@@ -121,19 +125,19 @@ def _chunks(txn: ReadTxn, blocks: Iterable[BlockId]) -> list[tuple[InodeId, int]
     return sorted({chunk for block in blocks for chunk in records.scan_references(txn, block)})
 
 
-def _origins(pieces: Sequence[Piece], paths: Mapping[InodeId, bytes]) -> list[Origin]:
+def _origins(pieces: Sequence[UsedPiece], paths: Mapping[InodeId, bytes]) -> list[Origin]:
     """For whom the bytes of the new block are, in which the pieces lie one behind the other."""
     return [Origin(paths.get(piece.ino, b""), piece.ino, piece.offset, piece.size, at) for piece, at in _laid(pieces)]
 
 
-def _ranges(pieces: Sequence[Piece]) -> dict[BlockId, list[_Moved]]:
+def _ranges(pieces: Sequence[UsedPiece]) -> dict[BlockId, list[_Moved]]:
     ranges: dict[BlockId, list[_Moved]] = {}
     for piece, at in _laid(pieces):
         ranges.setdefault(piece.block, []).append(_Moved(piece.start, piece.end, at))
     return {block: sorted(moved) for block, moved in ranges.items()}
 
 
-def _laid(pieces: Sequence[Piece]) -> Iterator[tuple[Piece, int]]:
+def _laid(pieces: Sequence[UsedPiece]) -> Iterator[tuple[UsedPiece, int]]:
     """The pieces, each with where it begins when they lie one behind the other."""
     return zip(pieces, accumulate((piece.size for piece in pieces), initial=0), strict=False)
 

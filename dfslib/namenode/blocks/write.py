@@ -17,7 +17,7 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.block_source import read_block
-from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Patience, Target, fan_out
+from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Patience, Recipient, fan_out
 from dfslib.transfer.peer_session import PeerSession
 
 _DEFAULT_MIN_REPLICAS: Final = 2
@@ -136,7 +136,7 @@ class BlockWriter:
         stored = False
         try:
 
-            async def send(some: Sequence[Target]) -> FanOutResult:
+            async def send(some: Sequence[Recipient]) -> FanOutResult:
                 delivery = Delivery(block, some, origins, self._patience(copies), sync=sync)
                 return await fan_out(self._client, delivery, data)
 
@@ -149,12 +149,14 @@ class BlockWriter:
                     self.release(block, [target.node for target in targets], used=False)
         return ref
 
-    def grant(self, copies: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Target]]:
+    def grant(self, copies: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Recipient]]:
         """A new block that somebody else is going to write, and where; held in flight. `near`: the datanodes of his
         host. Raises NotEnoughDatanodes or NoSpace."""
         return self._start(copies, 1, near)
 
-    def stream(self, size: int | None, origins: Sequence[Origin], copies: int, home: NodeId | None = None) -> OpenBlock:
+    def stream(
+        self, size: int | None, origins: Sequence[Origin], copies: int, home: NodeId | None = None
+    ) -> OutgoingBlock:
         """Begin a block that is sent while it arrives. Raises NotEnoughDatanodes or NoSpace.
 
         `home`: the first holder of the file's first block, to which its readers are sent; that one, if it
@@ -163,10 +165,10 @@ class BlockWriter:
         block, targets = self._start(copies, 1)
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._patience(copies), home=targets[0].node)
-        return OpenBlock(self, FanOut(self._session, delivery, size), delivery, targets, copies)
+        return OutgoingBlock(self, FanOut(self._session, delivery, size), delivery, targets, copies)
 
     async def complete_open(
-        self, result: FanOutResult, delivery: Delivery, targets: list[Target], copies: int
+        self, result: FanOutResult, delivery: Delivery, targets: list[Recipient], copies: int
     ) -> BlockRef:
         """Accept a block that was streamed. Where too few datanodes have it, one that has passes it on to others.
 
@@ -175,7 +177,7 @@ class BlockWriter:
         session = self._session
         urls = [target.url for target in targets if target.node in result.stored]
 
-        async def send(some: Sequence[Target]) -> FanOutResult:
+        async def send(some: Sequence[Recipient]) -> FanOutResult:
             fan = FanOut(session, delivery._replace(targets=some, home=None), result.size)
             finished = False
             try:
@@ -230,9 +232,9 @@ class BlockWriter:
     async def _complete(
         self,
         result: FanOutResult,
-        targets: list[Target],
+        targets: list[Recipient],
         copies: int,
-        send: Callable[[Sequence[Target]], Awaitable[FanOutResult]],
+        send: Callable[[Sequence[Recipient]], Awaitable[FanOutResult]],
     ) -> FanOutResult:
         """Where too few datanodes have taken a block, `send` it to others, as long as there are any; they are added to
         the `targets`."""
@@ -264,7 +266,7 @@ class BlockWriter:
         datanode = self._registry.get(node)
         return datanode is None or self._registry.state(datanode, self._monotonic()) in _GONE
 
-    def _start(self, copies: int, writers: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Target]]:
+    def _start(self, copies: int, writers: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Recipient]]:
         candidates = self._candidates(copies)
         block = self._new_id()
         targets = self._take(candidates, block, copies, near)
@@ -274,14 +276,14 @@ class BlockWriter:
 
     def _take(
         self, candidates: Sequence[Candidate], block: BlockId, copies: int, near: Collection[NodeId] = ()
-    ) -> list[Target]:
+    ) -> list[Recipient]:
         """Those that the block goes to now."""
         targets = []
         sent_to = self._sent_to.setdefault(block, {})
         for node in place(candidates, block, copies, near):
             datanode = self._registry.get(node)
             assert datanode is not None
-            targets.append(Target(node, datanode.url, self._writing(node, block)))
+            targets.append(Recipient(node, datanode.url, self._writing(node, block)))
             sent_to[node] = datanode.joins
         return targets
 
@@ -330,11 +332,11 @@ class BlockWriter:
             self._registry.lost(node, datanode.beat)
 
 
-class OpenBlock:
+class OutgoingBlock:
     """A block under way; ends with `finish` or `abort`."""
 
     def __init__(
-        self, writer: BlockWriter, fan: FanOut, delivery: Delivery, targets: list[Target], copies: int
+        self, writer: BlockWriter, fan: FanOut, delivery: Delivery, targets: list[Recipient], copies: int
     ) -> None:
         self.block = fan.block
         self._writer = writer

@@ -15,7 +15,7 @@ from dfslib.namenode.checkpoint.comparing import Comparing
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.quorum import HOW_TO_OPEN, Known, Outdated, Quorum, Serve, Verdict
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.metadata.history import UNKNOWN_RUN, Place
+from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship
 from dfslib.namenode.namespace import records
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
@@ -84,9 +84,9 @@ class Admission:
             self._quorum.hear(joiner, heard)
             return self.decide()
         before = self._refused.pop(joiner.node, None)
-        if heard.place is Place.LATER:
+        if heard.place is Kinship.LATER:
             return Outdated(heard.detail)
-        if heard.place is Place.APART:
+        if heard.place is Kinship.APART:
             self._refused[joiner.node] = _Refused(joiner, heard.detail, self._monotonic())
             if before is None or before.joiner != joiner:
                 log.critical(event("datanode refused", reason=heard.detail, action="a person has to choose"))
@@ -96,7 +96,7 @@ class Admission:
     def agrees(self, position: str) -> bool:
         """Whether a datanode that has joined was brought nothing by another namenode since; it tells with each
         heartbeat. Raises InvalidArgument."""
-        return not position or self._comparing.place(parse_position(position)) is Place.PAST
+        return not position or self._comparing.place(parse_position(position)) is Kinship.PAST
 
 
 def _counted(txn: ReadTxn, *, writes_deaths: bool) -> list[Known]:

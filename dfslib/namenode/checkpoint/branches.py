@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.format import Header
-from dfslib.namenode.metadata.history import Lineage, Place, place_of_history
+from dfslib.namenode.metadata.history import Kinship, Lineage, place_of_history
 
 
 class Branch(NamedTuple):
@@ -50,7 +50,7 @@ def is_past(header: Header, tip: Header) -> bool:
         return header.epoch < tip.epoch
     if header.history is None or tip.history is None:
         return header.last <= tip.last
-    return place_of_history(header.history, tip.history) is Place.PAST
+    return place_of_history(header.history, tip.history) is Kinship.PAST
 
 
 def joins(before: Header, after: Header) -> bool:

@@ -19,7 +19,7 @@ from dfslib.namenode.checkpoint.format import FileName, Header, parse_name
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.quorum import Heard
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.metadata.history import Place, place_of, place_of_history, place_of_unknown
+from dfslib.namenode.metadata.history import Kinship, place_of, place_of_history, place_of_unknown
 from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import list_files
 from dfslib.transfer.peer_session import PeerSession
@@ -56,7 +56,7 @@ class Comparing:
         not answer in time: it is to come again."""
         told = parse_position(joiner.position) if joiner.position else None
         brought = f"was brought commit {told.number} of epoch {told.epoch} by run {told.run.hex()}" if told else ""
-        if told is not None and (place := self.place(told)) is not Place.APART:
+        if told is not None and (place := self.place(told)) is not Kinship.APART:
             return self._heard(joiner, place, brought)
         newest = await self._newest(joiner)
         if isinstance(newest, Header) and (position := newest.position) is not None and (told or position) <= position:
@@ -66,19 +66,19 @@ class Comparing:
         if newest is not None:
             place = self._place_by_number(newest)
             return self._heard(joiner, place, f"has commit {newest.last} of epoch {newest.epoch}")
-        return Heard(Place.PAST, "")
+        return Heard(Kinship.PAST, "")
 
-    def _heard(self, joiner: Joiner, place: Place, what: str) -> Heard:
-        if place is Place.PAST:
+    def _heard(self, joiner: Joiner, place: Kinship, what: str) -> Heard:
+        if place is Kinship.PAST:
             return Heard(place, "")
-        where = "behind the end of" if place is Place.LATER else "which is not in the past of"
+        where = "behind the end of" if place is Kinship.LATER else "which is not in the past of"
         here = described_commit(self._cluster.epoch, self._engine.history.head)
         return Heard(place, f"datanode {joiner.node[:8]} at {joiner.url} {what}, {where} the metadata here, {here}")
 
-    def place(self, position: Position) -> Place:
+    def place(self, position: Position) -> Kinship:
         """Of a commit of which no more is known than a datanode remembers."""
         if position.epoch != self._cluster.epoch:
-            return Place.LATER if position.epoch > self._cluster.epoch else Place.PAST
+            return Kinship.LATER if position.epoch > self._cluster.epoch else Kinship.PAST
         return place_of(position.run, position.number, position.chain, self._engine.history)
 
     async def close(self) -> None:
@@ -87,18 +87,18 @@ class Comparing:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    def _place_of_copy(self, header: Header) -> Place:
+    def _place_of_copy(self, header: Header) -> Kinship:
         if header.epoch != self._cluster.epoch or header.history is None:
-            return Place.LATER if header.epoch > self._cluster.epoch else Place.PAST
+            return Kinship.LATER if header.epoch > self._cluster.epoch else Kinship.PAST
         return place_of_history(header.history, self._engine.history)
 
-    def _place_by_number(self, newest: Header | FileName) -> Place:
+    def _place_by_number(self, newest: Header | FileName) -> Kinship:
         """Of a copy that a release made which keeps no lineage, or of which no more than the name can be read."""
         history = self._engine.history
         if newest.epoch == self._cluster.epoch and isinstance(newest, Header):
             return place_of_unknown(newest.last, history)
         ours = (self._cluster.epoch, history.head.number)
-        return Place.LATER if (newest.epoch, newest.last) > ours else Place.PAST
+        return Kinship.LATER if (newest.epoch, newest.last) > ours else Kinship.PAST
 
     async def _newest(self, joiner: Joiner) -> Newest:
         """Raises Unavailable."""

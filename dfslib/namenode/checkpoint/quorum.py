@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.metadata.history import Place
+from dfslib.namenode.metadata.history import Kinship
 
 HOW_TO_OPEN = "`dfs namenode open --force` serves what is here as it is"
 
@@ -33,7 +33,7 @@ class Known(NamedTuple):
 class Heard(NamedTuple):
     """Where the newest commit that a datanode was brought stands towards the store, and what to say of it."""
 
-    place: Place
+    place: Kinship
     detail: str
 
 
@@ -67,11 +67,11 @@ class Quorum:
 
     def decide(self) -> Verdict:
         for heard in self._heard.values():
-            if heard.place is Place.LATER:
+            if heard.place is Kinship.LATER:
                 return Outdated(heard.detail)
         counted = {node: heard for node, heard in self._heard.items() if node in self._known}
-        agreeing = [node for node, heard in counted.items() if heard.place is Place.PAST]
-        parted = [heard for heard in counted.values() if heard.place is Place.APART]
+        agreeing = [node for node, heard in counted.items() if heard.place is Kinship.PAST]
+        parted = [heard for heard in counted.values() if heard.place is Kinship.APART]
         if 2 * len(agreeing) >= len(self._known):
             return Serve()
         if 2 * len(parted) > len(self._known):

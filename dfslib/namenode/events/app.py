@@ -18,7 +18,7 @@ from dfslib.namenode.access.admission import ask_again
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.events.kept import Place
+from dfslib.namenode.events.kept import EventCursor
 from dfslib.namenode.events.positions import Position, parse_position, position_of
 from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import MetadataEngine
@@ -150,19 +150,19 @@ class _Watcher:
                 await self.write(b":\n\n" if place == told else b"id: %b\n\n" % self._position(place))
                 told = place
 
-    async def _reset(self, reason: str) -> Place:
+    async def _reset(self, reason: str) -> EventCursor:
         place = self._feed.now()
         await self._tell_place(RESET, place, reason)
         return place
 
-    async def _tell_place(self, event: str, place: Place, reason: str = "") -> None:
+    async def _tell_place(self, event: str, place: EventCursor, reason: str = "") -> None:
         position = self._position(place).decode()
         await self.write(format_message(event, position, PositionBody(position, reason)))
 
-    def _position(self, place: Place) -> bytes:
+    def _position(self, place: EventCursor) -> bytes:
         return str(position_of(place, self._engine.history)).encode()
 
-    def _message(self, place: Place, event: Event, within: bytes) -> bytes:
+    def _message(self, place: EventCursor, event: Event, within: bytes) -> bytes:
         event = seen_from(event, within) if within else event
         return format_message(event.kind, self._position(place).decode(), _body(event))
 

@@ -22,7 +22,7 @@ import msgspec
 from dfslib.errors import Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Changes, Lost
-from dfslib.namenode.events.kept import KEEP_S, LAST, Kept, Page, Place
+from dfslib.namenode.events.kept import KEEP_S, LAST, EventCursor, Kept, Page
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
@@ -149,9 +149,9 @@ class Feed:
             self._watchers -= 1
             self._watched_s = self._monotonic_s()
 
-    def now(self) -> Place:
+    def now(self) -> EventCursor:
         """Behind all that is committed."""
-        return Place(self._engine.history.head.number, LAST)
+        return EventCursor(self._engine.history.head.number, LAST)
 
     async def begin(self) -> None:
         """Have all that is committed from now on become events. Raises Unavailable."""
@@ -179,7 +179,7 @@ class Feed:
         self._start(kept, began)
         await began
 
-    def read(self, after: Place, most: int) -> Page | None:
+    def read(self, after: EventCursor, most: int) -> Page | None:
         """Events behind a place; None where they are not kept any more. Behind one of the future there are none."""
         kept = self._kept
         if kept is None or kept.done is None:  # the names are being indexed: it began before `after`

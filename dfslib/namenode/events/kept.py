@@ -37,7 +37,7 @@ _EVENT: Final = struct.Struct(">cQI")
 _EVENTS: Final = b"v"
 
 
-class Place(NamedTuple):
+class EventCursor(NamedTuple):
     """Behind event `nth` of commit `number`; behind all of them where it is LAST."""
 
     number: int
@@ -60,8 +60,8 @@ class _About(msgspec.Struct, frozen=True, array_like=True):
 class Page(NamedTuple):
     """Events in order, and how far they lead: there are none between the last one and `until`."""
 
-    events: list[tuple[Place, Event]]
-    until: Place
+    events: list[tuple[EventCursor, Event]]
+    until: EventCursor
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -137,13 +137,13 @@ class Kept:
         self._about = about
         return any_told
 
-    def read(self, after: Place, most: int) -> Page | None:
+    def read(self, after: EventCursor, most: int) -> Page | None:
         """The next events, up to `most`; None where some behind `after` are not kept any more."""
         with self._lock:
             return None if self._closed else self._read(after, most)
 
-    def _read(self, after: Place, most: int) -> Page | None:
-        found: list[tuple[Place, Event]] = []
+    def _read(self, after: EventCursor, most: int) -> Page | None:
+        found: list[tuple[EventCursor, Event]] = []
         with self._env.begin() as txn, txn.cursor() as cursor:
             about = _decode_about(txn.get(_ABOUT) or b"")
             if after < (about.since_number, about.since_index):
@@ -153,8 +153,8 @@ class Kept:
                     if key[:1] != _EVENTS or len(found) == most:
                         break
                     _, number, index = _EVENT.unpack(key)
-                    found.append((Place(number, index), _decode(value)))
-        until = found[-1][0] if len(found) == most else max(after, Place(about.done, LAST))
+                    found.append((EventCursor(number, index), _decode(value)))
+        until = found[-1][0] if len(found) == most else max(after, EventCursor(about.done, LAST))
         return Page(found, until)
 
     def close(self, *, sync: bool) -> None:

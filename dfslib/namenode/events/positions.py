@@ -12,14 +12,14 @@ import re
 from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.events.kept import LAST, Place
+from dfslib.namenode.events.kept import LAST, EventCursor
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History
 
 _FORM: Final = re.compile(r"(\d{1,18})(?:\.(\d{1,9}))?-([0-9a-f]{16})?", re.ASCII)
 
 
 class Position(NamedTuple):
-    place: Place
+    place: EventCursor
     run: bytes
 
     def __str__(self) -> str:
@@ -31,7 +31,7 @@ class Position(NamedTuple):
         return self.place.number <= history.head.number and self == position_of(self.place, history)
 
 
-def position_of(place: Place, history: History) -> Position:
+def position_of(place: EventCursor, history: History) -> Position:
     """Of a place that the history has come by."""
     run = next((run.id for run in reversed(history.runs) if run.first <= place.number), UNKNOWN_RUN)
     return Position(place, run)
@@ -43,4 +43,4 @@ def parse_position(text: str) -> Position:
     if match is None:
         raise InvalidArgument(f"{text[:64]!r} is no position of an event")
     index = LAST if match[2] is None else int(match[2])
-    return Position(Place(int(match[1]), index), bytes.fromhex(match[3] or ""))
+    return Position(EventCursor(int(match[1]), index), bytes.fromhex(match[3] or ""))

@@ -34,7 +34,7 @@ from dfslib.namenode.namespace.sighting import Sighting
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.queries import ListXattrs
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import Target, naming
+from dfslib.namenode.operations.targets import AskedPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
@@ -144,7 +144,7 @@ class FileRoutes:
         return await self._redirect(request, target, attr, elsewhere, params)
 
     async def _browse_directory(
-        self, request: web.Request, target: Target, attr: Attr, elsewhere: Elsewhere | None
+        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None
     ) -> web.StreamResponse:
         if not request.rel_url.raw_path.endswith("/"):  # what is linked there is relative to it
             return web.Response(status=308, headers={"Location": f"{request.rel_url.raw_path.rpartition('/')[2]}/"})
@@ -152,7 +152,7 @@ class FileRoutes:
             return await answer_listing(request, target.path.names, self._pages(request, attr, elsewhere))
 
     def _redirect_to_archive(
-        self, request: web.Request, target: Target, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: AskedPath, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         if params.raw("archive") != b"tar":
             raise InvalidArgument("there are archives with archive=tar", target.text)
@@ -173,7 +173,7 @@ class FileRoutes:
         return answer_json(LocationBody(location), 307, {"Location": location})
 
     async def _redirect(
-        self, request: web.Request, target: Target, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         with naming(target.text):
             require(who_asks(request).user, attr, READ)
@@ -196,7 +196,7 @@ class FileRoutes:
         headers = {"Location": _relative(request, location), "ETag": format_etag(attr)}
         return answer_json(_located(request, location), 307, headers)
 
-    def _choose_location(self, request: web.Request, target: Target, attr: Attr) -> str:
+    def _choose_location(self, request: web.Request, target: AskedPath, attr: Attr) -> str:
         now = self._monotonic()
         alive = self._registry.prompt(now)
         popular = self._popularity.ask(attr.ino, now)
@@ -207,7 +207,7 @@ class FileRoutes:
         return source.public_url.rstrip("/") + self._trust.file(attr.ino, attr.version, _name(target), target.raw)
 
     async def _get_xattrs(
-        self, request: web.Request, target: Target, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         if params.raw("op") != b"xattrs":
             raise InvalidArgument("GET knows op=xattrs", target.text)
@@ -235,7 +235,7 @@ class FileRoutes:
         return self._exported.entries(elsewhere, who_asks(request), after, limit)
 
     async def _list(
-        self, request: web.Request, target: Target, attr: Attr, elsewhere: Elsewhere | None, params: Params
+        self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.StreamResponse:
         after = params.entry_name("after")
         limit = params.number("limit", 1, _LIMIT_MAX)
@@ -245,12 +245,12 @@ class FileRoutes:
             return await answer_entries(request, self._pages(request, attr, elsewhere, after))
 
 
-def _name(target: Target) -> bytes:
+def _name(target: AskedPath) -> bytes:
     """What a file is saved and shown as: the name in the URL, also of a symbolic link."""
     return target.path.names[-1] if target.path.names else b"file"
 
 
-def _not_modified(request: web.Request, target: Target, attr: Attr) -> web.Response | None:
+def _not_modified(request: web.Request, target: AskedPath, attr: Attr) -> web.Response | None:
     """304 where the client has this content already. Raises ConditionFailed."""
     conditions = parse_conditions(request.headers)
     if conditions == NO_CONDITIONS:

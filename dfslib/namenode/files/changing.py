@@ -19,7 +19,7 @@ from dfslib.namenode.files.exported import ExportedChanges
 from dfslib.namenode.files.fetching import Fetcher
 from dfslib.namenode.files.looking import Looking
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
-from dfslib.namenode.files.receive import Content
+from dfslib.namenode.files.receive import ReceivedBody
 from dfslib.namenode.files.storing import Storing
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
@@ -42,7 +42,7 @@ from dfslib.namenode.operations.places import (
 )
 from dfslib.namenode.operations.queries import FindWritable, Nearest
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import Target, naming
+from dfslib.namenode.operations.targets import AskedPath, naming
 from dfslib.namenode.params import Params
 from dfslib.transfer.body import pieces
 from dfslib.wire import routes
@@ -52,7 +52,7 @@ from dfslib.wire.paths import parse_query
 
 _XATTR_BODY_MAX: Final = (64 << 10) + 1
 
-Post = Callable[[web.Request, Target, Params], Awaitable[web.StreamResponse]]
+Post = Callable[[web.Request, AskedPath, Params], Awaitable[web.StreamResponse]]
 
 
 class Changing:
@@ -116,7 +116,7 @@ class Changing:
         copies = self._writer.copies(wanted)
         origin = Origin(target.raw, present.ino if present else InodeId(0), 0, 0)
 
-        def put(new: Content) -> Put:
+        def put(new: ReceivedBody) -> Put:
             return Put(place, new.size, new.pieces, new.blocks, replication, change, parents, new.deferred)
 
         with naming(target.text):
@@ -152,20 +152,20 @@ class Changing:
                 require_mutable(attr)
             return attr
 
-    def _changed(self, request: web.Request, target: Target) -> Attr:
+    def _changed(self, request: web.Request, target: AskedPath) -> Attr:
         """What is there. Raises NotFound, ConditionFailed."""
         attr = self._looking.stat(request, target)
         with naming(target.text):
             parse_conditions(request.headers).require(selected(attr))
         return attr
 
-    async def _run(self, request: web.Request, target: Target, params: Params, operation: Operation) -> Done:
+    async def _run(self, request: web.Request, target: AskedPath, params: Params, operation: Operation) -> Done:
         context = _context(request, target, _identified(request, target, params))
         with naming(target.text):
             return (await self._service.run(operation, context)).done
 
     async def _again(
-        self, request: web.Request, target: Target, identified: IdentifiedRequest | None, before: Remembered
+        self, request: web.Request, target: AskedPath, identified: IdentifiedRequest | None, before: Remembered
     ) -> web.Response:
         """The answer to a repetition whose body is not needed: it is read for being the same. Raises
         RequestIdReused."""
@@ -180,7 +180,7 @@ class Changing:
                 identified.check(before.asked)
         return answer_change(before.done, target.raw)
 
-    async def _mkdir(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _mkdir(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         mode = params.mode("mode")
         mode = 0o755 if mode is None else mode
         operation: Operation = names.MakeDirectories(target, mode)
@@ -188,12 +188,12 @@ class Changing:
             operation = names.Create(ByPath(target, name_itself), NewInode(type=FileType.DIRECTORY, mode=mode))
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _rename(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _rename(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         to = to_of(params)
         operation = names.Rename(ByPath(target, entry_itself), ByPath(to, name_itself), params.flag("noreplace"))
         return answer_change(await self._run(request, target, params, operation), to.raw)
 
-    async def _copy(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _copy(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         to = to_of(params)
         parents = to.path.names[:-1] if params.flag("parents") else ()
         place = ByPath(to, file_or_new)
@@ -207,24 +207,24 @@ class Changing:
         context = _context(request, target, _identified(request, target, params))
         return answer_change(await self._fetcher.copy(elsewhere, attr, place, parents, context), to.raw)
 
-    async def _link(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _link(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         to = to_of(params)
         operation = names.Link(ByPath(target, unfollowed), ByPath(to, new_link))
         return answer_change(await self._run(request, target, params, operation), to.raw)
 
-    async def _symlink(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _symlink(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         new = NewInode(type=FileType.SYMLINK, mode=0o777, target=params.required("to"))
         operation = names.Create(ByPath(target, new_link), new)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _truncate(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _truncate(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         size = params.number("size", 0, FILE_SIZE_MAX)
         if size is None:
             raise InvalidArgument("parameter 'size' is missing", target.text)
         operation = attributes.SetAttributes(ByPath(target, followed), size=size)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _append(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _append(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         identified = _identified(request, target, params)
         context = _context(request, target, identified)
 
@@ -241,7 +241,7 @@ class Changing:
         origin = Origin(target.raw, attr.ino, attr.size, 0)
         copies = self._writer.copies(attr.replication)
 
-        def write(added: Content) -> Write:
+        def write(added: ReceivedBody) -> Write:
             return Write(ByPath(target, followed), added.pieces, added.blocks, added.deferred, append=True)
 
         with naming(target.text):
@@ -249,7 +249,7 @@ class Changing:
             stored = await self._storing.store(body, request.content_length, origin, copies, context, write)
         return answer_change(stored.done, target.raw)
 
-    async def _setattr(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _setattr(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         change = change_of(params)
         if change == AttrChange():
             raise InvalidArgument("nothing to set: give mode, uid, gid, atime or mtime", target.text)
@@ -257,7 +257,7 @@ class Changing:
         operation = attributes.SetAttributes(ByPath(target, look), change)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _setxattr(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _setxattr(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         identified = _identified(request, target, params)
         context = _context(request, target, identified)
         self._service.unless_done(context, lambda: self._changed(request, target))
@@ -276,11 +276,11 @@ class Changing:
         with naming(target.text):
             return answer_change((await self._service.run(operation, context)).done, target.raw)
 
-    async def _removexattr(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _removexattr(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         operation = attributes.RemoveXattr(ByPath(target, followed), params.required("name"))
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
-    async def _touch(self, request: web.Request, target: Target, params: Params) -> web.StreamResponse:
+    async def _touch(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         operation = attributes.Touch(ByPath(target, file_or_new))
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
@@ -289,7 +289,7 @@ class Changing:
         return identified.passing(body) if identified else body
 
 
-def _identified(request: web.Request, target: Target, params: Params) -> IdentifiedRequest | None:
+def _identified(request: web.Request, target: AskedPath, params: Params) -> IdentifiedRequest | None:
     """The request, where it has an id. Raises InvalidArgument."""
     request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
     if request_id is None:
@@ -301,7 +301,7 @@ def _identified(request: web.Request, target: Target, params: Params) -> Identif
     return IdentifiedRequest(request_id, digest_head(request.method, path, params.values, conditions))
 
 
-def _context(request: web.Request, target: Target, identified: IdentifiedRequest | None) -> Context:
+def _context(request: web.Request, target: AskedPath, identified: IdentifiedRequest | None) -> Context:
     who, conditions = who_asks(request), parse_conditions(request.headers)
     if conditions == NO_CONDITIONS:
         return Context(who=who, identity=identified)

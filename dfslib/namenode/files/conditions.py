@@ -12,7 +12,7 @@ from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace.lookup import find
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.operations.targets import Target
+from dfslib.namenode.operations.targets import AskedPath
 from dfslib.wire.conditions import Conditions, Selected
 
 
@@ -22,7 +22,7 @@ def selected(attr: Attr) -> Selected:
 
 
 def holding(
-    target: Target, conditions: Conditions, who: Principal
+    target: AskedPath, conditions: Conditions, who: Principal
 ) -> Callable[[ReadTxn], AbstractContextManager[None]]:
     """For Context.holding. They hold for what `who` may see.
 
@@ -39,7 +39,7 @@ def holding(
     return enter
 
 
-def _selected_at(txn: ReadTxn, target: Target) -> Selected | None:
+def _selected_at(txn: ReadTxn, target: AskedPath) -> Selected | None:
     """What a GET of the target would find, through symbolic links; None where that is nothing."""
     try:
         return selected(find(txn, target.path))

@@ -20,7 +20,7 @@ from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.places import ByPath, name_itself
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import Target, naming
+from dfslib.namenode.operations.targets import AskedPath, naming
 from dfslib.namenode.params import Params
 from dfslib.transfer.body import whole_body
 from dfslib.transfer.http_errors import Handler
@@ -74,7 +74,7 @@ class ExportedChanges:
 
         return change
 
-    def _find(self, request: web.Request, target: Target) -> Elsewhere | None:
+    def _find(self, request: web.Request, target: AskedPath) -> Elsewhere | None:
         """The place of a name in an export; None of what lies in the tree."""
         try:
             with suppress(NotFound):
@@ -84,7 +84,7 @@ class ExportedChanges:
             return self._exported.place(InodeId(found.export), names)
         return None
 
-    async def _change(self, request: web.Request, target: Target, place: Elsewhere, query: str) -> web.Response:
+    async def _change(self, request: web.Request, target: AskedPath, place: Elsewhere, query: str) -> web.Response:
         if request.method == "PUT":
             params = Params(query, allowed("PUT", routes.FS))
             return answer_change(await self._put(request, place, params), target.raw)

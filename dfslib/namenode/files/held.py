@@ -15,7 +15,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.files.parsing import split_url
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import Path, is_within, resolve
+from dfslib.namenode.namespace.lookup import TreePath, is_within, resolve
 from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.wire import routes
@@ -58,7 +58,7 @@ async def free_for(engine: MetadataEngine, delegations: Delegations, request: we
     await delegations.free()
 
 
-def _paths(request: web.Request) -> list[Path]:
+def _paths(request: web.Request) -> list[TreePath]:
     """Empty where the request may be about anything."""
     if not request.path.startswith((routes.FS, routes.BROWSE)):
         return []
@@ -71,7 +71,7 @@ def _paths(request: web.Request) -> list[Path]:
     return [] if any(b".." in path.names for path in paths) else paths  # it may lead out of what is still to be made
 
 
-def _held(delegations: Delegations, paths: Sequence[Path], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
+def _held(delegations: Delegations, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
     """The directories of mounts that lie on the paths, or in a directory at their end; `is_deep`: anywhere below it."""
     way = _Noting(txn)
     for path in paths:

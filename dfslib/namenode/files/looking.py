@@ -15,7 +15,7 @@ from dfslib.namenode.operations.operation import Query
 from dfslib.namenode.operations.places import ByPath, followed, unfollowed
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import Target, naming
+from dfslib.namenode.operations.targets import AskedPath, naming
 
 T = TypeVar("T")
 
@@ -25,7 +25,9 @@ class Looking:
         self._service = service
         self._exported = exported
 
-    async def find(self, request: web.Request, target: Target, *, follow: bool = True) -> tuple[Attr, Elsewhere | None]:
+    async def find(
+        self, request: web.Request, target: AskedPath, *, follow: bool = True
+    ) -> tuple[Attr, Elsewhere | None]:
         """What is there, and its place where another machine exports it. Of an export's own directory the attributes
         are ours, and the entries are not."""
         try:
@@ -38,7 +40,7 @@ class Looking:
                 return await self._exported.attr(place, who_asks(request), follow=follow), place
         return attr, self._exported.place(attr.ino) if attr.is_dir else None
 
-    def stat(self, request: web.Request, target: Target, *, follow: bool = True) -> Attr:
+    def stat(self, request: web.Request, target: AskedPath, *, follow: bool = True) -> Attr:
         with naming(target.text):
             return self.look(request, GetAttr(ByPath(target, followed if follow else unfollowed)))
 

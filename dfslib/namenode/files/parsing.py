@@ -8,14 +8,14 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import ID_MAX
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.operations.operation import Done
-from dfslib.namenode.operations.targets import Target, parse_target
+from dfslib.namenode.operations.targets import AskedPath, parse_target
 from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.paths import encode_path
 
 
-def split_url(request: web.Request) -> tuple[Target, str]:
+def split_url(request: web.Request) -> tuple[AskedPath, str]:
     """The path below `/fs` and the query, just as they were sent."""
     raw, _, query = request.raw_path.partition("?")
     if not raw.startswith("/"):  # with scheme and host before it, as proxies may send it (RFC 9112, 3.2.2)
@@ -23,7 +23,7 @@ def split_url(request: web.Request) -> tuple[Target, str]:
     return parse_target(raw[1:].partition("/")[2]), query
 
 
-def to_of(params: Params) -> Target:
+def to_of(params: Params) -> AskedPath:
     to = params.required("to")
     if not to.startswith(b"/"):
         raise InvalidArgument("parameter 'to' must be an absolute path")

@@ -11,7 +11,7 @@ from typing import Final
 
 from dfslib.errors import FileTooLarge
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, BlockRef, Extent, NodeId, Origin
-from dfslib.namenode.blocks.write import BlockWriter, OpenBlock
+from dfslib.namenode.blocks.write import BlockWriter, OutgoingBlock
 from dfslib.namenode.files.pack import SMALL_BYTES, Packer
 from dfslib.namenode.operations.contents import Deferred
 
@@ -20,7 +20,7 @@ _FINISHING: Final = 2
 
 
 @dataclass
-class Content:
+class ReceivedBody:
     """Bytes that are durable on the datanodes, or `deferred`, and that no file has yet. Offsets count from 0.
 
     `used`: whoever makes them a file's says so, once that is committed. All others are given up.
@@ -41,7 +41,7 @@ class Receiver:
     @asynccontextmanager
     async def receive(
         self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int
-    ) -> AsyncIterator[Content]:
+    ) -> AsyncIterator[ReceivedBody]:
         """Store a body (of `size` bytes, where that was announced); inside the context the caller commits it
         to a file. What is not `used` at its end is given up, unless the transaction went through after all.
 
@@ -61,12 +61,12 @@ class Receiver:
             yield content
 
     @asynccontextmanager
-    async def _pack(self, data: bytes, origin: Origin, copies: int) -> AsyncIterator[Content]:
+    async def _pack(self, data: bytes, origin: Origin, copies: int) -> AsyncIterator[ReceivedBody]:
         if not data:
-            yield Content(0, [], [])
+            yield ReceivedBody(0, [], [])
             return
         packed = await self._packer.store(data, origin, copies)
-        content = Content(len(data), [Extent(0, len(data), packed.ref.block, packed.block_offset)], [packed.ref])
+        content = ReceivedBody(len(data), [Extent(0, len(data), packed.ref.block, packed.block_offset)], [packed.ref])
         try:
             yield content
         finally:
@@ -75,9 +75,9 @@ class Receiver:
     @asynccontextmanager
     async def _stream(
         self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int
-    ) -> AsyncIterator[Content]:
+    ) -> AsyncIterator[ReceivedBody]:
         upload = _Upload(lambda size, origin, home: self._writer.stream(size, [origin], copies, home), size, origin)
-        content: Content | None = None
+        content: ReceivedBody | None = None
         try:
             async for chunk in body:
                 await upload.write(chunk)
@@ -92,7 +92,7 @@ class _Upload:
 
     def __init__(
         self,
-        start: Callable[[int | None, Origin, NodeId | None], OpenBlock],
+        start: Callable[[int | None, Origin, NodeId | None], OutgoingBlock],
         size: int | None,
         origin: Origin,
     ) -> None:
@@ -100,9 +100,9 @@ class _Upload:
         self._announced = size
         self._origin = origin
         self._received = 0
-        self._open: OpenBlock | None = None
+        self._open: OutgoingBlock | None = None
         self._finishing: deque[asyncio.Task[BlockRef]] = deque()
-        self._started: list[OpenBlock] = []
+        self._started: list[OutgoingBlock] = []
         self._pieces: list[Extent] = []
         self._blocks: list[BlockRef] = []
 
@@ -117,13 +117,13 @@ class _Upload:
             if self._open.size == BLOCK_SIZE:
                 await self._end_block()
 
-    async def finish(self) -> Content:
+    async def finish(self) -> ReceivedBody:
         """All blocks durable, or NotEnoughDatanodes or NoSpace."""
         if self._open is not None:
             await self._end_block()
         while self._finishing:
             await self._collect()
-        return Content(self._received, self._pieces, self._blocks)
+        return ReceivedBody(self._received, self._pieces, self._blocks)
 
     async def close(self, *, used: bool) -> None:
         """Break off what still runs, release everything, even if this is cancelled as well."""
@@ -137,7 +137,7 @@ class _Upload:
             for block in self._started:
                 block.release(used=used)
 
-    def _next_block(self) -> OpenBlock:
+    def _next_block(self) -> OutgoingBlock:
         size = None
         if self._announced is not None:
             size = max(0, min(BLOCK_SIZE, self._announced - self._received))

@@ -14,7 +14,7 @@ from dfslib.errors import DfsError, NotEnoughDatanodes
 from dfslib.model import Extent, Origin
 from dfslib.namenode.blocks.deferral import DEFERRED_MAX, TOTAL_MAX, Deferral
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.files.receive import Content, Receiver, chain
+from dfslib.namenode.files.receive import ReceivedBody, Receiver, chain
 from dfslib.namenode.operations.contents import Deferred, NotDeferred
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done, Operation
@@ -54,7 +54,7 @@ class Storing:
         origin: Origin,
         copies: int,
         context: Context,
-        operation: Callable[[Content], Operation],
+        operation: Callable[[ReceivedBody], Operation],
     ) -> Stored:
         """Run the operation that makes a body (of `size` bytes, where that was announced) a file's. `operation` may be
         asked for twice.
@@ -87,17 +87,17 @@ class Storing:
         return self._is_copied() and self._writer.required(copies) <= _DISKS
 
     async def _defer(
-        self, data: bytes, origin: Origin, context: Context, operation: Callable[[Content], Operation]
+        self, data: bytes, origin: Origin, context: Context, operation: Callable[[ReceivedBody], Operation]
     ) -> Done | None:
         """None where the bytes have to go to datanodes first; then nothing was done."""
         if not data:
-            return (await self._service.run(operation(Content(0, [], [])), context)).done
+            return (await self._service.run(operation(ReceivedBody(0, [], [])), context)).done
         admission = self._deferral.admit(origin.ino, len(data), None, origin.path)
         if admission is None:
             return None
         block = self._deferral.new_id()
         pieces = [Extent(0, len(data), block)]
-        content = Content(len(data), pieces, [], deferred=Deferred(block, data, admission.may_stay))
+        content = ReceivedBody(len(data), pieces, [], deferred=Deferred(block, data, admission.may_stay))
         with admission:
             try:
                 done = (await self._service.run(operation(content), context)).done

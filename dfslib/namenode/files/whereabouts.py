@@ -24,14 +24,14 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.content import read_some
 from dfslib.namenode.namespace.deferred import find_deferred
-from dfslib.namenode.namespace.lookup import Neighbours, Path
+from dfslib.namenode.namespace.lookup import Neighbours, TreePath
 from dfslib.namenode.namespace.sighting import Sighting
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal, on_behalf
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import Target, naming, parse_target
+from dfslib.namenode.operations.targets import AskedPath, naming, parse_target
 from dfslib.namenode.params import Params
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import LIMITS, Steps
@@ -104,7 +104,7 @@ class WhereaboutsRoutes:
         params = Params(said.request.rel_url.raw_query_string, {"path", "version"})
         path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
         names = [name for name in (path or b"").split(b"/") if name]  # in an archive it may be longer than PATH_MAX
-        seen = Sighting(Path(names), version) if names and version is not None else None
+        seen = Sighting(TreePath(names), version) if names and version is not None else None
         return web.Response(body=await self._layout_of(_ino(said.request), seen), content_type="application/json")
 
     async def copies(self, request: web.Request) -> web.Response:
@@ -176,7 +176,7 @@ def _encode_if_stored(txn: ReadTxn, extents: list[Extent]) -> bytes | None:
     return messages.encode_part(extents) if _is_stored(txn, extents) else None
 
 
-def _short_layouts(txn: ReadTxn, targets: Sequence[Target], who: Principal) -> list[tuple[InodeId, Sighting, bytes]]:
+def _short_layouts(txn: ReadTxn, targets: Sequence[AskedPath], who: Principal) -> list[tuple[InodeId, Sighting, bytes]]:
     """Of files with few extents, all on datanodes; nothing for the others."""
     found = []
     neighbours = Neighbours(txn if who.user is None else ReadView(txn, who.user, by_number=False))

@@ -28,7 +28,7 @@ from dfslib.security.signatures import (
     parse_signature,
     sign,
 )
-from dfslib.transfer.fan_out import Target
+from dfslib.transfer.fan_out import Recipient
 from dfslib.wire import routes
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 
@@ -229,7 +229,7 @@ class Trust:
             return False
         return True
 
-    def sending(self, block: BlockId, required: int, targets: Sequence[Target]) -> str:
+    def sending(self, block: BlockId, required: int, targets: Sequence[Recipient]) -> str:
         """For whoever has a datanode send a new block to these."""
         what = passes.of_grant(block, required, [(target.node, target.url) for target in targets])
         return passes.make_pass(self.readings.used.key, what, self.now_s)

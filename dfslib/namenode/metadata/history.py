@@ -43,7 +43,7 @@ class History(NamedTuple):
     runs: tuple[Run, ...]
 
 
-class Place(enum.Enum):
+class Kinship(enum.Enum):
     """Where a commit stands towards a history."""
 
     PAST = enum.auto()
@@ -54,43 +54,43 @@ class Place(enum.Enum):
     """Neither: both went on from where they parted, or too little is known of the commit."""
 
 
-def place_of(run: bytes, number: int, chain: bytes, history: History) -> Place:
+def place_of(run: bytes, number: int, chain: bytes, history: History) -> Kinship:
     """Of a commit of which no more than this is known. One from before the earliest run that the history has kept
     counts as its past."""
     head, runs = history
     if number == 0:
-        return Place.PAST
+        return Kinship.PAST
     if run == UNKNOWN_RUN:
-        return Place.APART
+        return Kinship.APART
     if number > head.number:
-        return Place.LATER if run == head.run else Place.APART
+        return Kinship.LATER if run == head.run else Kinship.APART
     if number == head.number and chain != head.chain:
-        return Place.APART
+        return Kinship.APART
     after: Run | None = None
     for one in reversed(runs):
         if one.first <= number:
             parted = after is not None and after.first == number + 1 and after.before not in (b"", chain)
-            return Place.APART if one.id != run or parted else Place.PAST
+            return Kinship.APART if one.id != run or parted else Kinship.PAST
         after = one
-    return Place.PAST
+    return Kinship.PAST
 
 
-def place_of_history(other: History, history: History) -> Place:
+def place_of_history(other: History, history: History) -> Kinship:
     """Of another history's last commit."""
     head = other.head
     place = place_of(head.run, head.number, head.chain, history)
-    if place is Place.APART:
+    if place is Kinship.APART:
         ours = history.head
-        if place_of(ours.run, ours.number, ours.chain, other) is Place.PAST:
-            return Place.LATER
+        if place_of(ours.run, ours.number, ours.chain, other) is Kinship.PAST:
+            return Kinship.LATER
     return place
 
 
-def place_of_unknown(number: int, history: History) -> Place:
+def place_of_unknown(number: int, history: History) -> Kinship:
     """Of a commit of which only the number is known, and that a release made which kept no lineage: it is one of the
     history's where that has commits of such a release there."""
     head, runs = history
     if number > head.number:
-        return Place.LATER if head.run == UNKNOWN_RUN else Place.APART
+        return Kinship.LATER if head.run == UNKNOWN_RUN else Kinship.APART
     run = next((one for one in reversed(runs) if one.first <= number), None)
-    return Place.PAST if run is None or run.id == UNKNOWN_RUN else Place.APART
+    return Kinship.PAST if run is None or run.id == UNKNOWN_RUN else Kinship.APART

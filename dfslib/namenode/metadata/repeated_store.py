@@ -15,7 +15,7 @@ from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import LOCKS, FixedCommit
-from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Place, place_of, place_of_unknown
+from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, place_of, place_of_unknown
 from dfslib.namenode.metadata.lineage import OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.runtime.durable_files import sync_file
@@ -174,5 +174,5 @@ def _contains(other: History, history: History) -> bool:
     """Whether another history has gone on from this one's last commit, or ends with it."""
     head = history.head
     if head.run == UNKNOWN_RUN:
-        return place_of_unknown(head.number, other) is Place.PAST
-    return place_of(head.run, head.number, head.chain, other) is Place.PAST
+        return place_of_unknown(head.number, other) is Kinship.PAST
+    return place_of(head.run, head.number, head.chain, other) is Kinship.PAST

@@ -11,7 +11,7 @@ from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.attrs import touch_parent
-from dfslib.namenode.namespace.lookup import Path, resolve
+from dfslib.namenode.namespace.lookup import TreePath, resolve
 
 _SETGID = 0o2000
 
@@ -101,7 +101,7 @@ def make_directories(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
         dentry = records.get_dentry(txn, parent, name)
         found = records.named_attr(txn, dentry.ino) if dentry else None
         if found and found.type is FileType.SYMLINK:
-            parent, name, found = resolve(txn, Path(names[:depth]))  # where the link leads
+            parent, name, found = resolve(txn, TreePath(names[:depth]))  # where the link leads
         directory = found or create(txn, parent, name, _DIRECTORY, now_ns)
         if not directory.is_dir:
             raise NotADirectory

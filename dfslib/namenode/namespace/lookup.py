@@ -15,7 +15,7 @@ _WALKED_MAX: Final = 4096
 """Names on one way, those of symbolic links included: twice as many as a path can have."""
 
 
-class Path(NamedTuple):
+class TreePath(NamedTuple):
     """A parsed path: names ('..' allowed), and whether it must lead to a directory (a trailing slash)."""
 
     names: Sequence[bytes]
@@ -33,7 +33,7 @@ class Location(NamedTuple):
     attr: Attr | None
 
 
-def resolve(txn: ReadTxn, path: Path, *, follow: bool = True) -> Location:
+def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Location:
     """Walk `path` from the root. '..' never leaves it.
 
     Symbolic links on the way are followed; a last one if `follow`, or if a trailing slash asks for what
@@ -90,7 +90,7 @@ def _root(txn: ReadTxn) -> Attr:
     return root
 
 
-def find(txn: ReadTxn, path: Path, *, follow: bool = True) -> Attr:
+def find(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Attr:
     """The inode at `path`. Raises NotFound where there is none."""
     attr = resolve(txn, path, follow=follow).attr
     if attr is None:
@@ -106,13 +106,13 @@ class Neighbours:
         self._names: Sequence[bytes] = ()
         self._directory = _root(txn)
 
-    def find(self, path: Path) -> Attr:
+    def find(self, path: TreePath) -> Attr:
         """Raises as `find` does."""
         if not path.names or path.names[-1] == b"..":
             return find(self._txn, path)
         names = path.names[:-1]
         if names != self._names:
-            self._directory, self._names = find(self._txn, Path(names, must_be_dir=True)), names
+            self._directory, self._names = find(self._txn, TreePath(names, must_be_dir=True)), names
         dentry = records.get_dentry(self._txn, self._directory.ino, path.names[-1])
         if dentry is None:
             require_entries(self._txn, self._directory.ino, path.names[-1:])
@@ -136,7 +136,7 @@ def nearest(txn: ReadTxn, names: Sequence[bytes]) -> Attr:
         found = records.named_attr(txn, dentry.ino) if dentry else None
         if found and found.type is FileType.SYMLINK:
             try:
-                found = resolve(txn, Path(names[:depth])).attr
+                found = resolve(txn, TreePath(names[:depth])).attr
             except NotFound:
                 found = None
         if found is None:

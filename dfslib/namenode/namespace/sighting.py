@@ -10,11 +10,11 @@ from typing import NamedTuple
 from dfslib.errors import Exported, NameTooLong, NotADirectory, NotFound, Stale, TooManySymlinks
 from dfslib.model import Attr
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.namespace.lookup import Path, find
+from dfslib.namenode.namespace.lookup import TreePath, find
 
 
 class Sighting(NamedTuple):
-    path: Path
+    path: TreePath
     version: int
 
     def require(self, txn: ReadTxn, attr: Attr) -> None:

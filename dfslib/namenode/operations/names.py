@@ -14,7 +14,7 @@ from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, rmdir, unlink
 from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.places import Inode, Named, Place, followed, name_itself
-from dfslib.namenode.operations.targets import Target
+from dfslib.namenode.operations.targets import AskedPath
 
 
 class Create(Operation, frozen=True):
@@ -36,7 +36,7 @@ class Create(Operation, frozen=True):
 class MakeDirectories(Operation, frozen=True):
     """mkdir -p: what is there already is left as it is. Raises Exists where something else is there."""
 
-    target: Target
+    target: AskedPath
     mode: int
 
     def run(self, txn: Txn, now_ns: int) -> Done:

@@ -16,8 +16,8 @@ from dfslib.model import Attr, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.exports import require_entries
-from dfslib.namenode.namespace.lookup import Location, Path, resolve
-from dfslib.namenode.operations.targets import Target, naming
+from dfslib.namenode.namespace.lookup import Location, TreePath, resolve
+from dfslib.namenode.operations.targets import AskedPath, naming
 
 
 class Place(Protocol):
@@ -94,8 +94,8 @@ class Named(msgspec.Struct, frozen=True):
 class ByPath(msgspec.Struct, frozen=True):
     """A Place, and an Inode where something is there. `look` is one of the functions below."""
 
-    target: Target
-    look: Callable[[ReadTxn, Target], Location]
+    target: AskedPath
+    look: Callable[[ReadTxn, AskedPath], Location]
 
     @property
     def must_be_dir(self) -> bool:
@@ -117,17 +117,17 @@ class ByPath(msgspec.Struct, frozen=True):
         return attr
 
 
-def followed(txn: ReadTxn, target: Target) -> Location:
+def followed(txn: ReadTxn, target: AskedPath) -> Location:
     """Through symbolic links, the last one too."""
     return resolve(txn, target.path)
 
 
-def unfollowed(txn: ReadTxn, target: Target) -> Location:
+def unfollowed(txn: ReadTxn, target: AskedPath) -> Location:
     """A symbolic link itself, unless a slash behind it asks for what it leads to."""
     return resolve(txn, target.path, follow=False)
 
 
-def entry_itself(txn: ReadTxn, target: Target) -> Location:
+def entry_itself(txn: ReadTxn, target: AskedPath) -> Location:
     """What is there, even where it is a symbolic link: with a slash behind, that is no directory."""
     location = name_itself(txn, target)
     if location.attr is None:
@@ -137,12 +137,12 @@ def entry_itself(txn: ReadTxn, target: Target) -> Location:
     return location
 
 
-def name_itself(txn: ReadTxn, target: Target) -> Location:
+def name_itself(txn: ReadTxn, target: AskedPath) -> Location:
     """Where a directory is made, or something moved to: a slash behind it changes nothing."""
-    return resolve(txn, Path(target.path.names), follow=False)
+    return resolve(txn, TreePath(target.path.names), follow=False)
 
 
-def new_link(txn: ReadTxn, target: Target) -> Location:
+def new_link(txn: ReadTxn, target: AskedPath) -> Location:
     """Where a link is made. With a slash behind the name only a directory could be there."""
     location = unfollowed(txn, target)
     if location.attr is None and target.path.must_be_dir:
@@ -150,7 +150,7 @@ def new_link(txn: ReadTxn, target: Target) -> Location:
     return location
 
 
-def file_or_new(txn: ReadTxn, target: Target) -> Location:
+def file_or_new(txn: ReadTxn, target: AskedPath) -> Location:
     """Where a file is written that may have to be made first: then it has a name, and no slash behind it."""
     location = followed(txn, target)
     if location.attr is None:
@@ -158,7 +158,7 @@ def file_or_new(txn: ReadTxn, target: Target) -> Location:
     return location
 
 
-def check_new_file(target: Target) -> None:
+def check_new_file(target: AskedPath) -> None:
     """Raises IsADirectory where no file can be made by this path."""
     if target.path.must_be_dir or not target.path.names or target.path.names[-1] == b"..":
         raise IsADirectory

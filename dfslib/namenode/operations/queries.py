@@ -70,7 +70,7 @@ class Whereabouts(NamedTuple):
     deferred: dict[BlockId, bytes]
 
 
-class Layout(NamedTuple):
+class FoundLayout(NamedTuple):
     """A file, its extents in a range, None where there are more than were asked for, and where they are."""
 
     attr: Attr
@@ -78,7 +78,7 @@ class Layout(NamedTuple):
     where: Whereabouts
 
 
-class ReadLayout(Query[Layout], frozen=True):
+class ReadLayout(Query[FoundLayout], frozen=True):
     """Of bytes [start, end), with up to `limit` extents. Raises NotFound, InvalidArgument for what is no regular
     file."""
 
@@ -87,7 +87,7 @@ class ReadLayout(Query[Layout], frozen=True):
     end: int
     limit: int
 
-    def read(self, txn: ReadTxn) -> Layout:
+    def read(self, txn: ReadTxn) -> FoundLayout:
         if not 0 <= self.start <= self.end:
             raise InvalidArgument("a range begins before it ends, and not below 0")
         attr = records.get_attr(txn, self.ino)
@@ -96,7 +96,7 @@ class ReadLayout(Query[Layout], frozen=True):
         return _layout(txn, attr, self.start, self.end, self.limit)
 
 
-class OpenFile(Query[Layout], frozen=True):
+class OpenFile(Query[FoundLayout], frozen=True):
     """What is opened, with up to `limit` extents; of a file above `size_max` bytes they are not even counted. `kept`:
     it is open already, so that it needs no name. Raises NotFound."""
 
@@ -105,12 +105,12 @@ class OpenFile(Query[Layout], frozen=True):
     size_max: int
     limit: int
 
-    def read(self, txn: ReadTxn) -> Layout:
+    def read(self, txn: ReadTxn) -> FoundLayout:
         attr = records.get_attr(txn, self.ino)
         if attr.type is FileType.FILE and not attr.nlink and not self.kept:
             raise NotFound("the file was removed")
         if attr.size > self.size_max:
-            return Layout(attr, None, Whereabouts({}, {}))
+            return FoundLayout(attr, None, Whereabouts({}, {}))
         return _layout(txn, attr, 0, attr.size, self.limit)
 
 
@@ -133,11 +133,11 @@ class ReadFiles(Query[dict[InodeId, tuple[list[Extent], Whereabouts]]], frozen=T
         return found
 
 
-def _layout(txn: ReadTxn, attr: Attr, start: int, end: int, limit: int) -> Layout:
+def _layout(txn: ReadTxn, attr: Attr, start: int, end: int, limit: int) -> FoundLayout:
     extents, rest = read_some(txn, attr.ino, start, end, limit) if end > start else ([], None)
     if rest is not None:
-        return Layout(attr, None, Whereabouts({}, {}))
-    return Layout(attr, extents, whereabouts(txn, extents))
+        return FoundLayout(attr, None, Whereabouts({}, {}))
+    return FoundLayout(attr, extents, whereabouts(txn, extents))
 
 
 def whereabouts(txn: ReadTxn, extents: Sequence[Extent], room: int = _DEFERRED_WITH_LAYOUT) -> Whereabouts:

@@ -7,14 +7,14 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from dfslib.errors import DfsError
-from dfslib.namenode.namespace.lookup import Path
+from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.wire.paths import display, split_path
 
 
-class Target(NamedTuple):
+class AskedPath(NamedTuple):
     """A path of the tree: parsed, and as a person reads it in an error."""
 
-    path: Path
+    path: TreePath
     text: str
 
     @property
@@ -22,12 +22,12 @@ class Target(NamedTuple):
         return b"/" + b"/".join(self.path.names)
 
 
-def parse_target(encoded: str) -> Target:
+def parse_target(encoded: str) -> AskedPath:
     """Raises InvalidArgument, NameTooLong."""
     text = "/" + display(encoded).lstrip("/")
     with naming(text):
         names, must_be_dir = split_path(encoded)
-        return Target(Path(names, must_be_dir), text)
+        return AskedPath(TreePath(names, must_be_dir), text)
 
 
 @contextmanager

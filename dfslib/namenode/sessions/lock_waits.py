@@ -13,7 +13,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.sessions.ended_locks import EndedLocks
 from dfslib.namenode.sessions.lock_generations import LockGenerations
 from dfslib.namenode.sessions.lock_ranges import Held, Owner
-from dfslib.namenode.sessions.locks import LockTable, Place, would_deadlock
+from dfslib.namenode.sessions.locks import LockDomain, LockTable, would_deadlock
 from dfslib.wire.session import LOCK_END, GetLock, LockAnswer, SetLock
 
 _READ: Final = 0
@@ -24,7 +24,7 @@ LOCKS_MAX: Final = 1 << 15
 
 
 class _Waiter:
-    def __init__(self, seq: int, place: Place, lock: Held) -> None:
+    def __init__(self, seq: int, place: LockDomain, lock: Held) -> None:
         self.seq = seq
         self.place = place
         self.lock = lock
@@ -38,7 +38,7 @@ class LockWaits:
         self._table = LockTable()
         self._generations = LockGenerations(next_generation)
         self._ended = EndedLocks()
-        self._waiters: dict[Place, deque[_Waiter]] = {}
+        self._waiters: dict[LockDomain, deque[_Waiter]] = {}
         self._waiting: dict[str, dict[int, _Waiter]] = {}
         """The same by session and request."""
         self._owners: dict[Owner, list[_Waiter]] = {}
@@ -57,7 +57,7 @@ class LockWaits:
     async def get(self, session: str, request: GetLock) -> LockAnswer:
         wanted = Held(Owner(session, request.owner), request.write, *_range(request.start, request.end), 0)
         await self._settled.wait()
-        for held in self._table.conflicts(Place(request.ino, flock=False), wanted):
+        for held in self._table.conflicts(LockDomain(request.ino, flock=False), wanted):
             return LockAnswer(True, held.write, held.start, held.end, held.pid)
         return LockAnswer(False)
 
@@ -85,7 +85,7 @@ class LockWaits:
             raise InvalidArgument(f"{request.kind} is no kind of lock")
         start, end = (0, LOCK_END) if request.flock else _range(request.start, request.end)
         lock = Held(Owner(session, request.owner), request.kind == WRITE, start, end, request.pid)
-        place = Place(request.ino, request.flock)
+        place = LockDomain(request.ino, request.flock)
         if request.kind == UNLOCK:
             self._release(place, lock)
             self._serve(place)
@@ -109,7 +109,7 @@ class LockWaits:
             self._serve(place)
         await self._wait(_Waiter(seq, place, lock))
 
-    def _reclaim(self, place: Place, lock: Held, generation: int, recovering: bool) -> None:
+    def _reclaim(self, place: LockDomain, lock: Held, generation: int, recovering: bool) -> None:
         """What a session had before the namenode was started, it has again. What it had in a session that has ended
         meanwhile, it has if nobody had anything against it since."""
         session, ino = lock.owner.session, place.ino
@@ -123,7 +123,7 @@ class LockWaits:
             self._table.grant(place, lock)
         self._generations.claimed(session, ino, generation)
 
-    def _overrule(self, place: Place, lock: Held, generation: int) -> None:
+    def _overrule(self, place: LockDomain, lock: Held, generation: int) -> None:
         """Of two that say they had a lock, the one to whom it was granted later had it. The other one's session had
         ended; a copy of the metadata that was restored is from before that."""
         if self._settled.is_set():
@@ -134,12 +134,12 @@ class LockWaits:
                 self._table.release(place, held)
                 self._generations.lost(session, place.ino, older)
 
-    def _grant(self, place: Place, lock: Held) -> None:
+    def _grant(self, place: LockDomain, lock: Held) -> None:
         self._table.grant(place, lock)
         self._generations.granted(lock.owner.session, place.ino)
         self._ended.overtaken(place, lock)
 
-    def _release(self, place: Place, lock: Held) -> None:
+    def _release(self, place: LockDomain, lock: Held) -> None:
         self._table.release(place, lock)
         if not self._table.has_any(lock.owner.session, place.ino):
             self._generations.given_up(lock.owner.session, place.ino)
@@ -185,7 +185,7 @@ class LockWaits:
             self._drop_done(place)
             self._serve(place)
 
-    def _serve(self, place: Place) -> None:
+    def _serve(self, place: LockDomain) -> None:
         """Grant what can be granted now, those who came first first."""
         for waiter in list(self._waiters.get(place, ())):
             if not waiter.granted.done() and not any(self._table.conflicts(place, waiter.lock)):
@@ -193,21 +193,21 @@ class LockWaits:
                 waiter.granted.set_result(None)
         self._drop_done(place)
 
-    def _drop_done(self, place: Place) -> None:
+    def _drop_done(self, place: LockDomain) -> None:
         waiters = deque(waiter for waiter in self._waiters.get(place, ()) if not waiter.granted.done())
         if waiters:
             self._waiters[place] = waiters
         else:
             self._waiters.pop(place, None)
 
-    def _forget(self, place: Place, gone: _Waiter) -> None:
+    def _forget(self, place: LockDomain, gone: _Waiter) -> None:
         waiters = deque(waiter for waiter in self._waiters.get(place, ()) if waiter is not gone)
         if waiters:
             self._waiters[place] = waiters
         else:
             self._waiters.pop(place, None)
 
-    def _waits_for(self, owner: Owner, place: Place, wanted: Held) -> Iterator[Owner]:
+    def _waits_for(self, owner: Owner, place: LockDomain, wanted: Held) -> Iterator[Owner]:
         """Whom an owner waits for with byte ranges; the one of `wanted`, whom it would wait for with that."""
         if owner == wanted.owner:
             yield from (held.owner for held in self._table.conflicts(place, wanted))

@@ -17,7 +17,7 @@ _DEADLOCK_STEPS: Final = 10_000
 """Owners looked at in search of a circle; who would need more waits, as on Linux after 10 (fs/locks.c)."""
 
 
-class Place(NamedTuple):
+class LockDomain(NamedTuple):
     """What locks of one kind meet on."""
 
     ino: InodeId
@@ -28,13 +28,13 @@ class LockTable:
     """Every lock is in two places: with its owner's, and with those of its kind."""
 
     def __init__(self) -> None:
-        self._kinds: dict[tuple[Place, bool], LockRanges] = {}
+        self._kinds: dict[tuple[LockDomain, bool], LockRanges] = {}
         """By whether they are for writing."""
-        self._owned: dict[str, dict[Place, dict[Owner, LockRanges]]] = {}
+        self._owned: dict[str, dict[LockDomain, dict[Owner, LockRanges]]] = {}
         """By session."""
         self._counts: Counter[str] = Counter()
 
-    def conflicts(self, place: Place, wanted: Held) -> Iterator[Held]:
+    def conflicts(self, place: LockDomain, wanted: Held) -> Iterator[Held]:
         """The locks that are in the way, by their start."""
         kinds = (True, False) if wanted.write else (True,)
         found = [
@@ -45,7 +45,7 @@ class LockTable:
         locks = found[0] if len(found) == 1 else merge(*found, key=lambda lock: lock.start)
         return (lock for lock in locks if lock.owner != wanted.owner)
 
-    def grant(self, place: Place, lock: Held) -> None:
+    def grant(self, place: LockDomain, lock: Held) -> None:
         """The owner has this from now on, in the place of what it had in the range. Neighbours of one kind become one,
         so that their number is bounded by what differs."""
         self.release(place, lock)
@@ -55,7 +55,7 @@ class LockTable:
                 lock = lock._replace(start=min(near.start, lock.start), end=max(near.end, lock.end))
         self._add(place, lock)
 
-    def release(self, place: Place, lock: Held) -> None:
+    def release(self, place: LockDomain, lock: Held) -> None:
         """The owner has nothing in the range any more."""
         for held in list(self._of(place, lock.owner).meeting(lock.start, lock.end)):
             self._remove(place, held)
@@ -64,7 +64,7 @@ class LockTable:
             if lock.end < held.end:
                 self._add(place, held._replace(start=lock.end + 1))
 
-    def has(self, place: Place, lock: Held) -> bool:
+    def has(self, place: LockDomain, lock: Held) -> bool:
         """Whether the owner has all of this already, in one lock."""
         return any(
             held.write == lock.write and held.start <= lock.start and lock.end <= held.end
@@ -74,14 +74,14 @@ class LockTable:
     def has_any(self, session: str, ino: InodeId) -> bool:
         """Whether a session has any lock on an inode."""
         owned = self._owned.get(session, {})
-        return any(Place(ino, flock) in owned for flock in (False, True))
+        return any(LockDomain(ino, flock) in owned for flock in (False, True))
 
-    def of_session(self, session: str) -> Iterator[tuple[Place, Held]]:
+    def of_session(self, session: str) -> Iterator[tuple[LockDomain, Held]]:
         for place, owners in self._owned.get(session, {}).items():
             for locks in owners.values():
                 yield from ((place, lock) for lock in locks)
 
-    def release_session(self, session: str) -> list[Place]:
+    def release_session(self, session: str) -> list[LockDomain]:
         """Where it had locks."""
         places = list(self._owned.pop(session, {}))
         for place in places:
@@ -96,16 +96,16 @@ class LockTable:
     def count(self, session: str) -> int:
         return self._counts[session]
 
-    def _of(self, place: Place, owner: Owner) -> LockRanges:
+    def _of(self, place: LockDomain, owner: Owner) -> LockRanges:
         return self._owned.get(owner.session, {}).get(place, {}).get(owner, _NONE)
 
-    def _add(self, place: Place, lock: Held) -> None:
+    def _add(self, place: LockDomain, lock: Held) -> None:
         owners = self._owned.setdefault(lock.owner.session, {}).setdefault(place, {})
         owners.setdefault(lock.owner, LockRanges()).add(lock)
         self._kinds.setdefault((place, lock.write), LockRanges()).add(lock)
         self._counts[lock.owner.session] += 1
 
-    def _remove(self, place: Place, lock: Held) -> None:
+    def _remove(self, place: LockDomain, lock: Held) -> None:
         session = lock.owner.session
         places = self._owned[session]
         owners = places[place]

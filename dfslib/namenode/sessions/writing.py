@@ -24,7 +24,7 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking, Fence
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
-from dfslib.transfer.fan_out import Target
+from dfslib.transfer.fan_out import Recipient
 from dfslib.wire import session as wire
 from dfslib.wire.origins import origin_path
 
@@ -36,7 +36,7 @@ class Writing:
     def __init__(
         self, service: Service, asking: Asking, sessions: Sessions, writer: BlockWriter, packer: Packer,
         deferral: Deferral, unsynced: Unsynced,
-        sending: Callable[[BlockId, int, Sequence[Target]], str] = lambda block, required, targets: "",
+        sending: Callable[[BlockId, int, Sequence[Recipient]], str] = lambda block, required, targets: "",
     ) -> None:  # fmt: skip
         """`sending` gives the pass for having a datanode send a block to these."""
         self._sending = sending

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.client.content import Content, ContentChanged
+from dfslib.client.content import ContentChanged, RemoteContent
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.part_files import RESUME_FROM_BYTES, PartFile, part_name
 from dfslib.wire.messages import ClusterBody, NodeBody, encode
@@ -138,7 +138,7 @@ def test_an_empty_file(dfs: HttpNameNode, cluster: FakeCluster, tmp_path: Path) 
 
 def test_a_part_of_the_content(dfs: HttpNameNode, cluster: FakeCluster) -> None:
     cluster.put("/f", b"0123456789")
-    content = Content(dfs._operations.transport, "/f")
+    content = RemoteContent(dfs._operations.transport, "/f")
     assert b"".join(content.pieces(2, 5)) == b"234"
     assert (content.size, b"".join(content.pieces(10))) == (10, b"")
     assert b"".join(content.pieces(8, 100)) == b"89"

@@ -14,7 +14,7 @@ import pytest
 from crc32c import crc32c
 
 from dfslib.datanode.store.block_store import BlockStore, Finding
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock, Stored, write_batch
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, Stored, write_batch
 from dfslib.errors import ChecksumMismatch, Exists, FileTooLarge, NoSpace, NotFound, Unavailable
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
 from dfslib.runtime.system import CLOCK
@@ -41,7 +41,7 @@ def _close_stores() -> Iterator[None]:
 
 
 def store_block(store: BlockStore, block: int, data: bytes) -> Stored:
-    writer = BlockWriter(store, NewBlock(BlockId(block)), len(data))
+    writer = IncomingBlock(store, NewBlock(BlockId(block)), len(data))
     writer.write([data])
     return writer.finish()
 
@@ -64,7 +64,7 @@ def ids(store: BlockStore) -> list[int]:
 def test_a_block_outlives_the_store(volume_root: Path) -> None:
     origin = Origin(b"/a/b", InodeId(3), 0, len(DATA))
     store = new_store(volume_root, 0, lambda: 77)
-    writer = BlockWriter(store, NewBlock(BlockId(9), [origin], crc32c(DATA)), len(DATA))
+    writer = IncomingBlock(store, NewBlock(BlockId(9), [origin], crc32c(DATA)), len(DATA))
     writer.write([DATA[:10], DATA[10:]])
     assert writer.finish() == Stored(BlockId(9), len(DATA), crc32c(DATA), True)
     again = new_store(volume_root, 0)
@@ -75,18 +75,18 @@ def test_a_block_outlives_the_store(volume_root: Path) -> None:
     assert again.usage().blocks == store.usage().blocks == 1
 
 
-CRASH_POINTS: list[tuple[str, Callable[[BlockWriter], object]]] = [
+CRASH_POINTS: list[tuple[str, Callable[[IncomingBlock], object]]] = [
     ("some data", lambda writer: writer.write([DATA[:1000]])),
     ("all data", lambda writer: writer.write([DATA[1000:]])),
-    ("footer", BlockWriter.seal),
-    ("fsync", BlockWriter.sync),
-    ("rename", BlockWriter.publish),
+    ("footer", IncomingBlock.seal),
+    ("fsync", IncomingBlock.sync),
+    ("rename", IncomingBlock.publish),
 ]
 
 
 @pytest.mark.parametrize("steps", range(len(CRASH_POINTS) + 1))
 def test_a_crash_after_each_step_leaves_the_block_whole_or_absent(volume_root: Path, steps: int) -> None:
-    writer = BlockWriter(new_store(volume_root, 0), NewBlock(BlockId(5)), len(DATA))
+    writer = IncomingBlock(new_store(volume_root, 0), NewBlock(BlockId(5)), len(DATA))
     for _, step in CRASH_POINTS[:steps]:
         step(writer)
     store = new_store(volume_root, 0)  # as after a kill: nothing was aborted
@@ -146,7 +146,7 @@ def test_writing_again_replaces_a_copy_that_is_bad(volume_root: Path) -> None:
 
 def test_other_data_than_announced_is_not_stored(volume_root: Path) -> None:
     store = new_store(volume_root, 0)
-    writer = BlockWriter(store, NewBlock(BlockId(5), expected_crc32c=crc32c(DATA) ^ 1))
+    writer = IncomingBlock(store, NewBlock(BlockId(5), expected_crc32c=crc32c(DATA) ^ 1))
     writer.write([DATA])
     with pytest.raises(ChecksumMismatch):
         writer.finish()
@@ -155,7 +155,7 @@ def test_other_data_than_announced_is_not_stored(volume_root: Path) -> None:
 
 def test_a_block_too_large_is_not_stored(volume_root: Path) -> None:
     store = new_store(volume_root, 0)
-    writer = BlockWriter(store, NewBlock(BlockId(5)))
+    writer = IncomingBlock(store, NewBlock(BlockId(5)))
     piece = bytes(BLOCK_SIZE // 4)
     for _ in range(4):
         writer.write([piece])
@@ -166,7 +166,7 @@ def test_a_block_too_large_is_not_stored(volume_root: Path) -> None:
 
 def test_abort_leaves_nothing_and_a_late_write_does_no_harm(volume_root: Path) -> None:
     store = new_store(volume_root, 0)
-    writer = BlockWriter(store, NewBlock(BlockId(5)))
+    writer = IncomingBlock(store, NewBlock(BlockId(5)))
     writer.write([DATA])
     writer.abort()
     writer.write([DATA])
@@ -389,8 +389,8 @@ def test_a_full_disk(tiny_disk: Path) -> None:
     store = new_store(tiny_disk, 0)
     store_block(store, 1, bytes(1 << 20))
     with pytest.raises(NoSpace):
-        BlockWriter(store, NewBlock(BlockId(2)), 4 << 20)
-    writer = BlockWriter(store, NewBlock(BlockId(3)))  # its size was not announced
+        IncomingBlock(store, NewBlock(BlockId(2)), 4 << 20)
+    writer = IncomingBlock(store, NewBlock(BlockId(3)))  # its size was not announced
     with pytest.raises(NoSpace):
         for _ in range(64):
             writer.write([bytes(64 << 10)])
@@ -416,7 +416,7 @@ def test_the_reserve_is_left_untouched(tiny_disk: Path) -> None:
 def test_the_disk_itself_says_no(tiny_disk: Path) -> None:
     """ENOSPC from write(2), past what statvfs promised: a negative reserve lets the check pass."""
     store = new_store(tiny_disk, -(1 << 40))
-    writer = BlockWriter(store, NewBlock(BlockId(1)))
+    writer = IncomingBlock(store, NewBlock(BlockId(1)))
     with pytest.raises(NoSpace):
         writer.write([bytes(8 << 20)])
     assert list((tiny_disk / "tmp").iterdir()) == []
@@ -431,7 +431,7 @@ def test_a_block_that_is_deleted_while_it_is_being_stored_does_not_appear(volume
             assert not store.delete(BlockId(5))
             assert isinstance(write_batch(store, [(new, DATA)])[0], Unavailable)
         else:
-            writer = BlockWriter(store, new, len(DATA))
+            writer = IncomingBlock(store, new, len(DATA))
             writer.write([DATA])
             assert not store.delete(BlockId(5))
             with pytest.raises(Unavailable):

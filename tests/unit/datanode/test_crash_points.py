@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from dfslib.datanode.store.block_store import BlockStore
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock, write_batch
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, write_batch
 from dfslib.datanode.store.volume import Volume
 from dfslib.errors import NotFound
 from dfslib.model import BlockId
@@ -123,7 +123,7 @@ class Disk:
 
 def write_one(store: BlockStore, blocks: dict[int, bytes]) -> None:
     for number, data in blocks.items():
-        writer = BlockWriter(store, NewBlock(BlockId(number)), len(data))
+        writer = IncomingBlock(store, NewBlock(BlockId(number)), len(data))
         for start in range(0, len(data), 1 << 20):
             writer.write([data[start : start + (1 << 20)]])
         writer.finish()
@@ -135,7 +135,7 @@ def write_many(store: BlockStore, blocks: dict[int, bytes]) -> None:
 
 def write_aborted(store: BlockStore, blocks: dict[int, bytes]) -> None:
     for number, data in blocks.items():
-        writer = BlockWriter(store, NewBlock(BlockId(number)), len(data))
+        writer = IncomingBlock(store, NewBlock(BlockId(number)), len(data))
         writer.write([data])
         writer.abort()
 

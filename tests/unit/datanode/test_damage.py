@@ -17,7 +17,7 @@ from dfslib.datanode import registration
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.store.block_index import DIRECTORIES
 from dfslib.datanode.store.block_store import BlockStore, Finding
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, Extent
 from dfslib.runtime.system import CLOCK
@@ -59,7 +59,7 @@ def new_store(root: Path) -> tuple[BlockStore, list[Finding]]:
 
 
 def put(store: BlockStore, block: int, data: bytes) -> None:
-    writer = BlockWriter(store, NewBlock(BlockId(block)), len(data))
+    writer = IncomingBlock(store, NewBlock(BlockId(block)), len(data))
     writer.write([data])
     writer.finish()
 

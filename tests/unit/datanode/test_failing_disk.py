@@ -21,7 +21,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.store import block_index, block_store, volume_sync
 from dfslib.datanode.store.block_store import BlockStore, Finding
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock, Stored, write_batch
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, Stored, write_batch
 from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.store.volume_sync import GIVE_UP_S, VolumeSync
 from dfslib.errors import DfsError, Exists, InputOutput
@@ -61,7 +61,7 @@ class Datanode:
 
     def put(self, block: BlockId, data: bytes, *, sync: bool) -> Stored:
         with self.store.writing(block) as intent:
-            writer = BlockWriter(self.store, NewBlock(block, sync=sync, intent=intent), len(data))
+            writer = IncomingBlock(self.store, NewBlock(block, sync=sync, intent=intent), len(data))
             writer.write([data])
             return writer.finish()
 
@@ -190,7 +190,7 @@ def test_a_block_whose_fsync_failed_is_not_here_and_the_next_attempt_writes_all_
 
 def test_two_who_store_the_same_block_while_its_name_fails(datanode: Datanode) -> None:
     """The second one has named its file when the first one's fsync fails: it must not take that for its own success."""
-    first, second = (BlockWriter(datanode.store, NewBlock(ONE), 3) for _ in range(2))
+    first, second = (IncomingBlock(datanode.store, NewBlock(ONE), 3) for _ in range(2))
     for writer in (first, second):
         writer.write([b"one"])
         writer.seal()

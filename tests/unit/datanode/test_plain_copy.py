@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.datanode.store.block_store import BlockStore, Finding
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.plain_copy import plain_copy
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import BlockId
@@ -36,7 +36,7 @@ def store(tmp_path: Path, findings: list[Finding]) -> Iterator[BlockStore]:
         (tmp_path / name).mkdir()
     store = BlockStore(tmp_path, 0, CLOCK.wall_ns, on_finding=lambda _, finding: findings.append(finding))
     for block, data in (WHOLE, DATA), (BEHIND, MORE):
-        writer = BlockWriter(store, NewBlock(block.block), len(data))
+        writer = IncomingBlock(store, NewBlock(block.block), len(data))
         writer.write([data])
         writer.finish()
     yield store

@@ -14,10 +14,10 @@ from crc32c import crc32c
 
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.pacing import Pace
-from dfslib.datanode.scrub import Scrubber, Volume
+from dfslib.datanode.scrub import Scrubbed, Scrubber
 from dfslib.datanode.store.block_check import PIECE_BYTES
 from dfslib.datanode.store.block_store import BlockStore, Finding
-from dfslib.datanode.store.block_writer import BlockWriter, NewBlock
+from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.metadata_files import MetadataFiles, MetadataWriter
 from dfslib.model import BlockId, InodeId, Origin
 from dfslib.runtime.system import CLOCK
@@ -41,12 +41,12 @@ class Disk:
         self.now = 1000.0
 
     def scrubber(self, every_s: float = 1e-3) -> Scrubber:
-        volume = Volume(self.store, self.metadata, self.root / "scrub.json")
+        volume = Scrubbed(self.store, self.metadata, self.root / "scrub.json")
         clock = CLOCK._replace(wall_ns=lambda: int(self.now * 1e9))
         return Scrubber(volume, every_s, self.metrics, clock, on_finished=self.finished.set)
 
     def put(self, block: int, data: bytes, origins: list[Origin] | None = None) -> None:
-        writer = BlockWriter(self.store, NewBlock(BlockId(block), origins or []), len(data))
+        writer = IncomingBlock(self.store, NewBlock(BlockId(block), origins or []), len(data))
         writer.write([data])
         writer.finish()
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from dfslib.errors import ConditionFailed
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import Caller, LockOwner
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S
 from tests.unit.mount.in_process import InProcess
@@ -84,7 +84,7 @@ def test_the_namenode_answers_alike_what_was_done_in_a_session_that_is_over() ->
     async def work(namenode: InProcess) -> None:
         vfs = namenode.mounts[0]
         attr, opened = await vfs.create(PROGRAM, ROOT, b"log", 0o644, os.O_RDWR)
-        session: Session = vfs._session
+        session: SessionClient = vfs._session
 
         def line(data: bytes, *repeats: str, version: int = 0) -> wire.Write:
             return wire.Write(attr.ino, [wire.Piece(0, data)], True, repeats=list(repeats), version=version)

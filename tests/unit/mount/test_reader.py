@@ -17,11 +17,11 @@ from dfslib.mount.block_cache import PAGE, BlockCache
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Buffer
 from dfslib.mount.invalidations import Invalidations
-from dfslib.mount.layout import Layout
+from dfslib.mount.layout import KnownExtents
 from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.parts import Parts
 from dfslib.mount.reader import Reader
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from tests.unit.mount.block_source import Source
 
 MIB = 1 << 20
@@ -42,11 +42,11 @@ for extent in EXTENTS[:2]:
 class Reading:
     def __init__(self) -> None:
         self.source = Source(BLOCKS)
-        no_session = cast(Session, None)  # nothing here may ask the namenode
+        no_session = cast(SessionClient, None)  # nothing here may ask the namenode
         cache = BlockCache(16 * MIB, self.source.begin)
         self.reader = Reader(no_session, Parts(), Invalidations(), cache, LocalBlocks((), time.monotonic), 16 * MIB)
         self.handle = OpenFile(File(InodeId(5), Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)))
-        self.file.layouts.learn_whole(Layout(EXTENTS, {}, {DEFERRED: b""}))
+        self.file.layouts.learn_whole(KnownExtents(EXTENTS, {}, {DEFERRED: b""}))
 
     @property
     def file(self) -> File:

@@ -15,7 +15,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from dfslib.errors import AccessDenied, DfsError, NoToken, TokenRefused
-from dfslib.mount.session import Session
+from dfslib.mount.session import SessionClient
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.runtime.system import CHANCE, CLOCK
 from dfslib.wire import routes
@@ -25,12 +25,14 @@ from tests.unit.mount.test_session import Listener, Namenode, look
 
 
 @asynccontextmanager
-async def session_with(namenode: Namenode, listener: Listener, token: TokenSource) -> AsyncIterator[Session]:
+async def session_with(namenode: Namenode, listener: Listener, token: TokenSource) -> AsyncIterator[SessionClient]:
     """Not started yet."""
     app = web.Application()
     app.add_routes([web.get(routes.SESSION, namenode.session)])
     async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
-        session = Session(str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK.monotonic_s, token)
+        session = SessionClient(
+            str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK.monotonic_s, token
+        )
         try:
             yield session
         finally:
@@ -112,7 +114,7 @@ def test_a_redirect_takes_the_token_nowhere() -> None:
             app = web.Application()
             app.add_routes([web.get(routes.SESSION, redirect)])
             async with TestServer(app) as server:
-                session = Session(
+                session = SessionClient(
                     str(server.make_url("/")), "test", Listener(), 1.0, CHANCE, CLOCK.monotonic_s, "dfs_1_secret"
                 )
                 with contextlib.suppress(DfsError):

@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestServer
 
 from dfslib.errors import DfsError, InvalidArgument, LockLost, SessionLost, TokenRefused
 from dfslib.model import InodeId
-from dfslib.mount.session import Call, Session
+from dfslib.mount.session import Call, SessionClient
 from dfslib.runtime.system import CHANCE, CLOCK
 from dfslib.transfer.http_errors import error_response
 from dfslib.wire import routes
@@ -110,17 +110,19 @@ class Listener:
                 self.failures.append(error)
 
 
-Scenario = Callable[[Namenode, Listener, Session], Awaitable[None]]
+Scenario = Callable[[Namenode, Listener, SessionClient], Awaitable[None]]
 
 
-def scenario(work: Callable[[Namenode, Listener, Session], Coroutine[Any, Any, None]]) -> Callable[[], None]:
+def scenario(work: Callable[[Namenode, Listener, SessionClient], Coroutine[Any, Any, None]]) -> Callable[[], None]:
     def test() -> None:
         async def run() -> None:
             namenode, listener = Namenode(), Listener()
             app = web.Application()
             app.add_routes([web.get(routes.SESSION, namenode.session)])
             async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
-                session = Session(str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK.monotonic_s)
+                session = SessionClient(
+                    str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK.monotonic_s
+                )
                 await session.start()
                 try:
                     await work(namenode, listener, session)
@@ -148,7 +150,7 @@ def breaks_at(operation: wire.Operation) -> Answering:
 
 @scenario
 async def test_what_waits_is_sent_in_its_order_and_before_what_comes_later(
-    namenode: Namenode, listener: Listener, session: Session
+    namenode: Namenode, listener: Listener, session: SessionClient
 ) -> None:
     await session.call(look(0))
     namenode.answer = breaks_at(look(1))
@@ -163,7 +165,7 @@ async def test_what_waits_is_sent_in_its_order_and_before_what_comes_later(
 
 @scenario
 async def test_nothing_is_sent_before_the_namenode_knows_what_is_open_and_locked(
-    namenode: Namenode, listener: Listener, session: Session
+    namenode: Namenode, listener: Listener, session: SessionClient
 ) -> None:
     await session.call(look(0))
     namenode.restarted = True
@@ -180,7 +182,7 @@ def test_a_recovery_goes_on_over_connections_that_end_under_it(at: int, lost: bo
     """Begun again in the same session, it would open everything twice; left out, what is written would overtake it."""
 
     @scenario
-    async def work(namenode: Namenode, listener: Listener, session: Session) -> None:
+    async def work(namenode: Namenode, listener: Listener, session: SessionClient) -> None:
         await session.call(look(0))
         expected: list[wire.Operation] = [OPEN, CLAIM, TOLD]
         namenode.answer = breaks_at(expected[at])
@@ -198,7 +200,7 @@ def test_a_recovery_goes_on_over_connections_that_end_under_it(at: int, lost: bo
 
 @scenario
 async def test_a_recovery_begins_again_with_a_namenode_that_forgot_what_it_was_told(
-    namenode: Namenode, listener: Listener, session: Session
+    namenode: Namenode, listener: Listener, session: SessionClient
 ) -> None:
     await session.call(look(0))
 
@@ -219,7 +221,7 @@ async def test_a_recovery_begins_again_with_a_namenode_that_forgot_what_it_was_t
 
 @scenario
 async def test_a_namenode_that_is_not_ready_for_it_is_told_again(
-    namenode: Namenode, listener: Listener, session: Session
+    namenode: Namenode, listener: Listener, session: SessionClient
 ) -> None:
     await session.call(look(0))
 
@@ -239,7 +241,7 @@ async def test_a_namenode_that_is_not_ready_for_it_is_told_again(
 
 @scenario
 async def test_a_lock_that_is_lost_is_told_to_the_listener_and_the_recovery_goes_on(
-    namenode: Namenode, listener: Listener, session: Session
+    namenode: Namenode, listener: Listener, session: SessionClient
 ) -> None:
     namenode.answer = lambda namenode, request: LockLost() if request.operation == CLAIM else wire.Done()
     namenode.restarted = True
@@ -252,7 +254,7 @@ async def test_a_lock_that_is_lost_is_told_to_the_listener_and_the_recovery_goes
 
 @scenario
 async def test_what_was_sent_in_a_session_that_is_lost_fails_and_what_was_not_is_sent_in_the_next(
-    namenode: Namenode, listener: Listener, session: Session
+    namenode: Namenode, listener: Listener, session: SessionClient
 ) -> None:
     await session.call(look(0))
     namenode.answer = breaks_at(look(1))
@@ -268,7 +270,7 @@ async def test_what_was_sent_in_a_session_that_is_lost_fails_and_what_was_not_is
 
 @scenario
 async def test_a_recovery_that_fails_for_no_good_reason_is_begun_in_a_new_session(
-    namenode: Namenode, listener: Listener, session: Session
+    namenode: Namenode, listener: Listener, session: SessionClient
 ) -> None:
     await session.call(look(0))
     listener.broken = True
@@ -294,6 +296,8 @@ def test_a_namenode_that_is_not_understood_is_an_error_at_the_start() -> None:
         app.add_routes([web.get(routes.SESSION, nonsense)])
         async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
             with pytest.raises(InvalidArgument):
-                await Session(str(server.make_url("/")), "test", Listener(), 5.0, CHANCE, CLOCK.monotonic_s).start()
+                await SessionClient(
+                    str(server.make_url("/")), "test", Listener(), 5.0, CHANCE, CLOCK.monotonic_s
+                ).start()
 
     asyncio.run(run())

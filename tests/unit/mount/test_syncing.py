@@ -10,7 +10,7 @@ from dfslib.errors import InputOutput
 from dfslib.model import ROOT
 from dfslib.mount import syncing, untold_steps
 from dfslib.mount.fuse_protocol import Op
-from dfslib.mount.fuse_requests import Owners, Request, Requests
+from dfslib.mount.fuse_requests import KernelRequest, Owners, Requests
 from dfslib.mount.vfs import VFS
 from tests.deadline import DEADLINE_S, until
 from tests.unit.mount.in_process import InProcess
@@ -19,7 +19,7 @@ from tests.unit.mount.test_leaves import PROGRAM, counted, with_mounts
 
 
 async def syncfs(vfs: VFS) -> None:
-    await Requests(vfs, Owners()).handle(Request(Op.SYNCFS, 1, ROOT, PROGRAM, memoryview(bytes(8))))
+    await Requests(vfs, Owners()).handle(KernelRequest(Op.SYNCFS, 1, ROOT, PROGRAM, memoryview(bytes(8))))
 
 
 async def copy(vfs: VFS, name: bytes) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfslib.model import Attr, Entry, FileType, InodeId
-from dfslib.mount.exports.places import Place
+from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.exports.told import Dropped, Told, ToldNames
 from dfslib.wire.exports import CACHED_S, WATCHED_S, Entries
 
@@ -17,7 +17,7 @@ class Mount:
         self.now_s = 0.0
         self.dropped: list[Dropped] = []
         self.told = ToldNames(lambda: self.now_s, self.dropped.extend)
-        self.place = Place(ROOT, None, b"", ROOT)
+        self.place = ExportedInode(ROOT, None, b"", ROOT)
 
     def list(self, *names: bytes, meanwhile: tuple[bytes, ...] | None = (), nlink: int = 1, version: int = 0) -> None:
         """All that there are. `meanwhile`: what the exporter tells before its answer comes."""

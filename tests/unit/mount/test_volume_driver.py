@@ -9,7 +9,7 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.mount.volumes import driver as driver_module
-from dfslib.mount.volumes.driver import Driver, Place
+from dfslib.mount.volumes.driver import Driver, PluginFolders
 from dfslib.mount.volumes.state import State
 
 
@@ -24,7 +24,7 @@ def test_a_mount_that_fails_takes_nothing_from_who_was_given_it_before(
 
     monkeypatch.setattr(driver_module, "bind", lambda tree, subdir, place: None)
     state = State(tmp_path / "volumes.json")
-    driver = Driver(state, Place(tmp_path / "mnt", tmp_path / "volumes", attach))
+    driver = Driver(state, PluginFolders(tmp_path / "mnt", tmp_path / "volumes", attach))
 
     async def run() -> None:
         nonlocal works

@@ -9,7 +9,7 @@ from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.create import make_directories, make_root
-from dfslib.namenode.namespace.lookup import Path, find
+from dfslib.namenode.namespace.lookup import TreePath, find
 
 DEPTH = 1000
 
@@ -44,7 +44,7 @@ def test_a_deep_path_is_not_climbed_for_each_of_its_names() -> None:
 
     def reads(txn: ReadTxn) -> int:
         counting = Counting(txn)
-        find(Bounds(counting, path[:1]), Path(path))
+        find(Bounds(counting, path[:1]), TreePath(path))
         return counting.reads
 
     asyncio.run(make())

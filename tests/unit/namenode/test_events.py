@@ -16,7 +16,7 @@ from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.checkpoint.restoring import clear, mark
 from dfslib.namenode.events import app, changes, feed, kept
 from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.events.kept import LAST, Place
+from dfslib.namenode.events.kept import LAST, EventCursor
 from dfslib.namenode.events.positions import parse_position, position_of
 from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import Upcoming
@@ -42,7 +42,7 @@ class Process:
     async def mkdir(self, name: str) -> None:
         await self.engine.transact(lambda txn: create(txn, ROOT, name.encode(), DIRECTORY, CLOCK.wall_ns()))
 
-    async def names(self, after: Place) -> list[str] | None:
+    async def names(self, after: EventCursor) -> list[str] | None:
         """Of all that was made behind a place, once it is told; None where that is not kept."""
         head = self.engine.history.head.number
         found: list[str] = []
@@ -84,7 +84,7 @@ def run(folder: Path, use: Callable[[Process], Awaitable[Any]]) -> Any:
     return asyncio.run(main())
 
 
-async def begin(process: Process) -> Place:
+async def begin(process: Process) -> EventCursor:
     await process.engine.transact(lambda txn: make_root(txn, 1))
     await process.mkdir("before")
     await process.feed.begin()
@@ -98,7 +98,7 @@ async def given_up(process: Process) -> None:
             await process.feed.told.wait()
 
 
-async def go_on(after: Place, process: Process) -> list[str] | None:
+async def go_on(after: EventCursor, process: Process) -> list[str] | None:
     process.feed.opened()
     await process.feed.begin()
     await process.mkdir("later")
@@ -110,7 +110,7 @@ def test_a_process_goes_on_where_the_last_one_was(tmp_path: Path, how: str, monk
     monkeypatch.setattr(changes, "_FILE_BYTES", 300)
     left = tmp_path / "a"
 
-    async def first(process: Process) -> Place:
+    async def first(process: Process) -> EventCursor:
         nonlocal left
         place = await begin(process)
         for number in range(20):
@@ -159,14 +159,14 @@ def test_a_commit_that_fails_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyP
         assert await process.names(place) == ["a", "b"]
 
     run(tmp_path / "a", use)
-    assert run(tmp_path / "a", partial(go_on, Place(2, LAST))) == ["a", "b", "later"]
+    assert run(tmp_path / "a", partial(go_on, EventCursor(2, LAST))) == ["a", "b", "later"]
 
 
 @pytest.mark.parametrize("harm", ["power cut", "older store", "changes without us", "restored"])
 def test_what_is_not_all_there_is_not_gone_on_from(tmp_path: Path, harm: str, monkeypatch: pytest.MonkeyPatch) -> None:
     left = tmp_path / "a"
 
-    async def first(process: Process) -> Place:
+    async def first(process: Process) -> EventCursor:
         nonlocal left
         place = await begin(process)
         await process.mkdir("a")
@@ -237,7 +237,7 @@ def test_how_much_is_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
         assert await process.names(place) is None
         monkeypatch.setattr(kept, "KEEP_S", 0.0)
         await process.mkdir("d")
-        assert await process.names(Place(behind_a.number + 2, LAST)) == ["d"]
+        assert await process.names(EventCursor(behind_a.number + 2, LAST)) == ["d"]
         assert await process.names(behind_a) is None
 
     run(tmp_path / "a", use)
@@ -311,7 +311,10 @@ def test_positions(tmp_path: Path) -> None:
         await begin(process)
         history = process.engine.history
         number, run_id = history.head.number, history.head.run.hex()
-        for place, text in ((Place(number, LAST), f"{number}-{run_id}"), (Place(number, 7), f"{number}.7-{run_id}")):
+        for place, text in (
+            (EventCursor(number, LAST), f"{number}-{run_id}"),
+            (EventCursor(number, 7), f"{number}.7-{run_id}"),
+        ):
             assert str(position_of(place, history)) == text
             assert parse_position(text) == position_of(place, history)
             assert parse_position(text).is_of(history)

@@ -13,8 +13,8 @@ from dfslib.namenode.metadata.engine import Writes
 from dfslib.namenode.metadata.history import (
     UNKNOWN_RUN,
     History,
+    Kinship,
     Lineage,
-    Place,
     Run,
     place_of,
     place_of_history,
@@ -46,15 +46,15 @@ class Store:
             self.commits.append(step.history.head)
 
 
-def place(commit: Lineage, store: Store) -> Place:
+def place(commit: Lineage, store: Store) -> Kinship:
     return place_of(commit.run, commit.number, commit.chain, store.history)
 
 
-def true_place(of: list[Lineage], towards: list[Lineage]) -> Place:
+def true_place(of: list[Lineage], towards: list[Lineage]) -> Kinship:
     """By comparing all commits."""
     if of == towards[: len(of)]:
-        return Place.PAST
-    return Place.LATER if towards == of[: len(towards)] else Place.APART
+        return Kinship.PAST
+    return Kinship.LATER if towards == of[: len(towards)] else Kinship.APART
 
 
 STEPS = st.lists(st.tuples(st.integers(0, 5), st.booleans(), st.integers(0, 4)), min_size=1, max_size=12)
@@ -78,7 +78,7 @@ def test_a_commit_is_in_the_past_of_a_store_if_and_only_if_it_led_to_it(steps: l
     for store in stores:
         for other in stores:
             for commit in other.commits:
-                assert (place(commit, store) is Place.PAST) == (commit in store.commits)
+                assert (place(commit, store) is Kinship.PAST) == (commit in store.commits)
 
 
 @given(STEPS)
@@ -96,12 +96,12 @@ def test_what_was_dropped_of_a_history_counts_as_its_past(steps: list[tuple[int,
     for store in stores:
         history = store.history._replace(runs=store.history.runs[-kept:])
         for commit in store.commits:
-            assert place_of(commit.run, commit.number, commit.chain, history) is Place.PAST
+            assert place_of(commit.run, commit.number, commit.chain, history) is Kinship.PAST
         if len(store.history.runs) <= kept:
             continue
         for other in stores:
             found = place_of_history(other.history, history)
-            if (truth := true_place(other.commits, store.commits)) is not Place.APART:
+            if (truth := true_place(other.commits, store.commits)) is not Kinship.APART:
                 assert found is truth
 
 
@@ -110,9 +110,9 @@ def test_a_copy_made_while_the_store_went_on_is_behind_it_without_a_word_of_its_
     store.go_on(b"run0", 5)
     copy = store.copy()
     store.go_on(b"run0", 3)
-    assert place(store.commits[-1], copy) is Place.LATER
+    assert place(store.commits[-1], copy) is Kinship.LATER
     copy.go_on(b"run1", 5)
-    assert place(store.commits[-1], copy) is Place.APART
+    assert place(store.commits[-1], copy) is Kinship.APART
 
 
 def test_the_end_of_a_run_is_told_from_another_commit_of_that_run_and_number() -> None:
@@ -121,28 +121,35 @@ def test_the_end_of_a_run_is_told_from_another_commit_of_that_run_and_number() -
     store.go_on(b"run0", 5)
     end = store.commits[-1]
     other = Lineage(end.run, end.number, b"x" * HASH_BYTES, end.digest, 0)
-    assert (place(end, store), place(other, store)) == (Place.PAST, Place.APART)
+    assert (place(end, store), place(other, store)) == (Kinship.PAST, Kinship.APART)
     store.go_on(b"run1", 1)
-    assert (place(end, store), place(other, store)) == (Place.PAST, Place.APART)
+    assert (place(end, store), place(other, store)) == (Kinship.PAST, Kinship.APART)
 
 
 def test_commits_of_a_release_without_lineage_are_nobodys_past() -> None:
     head = Lineage(UNKNOWN_RUN, 9, bytes(HASH_BYTES), bytes(HASH_BYTES), 0)
     history = History(head, (Run(b"run0", 1, b""), Run(UNKNOWN_RUN, 5, b"")))
-    assert place_of(b"run0", 4, b"any", history) is Place.PAST
-    assert place_of(b"run0", 5, b"any", history) is Place.APART
-    assert place_of(UNKNOWN_RUN, 5, b"any", history) is Place.APART
-    assert place_of(UNKNOWN_RUN, 9, head.chain, history) is Place.APART
+    assert place_of(b"run0", 4, b"any", history) is Kinship.PAST
+    assert place_of(b"run0", 5, b"any", history) is Kinship.APART
+    assert place_of(UNKNOWN_RUN, 5, b"any", history) is Kinship.APART
+    assert place_of(UNKNOWN_RUN, 9, head.chain, history) is Kinship.APART
 
 
 def test_of_a_release_without_lineage_a_number_tells_where_it_has_made_the_history() -> None:
     """And only there: what it made beside commits that are recorded is of another store."""
     head = Lineage(UNKNOWN_RUN, 12, bytes(HASH_BYTES), bytes(HASH_BYTES), 0)
     runs = (Run(UNKNOWN_RUN, 1, b""), Run(b"run0", 5, b""), Run(UNKNOWN_RUN, 9, b""))
-    expected = {4: Place.PAST, 5: Place.APART, 8: Place.APART, 9: Place.PAST, 12: Place.PAST, 13: Place.LATER}
+    expected = {
+        4: Kinship.PAST,
+        5: Kinship.APART,
+        8: Kinship.APART,
+        9: Kinship.PAST,
+        12: Kinship.PAST,
+        13: Kinship.LATER,
+    }
     assert {number: place_of_unknown(number, History(head, runs)) for number in expected} == expected
     recorded = History(Lineage(b"run0", 8, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), runs[:2])
-    assert place_of_unknown(9, recorded) is Place.APART
+    assert place_of_unknown(9, recorded) is Kinship.APART
 
 
 def test_many_runs(seed: int = random.randrange(1 << 30)) -> None:
@@ -151,4 +158,4 @@ def test_many_runs(seed: int = random.randrange(1 << 30)) -> None:
     store = Store()
     for number in range(300):
         store.go_on(b"run%d" % number, chance.randrange(3))
-    assert all(place(commit, store) is Place.PAST for commit in store.commits)
+    assert all(place(commit, store) is Kinship.PAST for commit in store.commits)

@@ -14,7 +14,7 @@ from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.lookup import Neighbours, Path, find, nearest, resolve
+from dfslib.namenode.namespace.lookup import Neighbours, TreePath, find, nearest, resolve
 from dfslib.namenode.namespace.unlink import detach, reap
 from dfslib.wire.paths import split_path
 from tests.interleaving import memory_engine
@@ -87,7 +87,7 @@ def symlink(txn: Txn, name: bytes, target: bytes) -> None:
 )
 def test_where_a_path_leads(engine: MemoryEngine, path: str, same_as: str) -> None:
     def both(txn: ReadTxn) -> list[Attr]:
-        return [find(txn, Path(*split_path(one))) for one in (path, same_as)]
+        return [find(txn, TreePath(*split_path(one))) for one in (path, same_as)]
 
     found, expected = engine.read(both)
     assert found == expected
@@ -117,13 +117,13 @@ def test_where_a_path_leads(engine: MemoryEngine, path: str, same_as: str) -> No
 )
 def test_where_it_leads_nowhere(engine: MemoryEngine, path: str, error: type[DfsError]) -> None:
     with pytest.raises(error):
-        engine.read(lambda txn: find(txn, Path(*split_path(path))))
+        engine.read(lambda txn: find(txn, TreePath(*split_path(path))))
 
 
 def test_neighbours_are_found_as_each_is_alone(engine: MemoryEngine) -> None:
-    def outcome(look: Callable[[Path], Attr], path: str) -> Attr | type[DfsError]:
+    def outcome(look: Callable[[TreePath], Attr], path: str) -> Attr | type[DfsError]:
         try:
-            return look(Path(*split_path(path)))
+            return look(TreePath(*split_path(path)))
         except DfsError as error:
             return type(error)
 
@@ -136,15 +136,15 @@ def test_neighbours_are_found_as_each_is_alone(engine: MemoryEngine) -> None:
 
 @pytest.mark.parametrize("name", LINKS)
 def test_a_last_link_is_itself_unless_followed(engine: MemoryEngine, name: bytes) -> None:
-    assert engine.read(lambda txn: find(txn, Path([name]), follow=False)).target == LINKS[name]
+    assert engine.read(lambda txn: find(txn, TreePath([name]), follow=False)).target == LINKS[name]
 
 
 def test_a_name_that_is_free_is_a_place(engine: MemoryEngine) -> None:
-    directory = engine.read(lambda txn: find(txn, Path([b"dir"]))).ino
+    directory = engine.read(lambda txn: find(txn, TreePath([b"dir"]))).ino
     for names in ([b"dir", b"nothing"], [b"to-dir", b"nothing"], [b"to-nothing"]):
-        assert engine.read(partial(resolve, path=Path(names))) == (directory, b"nothing", None)
+        assert engine.read(partial(resolve, path=TreePath(names))) == (directory, b"nothing", None)
     with pytest.raises(NotFound):
-        engine.read(lambda txn: resolve(txn, Path([b"to-nothing-slash"])))
+        engine.read(lambda txn: resolve(txn, TreePath([b"to-nothing-slash"])))
 
 
 @pytest.mark.parametrize(
@@ -159,12 +159,12 @@ def test_a_name_that_is_free_is_a_place(engine: MemoryEngine) -> None:
     ],
 )
 def test_nearest_is_the_last_that_exists(engine: MemoryEngine, names: list[bytes], expected: list[bytes]) -> None:
-    assert engine.read(lambda txn: nearest(txn, names)) == engine.read(lambda txn: find(txn, Path(expected)))
+    assert engine.read(lambda txn: nearest(txn, names)) == engine.read(lambda txn: find(txn, TreePath(expected)))
 
 
 def test_a_second_name_of_a_directory_over_one_that_exists_is_eexist(engine: MemoryEngine) -> None:
     def fn(txn: Txn) -> None:
-        link(txn, find(txn, Path([b"dir"])).ino, ROOT, b"to-dir", 1)
+        link(txn, find(txn, TreePath([b"dir"])).ino, ROOT, b"to-dir", 1)
 
     with pytest.raises(Exists):
         asyncio.run(engine.transact(fn))

@@ -13,7 +13,7 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import make_root
-from dfslib.namenode.namespace.lookup import Path, find
+from dfslib.namenode.namespace.lookup import TreePath, find
 from dfslib.namenode.namespace.lost_found import LOST_FOUND, FoundBlock, adopt
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.wire.features import IMMUTABLE
@@ -39,7 +39,7 @@ class Tree:
 
     def extents(self, path: bytes) -> list[Extent]:
         names = [LOST_FOUND, *path.split(b"/")]
-        return self.engine.read(lambda txn: content.read_extents(txn, find(txn, Path(names)).ino))
+        return self.engine.read(lambda txn: content.read_extents(txn, find(txn, TreePath(names)).ino))
 
 
 def origin(path: bytes, offset: int, length: int, block_offset: int = 0, ino: int = 0) -> Origin:
@@ -67,7 +67,7 @@ def test_a_file_that_nobody_may_change_is_left_alone() -> None:
 
     def fix(txn: Txn) -> None:
         records.put_cluster(txn, records.ClusterRecord("c", 1, IMMUTABLE.level))
-        set_xattr(txn, find(txn, Path([LOST_FOUND, b"a"])).ino, b"trusted.dfs.immutable", b"", 6)
+        set_xattr(txn, find(txn, TreePath([LOST_FOUND, b"a"])).ino, b"trusted.dfs.immutable", b"", 6)
 
     asyncio.run(tree.engine.transact(fix))
     tree.adopt(2, 10, [origin(b"/a", 10, 10)])

@@ -10,7 +10,7 @@ from aiohttp import web
 from crc32c import crc32c
 
 from dfslib.model import BlockId, NodeId, format_block
-from dfslib.transfer.fan_out import Delivery, FanOut, Patience, Target
+from dfslib.transfer.fan_out import Delivery, FanOut, Patience, Recipient
 from dfslib.transfer.peer_session import open_peer_session
 from dfslib.wire import messages, routes
 from tests.deadline import DEADLINE_S
@@ -48,7 +48,7 @@ async def send(chunks: int, pauses_s: list[float], enough: int) -> tuple[set[Nod
     async with asyncio.timeout(DEADLINE_S), AsyncExitStack() as stack:
         urls = [await stack.enter_async_context(datanode(pause_s)) for pause_s in pauses_s]
         session = await stack.enter_async_context(open_peer_session())
-        targets = [Target(NodeId(str(number)), url) for number, url in enumerate(urls)]
+        targets = [Recipient(NodeId(str(number)), url) for number, url in enumerate(urls)]
         fan = FanOut(session, Delivery(BLOCK, targets, [], Patience(FOR_EVER_S, enough)), chunks << 20)
         for _ in range(chunks):
             await fan.send(bytes(1 << 20))

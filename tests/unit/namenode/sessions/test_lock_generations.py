@@ -17,12 +17,12 @@ from dfslib.namenode.sessions.ended_locks import EndedLocks
 from dfslib.namenode.sessions.lock_generations import LockGenerations, new_session_id
 from dfslib.namenode.sessions.lock_ranges import Held, Owner
 from dfslib.namenode.sessions.lock_waits import LockWaits
-from dfslib.namenode.sessions.locks import Place
+from dfslib.namenode.sessions.locks import LockDomain
 from dfslib.runtime.system import CHANCE
 from dfslib.wire.session import SetLock
 
 INO, OTHER = InodeId(5), InodeId(6)
-PLACE = Place(INO, flock=False)
+PLACE = LockDomain(INO, flock=False)
 
 
 def test_a_session_keeps_its_generation_while_it_has_some_lock_on_the_inode() -> None:
@@ -77,7 +77,7 @@ def lock(session: str, number: int = 1, *, write: bool = True, start: int = 0, e
 def test_an_ended_lock_may_be_claimed_as_long_as_nobody_had_anything_against_it() -> None:
     ended = EndedLocks()
     ended.add(7, PLACE, lock("old"))
-    ended.add(7, Place(OTHER, flock=True), lock("old"))
+    ended.add(7, LockDomain(OTHER, flock=True), lock("old"))
     ended.add(8, PLACE, lock("another", start=20, end=29))
     assert ended.may_claim(7, PLACE, lock("new"))
     assert ended.may_claim(7, PLACE, lock("new", start=3, end=5)), "a part"
@@ -88,7 +88,7 @@ def test_an_ended_lock_may_be_claimed_as_long_as_nobody_had_anything_against_it(
     assert not ended.may_claim(8, PLACE, lock("new")), "another generation"
     ended.overtaken(PLACE, lock("x", write=False, start=9, end=15))
     assert not ended.may_claim(7, PLACE, lock("new", start=3, end=5)), "a generation is lost as a whole"
-    assert not ended.may_claim(7, Place(OTHER, flock=True), lock("new"))
+    assert not ended.may_claim(7, LockDomain(OTHER, flock=True), lock("new"))
     assert ended.may_claim(8, PLACE, lock("new", start=20, end=29))
 
 
@@ -96,8 +96,8 @@ def test_no_more_ended_locks_are_kept_than_are_good_for_the_memory(monkeypatch: 
     monkeypatch.setattr("dfslib.namenode.sessions.ended_locks._MOST", 10)
     ended = EndedLocks()
     for generation in range(1, 31):
-        ended.add(generation, Place(InodeId(generation), flock=False), lock("old"))
-    kept = [one for one in range(1, 31) if ended.may_claim(one, Place(InodeId(one), flock=False), lock("new"))]
+        ended.add(generation, LockDomain(InodeId(generation), flock=False), lock("old"))
+    kept = [one for one in range(1, 31) if ended.may_claim(one, LockDomain(InodeId(one), flock=False), lock("new"))]
     assert kept == list(range(21, 31))
     assert len(ended._places) == 10
 

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from dfslib.model import InodeId
 from dfslib.namenode.sessions import lock_ranges
 from dfslib.namenode.sessions.lock_ranges import Held, Owner
-from dfslib.namenode.sessions.locks import LockTable, Place, would_deadlock
+from dfslib.namenode.sessions.locks import LockDomain, LockTable, would_deadlock
 
 BYTES = 12
-PLACE = Place(InodeId(5), flock=False)
+PLACE = LockDomain(InodeId(5), flock=False)
 OWNERS = [Owner("s1", 1), Owner("s1", 2), Owner("s2", 1)]
 
 steps = st.tuples(
