@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
-from dfslib.cli.session import Session
 from dfslib.cli.transferring import add_transfer_arguments, transferring
 
 
@@ -16,18 +16,18 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_transfer_arguments(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     from dfslib.client.trees.comparing import Options, compare  # a fifth of a second, which help does not take
     from dfslib.client.trees.sides import RemoteSide
     from dfslib.client.trees.syncing import Syncer, plan
 
-    session.namenode.stat(args.source)  # what is not there is no empty directory
-    a, b = RemoteSide(session.namenode, args.source), RemoteSide(session.namenode, args.destination)
-    with transferring(session, "adopt", args) as transfer:
+    invocation.namenode.stat(args.source)  # what is not there is no empty directory
+    a, b = RemoteSide(invocation.namenode, args.source), RemoteSide(invocation.namenode, args.destination)
+    with transferring(invocation, "adopt", args) as transfer:
         outcome = compare(a, b, Options(jobs=args.jobs, on_error=transfer.fail))
         transfer.skipped = len(outcome.equal)
         options = transfer.options._replace(keep_modes=True, checked=True)
-        Syncer(session.namenode, a, b, options).run(plan(outcome, delete=False), outcome.directories)
+        Syncer(invocation.namenode, a, b, options).run(plan(outcome, delete=False), outcome.directories)
 
 
 COMMAND = Command(

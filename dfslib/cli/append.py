@@ -8,8 +8,8 @@ import sys
 
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
-from dfslib.cli.session import Session
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -25,21 +25,21 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--text", metavar="TEXT", help="add this, just as it is: $'one\\nline\\n' has its ends of line")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.text is not None and args.files:
-        session.complain("either a FILE or --text is what is added, not both")
+        invocation.complain("either a FILE or --text is what is added, not both")
         raise SystemExit(2)
     if args.text is not None:
-        with session.reporting():
-            session.namenode.append(args.path, os.fsencode(args.text))
+        with invocation.reporting():
+            invocation.namenode.append(args.path, os.fsencode(args.text))
         return
     for file in args.files or ["-"]:
-        with session.reporting():
+        with invocation.reporting():
             if file == "-":
-                session.namenode.append(args.path, sys.stdin.buffer)
+                invocation.namenode.append(args.path, sys.stdin.buffer)
             else:
                 with open(file, "rb") as content:  # noqa: PTH123  the name as it was written
-                    session.namenode.append(args.path, content)
+                    invocation.namenode.append(args.path, content)
 
 
 COMMAND = Command(

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.progress_bar import progress_bar
-from dfslib.cli.session import Session
 from dfslib.cli.sizes import human
 from dfslib.cli.status import moment
 from dfslib.client.special_files import is_special, resolved
@@ -31,18 +31,18 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     to_output = args.file == "-" or is_special(resolved(args.file))
-    if to_output and (args.json or (args.file == "-" and session.on_terminal)):
-        session.complain("a backup is no text: send it into a pipe or a file, and --json only beside a file")
+    if to_output and (args.json or (args.file == "-" and invocation.on_terminal)):
+        invocation.complain("a backup is no text: send it into a pipe or a file, and --json only beside a file")
         raise SystemExit(2)
-    with progress_bar(session, "backup") as progress:
+    with progress_bar(invocation, "backup") as progress:
         target = sys.stdout.buffer if args.file == "-" else args.file
-        backup = session.namenode.backup(target, force=args.force, progress=progress)
+        backup = invocation.namenode.backup(target, force=args.force, progress=progress)
     if args.json:
-        session.json({name: value for name, value in backup.as_json().items() if name != "newer"})
-    elif not (to_output or session.quiet):
-        session.line(f"{session.name(args.file)}: {described(backup)}")
+        invocation.json({name: value for name, value in backup.as_json().items() if name != "newer"})
+    elif not (to_output or invocation.quiet):
+        invocation.line(f"{invocation.name(args.file)}: {described(backup)}")
 
 
 COMMAND = Command(

@@ -8,7 +8,7 @@ from typing import Final
 
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 _DAYS: Final = 825
 """The most that some systems take for a server's certificate (support.apple.com/103769)."""
@@ -37,26 +37,26 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     from dfslib.cli import private_ca  # help and bad usage do not take the time
 
     if args.action == "init":
         if args.names or args.out or args.days:
-            session.complain("NAME, --out and --days are for: dfs ca issue")
+            invocation.complain("NAME, --out and --days are for: dfs ca issue")
             raise SystemExit(2)
-        session.line(f"made: {private_ca.make(args.dir)}")
+        invocation.line(f"made: {private_ca.make(args.dir)}")
         return
     if not args.names:
-        session.complain("a certificate for which names? dfs ca issue NAME...")
+        invocation.complain("a certificate for which names? dfs ca issue NAME...")
         raise SystemExit(2)
     try:
         names = private_ca.parse_names(args.names)
     except ValueError as error:
-        session.complain(str(error))
+        invocation.complain(str(error))
         raise SystemExit(2) from error
     prefix = args.out or str(args.dir / args.names[0].replace("*", "_").replace(":", "_"))
     for path in private_ca.issue(args.dir, names, prefix, args.days or _DAYS):
-        session.line(f"made: {path}")
+        invocation.line(f"made: {path}")
 
 
 COMMAND = Command(

@@ -15,11 +15,11 @@ from typing import Final
 
 from dfslib.cli.arguments import local_name, local_path
 from dfslib.cli.commands import ALIASES, COMMANDS
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.parsers import Parser, subparser
 from dfslib.cli.paths import SCHEME, either_path, remote_path
 from dfslib.cli.profiles import namenode_url, place, read
 from dfslib.cli.reading import add_common, build_parser, from_the_first_word
-from dfslib.cli.session import Session
 from dfslib.config import ConfigError
 
 MOST: Final = 1000
@@ -51,7 +51,7 @@ def run(words: list[str]) -> int:
     except (OSError, ValueError, ConfigError, SystemExit):  # there is nobody to be told
         return 1
     cut = max(word.rfind(":"), word.rfind("=")) + 1 if shell == "bash" else 0
-    output = Session("")
+    output = Invocation("")
     for text in found:
         if "\n" not in text:
             output.line(text[cut:])
@@ -83,12 +83,12 @@ def _found(before: list[str], word: str) -> list[str]:
     return _candidates(parser, [*before[: len(before) - len(named)], *named[1:]], word)
 
 
-def _session(before: Sequence[str]) -> Session:
+def _invocation(before: Sequence[str]) -> Invocation:
     """With the namenode that the words before the unfinished one name."""
     common = Parser(add_help=False)
     add_common(common, None)
     given, _ = common.parse_known_args(before)
-    return Session(namenode_url(given.url, given.profile, os.environ), _PATIENCE_S)
+    return Invocation(namenode_url(given.url, given.profile, os.environ), _PATIENCE_S)
 
 
 def _candidates(parser: argparse.ArgumentParser, before: Sequence[str], word: str) -> list[str]:
@@ -150,7 +150,7 @@ def _remote(before: Sequence[str], word: str) -> list[str]:
     scheme = SCHEME if word.startswith(SCHEME) else ""
     directory, slash, begun = word.removeprefix(scheme).rpartition("/")
     found: list[str] = []
-    for entry in _session(before).namenode.scandir(directory or "/", begin=begun):
+    for entry in _invocation(before).namenode.scandir(directory or "/", begin=begun):
         if not entry.name.startswith(begun) or len(found) == MOST:
             break
         found.append(f"{scheme}{directory}{slash}{entry.name}{'/' if entry.is_dir else ''}")

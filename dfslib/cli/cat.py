@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from dfslib.cli.arguments import byte_range
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import existing, remote_path
-from dfslib.cli.session import Session
 from dfslib.client.parallel import Tally
 
 
@@ -21,38 +21,42 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if "-" in args.paths and args.range != (0, None):
-        session.complain("--range is for files of DFS: standard input is read as a whole")
+        invocation.complain("--range is for files of DFS: standard input is read as a whole")
         raise SystemExit(2)
-    write_out(args.paths, session, *args.range)
+    write_out(args.paths, invocation, *args.range)
 
 
 class _Output:
     """Standard output, which takes so many bytes a second at most."""
 
-    def __init__(self, session: Session, rate_bytes_s: int | None) -> None:
-        self._session = session
+    def __init__(self, invocation: Invocation, rate_bytes_s: int | None) -> None:
+        self._invocation = invocation
         self._tally = Tally(None, rate_bytes_s)
 
     def write(self, data: bytes) -> None:
-        self._session.write(data)
+        self._invocation.write(data)
         self._tally.pace(len(data))
 
 
 def write_out(
-    paths: Sequence[str], session: Session, start: int = 0, end: int | None = None, rate_bytes_s: int | None = None
+    paths: Sequence[str],
+    invocation: Invocation,
+    start: int = 0,
+    end: int | None = None,
+    rate_bytes_s: int | None = None,
 ) -> None:
     """Files, or their bytes `[start:end]`, to standard output."""
-    output = _Output(session, rate_bytes_s)
+    output = _Output(invocation, rate_bytes_s)
     for word in paths:
         if word == "-":
-            with session.reporting():
-                shutil.copyfileobj(sys.stdin.buffer, session)
+            with invocation.reporting():
+                shutil.copyfileobj(sys.stdin.buffer, invocation)
             continue
-        for path in existing(session, [word]):
-            with session.reporting():
-                session.namenode.cat(path, output, start=start, end=end)
+        for path in existing(invocation, [word]):
+            with invocation.reporting():
+                invocation.namenode.cat(path, output, start=start, end=end)
 
 
 COMMAND = Command(

@@ -7,8 +7,8 @@ import errno
 from typing import Final
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.session import Session
 from dfslib.cli.subtree import subtree
 
 _ATTRIBUTE: Final = "trusted.dfs.immutable"
@@ -26,24 +26,24 @@ def _rewrite(words: list[str]) -> list[str]:
     return [" -i" if word == "-i" else word for word in words]
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    for path in to_change(session, args.paths, whole=args.recursive):
-        with session.reporting():
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    for path in to_change(invocation, args.paths, whole=args.recursive):
+        with invocation.reporting():
             if not args.recursive:
-                _change(session, path, args.change)
+                _change(invocation, path, args.change)
                 continue
-            for found in subtree(session, path):
+            for found in subtree(invocation, path):
                 if found.info.is_file:
-                    with session.reporting():
-                        _change(session, found.path, args.change)
+                    with invocation.reporting():
+                        _change(invocation, found.path, args.change)
 
 
-def _change(session: Session, path: str, change: str) -> None:
+def _change(invocation: Invocation, path: str, change: str) -> None:
     if change == "+i":
-        session.namenode.setxattr(path, _ATTRIBUTE, b"")
+        invocation.namenode.setxattr(path, _ATTRIBUTE, b"")
         return
     try:
-        session.namenode.removexattr(path, _ATTRIBUTE)
+        invocation.namenode.removexattr(path, _ATTRIBUTE)
     except OSError as error:
         if error.errno != errno.ENODATA:  # it was none
             raise

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import existing, remote_path
 from dfslib.cli.progress_bar import progress_bar
-from dfslib.cli.session import Session
 from dfslib.cli.sizes import human
 from dfslib.client.parallel import Tally, run_all
 from dfslib.client.transfers import JOBS
@@ -31,58 +31,58 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 class _Check:
-    def __init__(self, session: Session, tally: Tally) -> None:
-        self._session = session
-        self._checker = session.namenode.checker()
+    def __init__(self, invocation: Invocation, tally: Tally) -> None:
+        self._invocation = invocation
+        self._checker = invocation.namenode.checker()
         self._tally = tally
         self._lock = threading.Lock()
         self.files: list[tuple[str, Copies]] = []
 
     def run(self, path: str, info: FileInfo) -> None:
-        with self._session.reporting():
+        with self._invocation.reporting():
             found = self._checker.check(path, info)
             with self._lock:
                 self.files.append((path, found))
         self._tally.add(info.size, path)
 
 
-def _files(session: Session, path: str) -> Iterator[tuple[str, FileInfo]]:
+def _files(invocation: Invocation, path: str) -> Iterator[tuple[str, FileInfo]]:
     """The regular files at a path and below."""
-    pending = [(path, session.namenode.lstat(path))]
+    pending = [(path, invocation.namenode.lstat(path))]
     while pending:
         place, info = pending.pop()
         if info.is_file:
             yield place, info
         elif info.is_dir:
-            with session.reporting():
-                pending += [(entry.path, entry.info) for entry in reversed(session.namenode.ls(place))]
+            with invocation.reporting():
+                pending += [(entry.path, entry.info) for entry in reversed(invocation.namenode.ls(place))]
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     found: dict[str, FileInfo] = {}
-    for path in existing(session, args.paths, whole=True):
-        with session.reporting():
-            found.update(_files(session, path))
-    with progress_bar(session, "check") as progress:
+    for path in existing(invocation, args.paths, whole=True):
+        with invocation.reporting():
+            found.update(_files(invocation, path))
+    with progress_bar(invocation, "check") as progress:
         tally = Tally(progress)
         tally.expect(sum(info.size for info in found.values()))
-        check = _Check(session, tally)
+        check = _Check(invocation, tally)
         run_all((functools.partial(check.run, path, info) for path, info in found.items()), args.jobs, tally)
-    _tell(session, sorted(check.files, key=lambda file: file[0]), as_json=args.json)
+    _tell(invocation, sorted(check.files, key=lambda file: file[0]), as_json=args.json)
 
 
-def _tell(session: Session, files: list[tuple[str, Copies]], *, as_json: bool) -> None:
+def _tell(invocation: Invocation, files: list[tuple[str, Copies]], *, as_json: bool) -> None:
     bad = [(path, copies) for path, copies in files if copies.problems]
-    session.failed = session.failed or bool(bad)
+    invocation.failed = invocation.failed or bool(bad)
     if as_json:
-        session.json([{"path": path, **_as_json(copies)} for path, copies in files])
+        invocation.json([{"path": path, **_as_json(copies)} for path, copies in files])
         return
     for path, copies in bad:
         for problem in copies.problems:
-            session.line(f"{session.name(path)}: {problem}")
+            invocation.line(f"{invocation.name(path)}: {problem}")
     count = "1 file" if len(files) == 1 else f"{len(files)} files"
     verdict = f"{len(bad)} not right" if bad else "all copies are right"
-    session.line(f"{count}, {human(sum(copies.bytes for _, copies in files))}B read: {verdict}")
+    invocation.line(f"{count}, {human(sum(copies.bytes for _, copies in files))}B read: {verdict}")
 
 
 def _as_json(copies: Copies) -> dict[str, Any]:

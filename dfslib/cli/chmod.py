@@ -7,9 +7,9 @@ import re
 from typing import Final
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.modes import mode_change
 from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.session import Session
 from dfslib.cli.subtree import subtree
 from dfslib.client.owners import own_umask
 
@@ -32,19 +32,19 @@ def _rewrite(words: list[str]) -> list[str]:
     return words
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     umask = own_umask()
-    for path in to_change(session, args.paths, whole=args.recursive):
-        with session.reporting():
+    for path in to_change(invocation, args.paths, whole=args.recursive):
+        with invocation.reporting():
             if not args.recursive:
-                info = session.namenode.stat(path)
-                session.namenode.chmod(path, args.mode(info.mode, info.is_dir, umask))
+                info = invocation.namenode.stat(path)
+                invocation.namenode.chmod(path, args.mode(info.mode, info.is_dir, umask))
                 continue
-            for found in subtree(session, path):
+            for found in subtree(invocation, path):
                 mode = args.mode(found.info.mode, found.info.is_dir, umask)
                 if mode != found.info.mode and not found.info.is_symlink:
-                    with session.reporting():
-                        session.namenode.chmod(found.path, mode, follow_symlinks=False)
+                    with invocation.reporting():
+                        invocation.namenode.chmod(found.path, mode, follow_symlinks=False)
 
 
 COMMAND = Command(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.session import Session
 from dfslib.cli.subtree import subtree
 from dfslib.model import ID_MAX
 
@@ -48,17 +48,17 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--no-dereference", action="store_true", help="symbolic links themselves, as with -R")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     uid, gid = args.owner
-    for path in to_change(session, args.paths, whole=args.recursive):
-        with session.reporting():
+    for path in to_change(invocation, args.paths, whole=args.recursive):
+        with invocation.reporting():
             if not args.recursive:
-                session.namenode.chown(path, uid, gid, follow_symlinks=not args.no_dereference)
+                invocation.namenode.chown(path, uid, gid, follow_symlinks=not args.no_dereference)
                 continue
-            for found in subtree(session, path):
+            for found in subtree(invocation, path):
                 if uid not in (-1, found.info.uid) or gid not in (-1, found.info.gid):
-                    with session.reporting():
-                        session.namenode.chown(found.path, uid, gid, follow_symlinks=False)
+                    with invocation.reporting():
+                        invocation.namenode.chown(found.path, uid, gid, follow_symlinks=False)
 
 
 COMMAND = Command(

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from dfslib.cli.session import Session
+    from dfslib.cli.invocation import Invocation
 
 
 class Command(NamedTuple):
@@ -20,7 +20,7 @@ class Command(NamedTuple):
 
     examples: str
     configure: Callable[[argparse.ArgumentParser], None]
-    run: Callable[[argparse.Namespace, Session], None]
+    run: Callable[[argparse.Namespace, Invocation], None]
     rewrite: Callable[[list[str]], list[str]] = list
     needs_cluster: bool = True
 

@@ -6,7 +6,7 @@ import argparse
 from typing import Final
 
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 _BASH: Final = r"""# Completion of dfs for bash.
 _dfs() {
@@ -42,8 +42,8 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("shell", choices=tuple(_SCRIPTS), metavar="bash|zsh|fish")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    session.write(_SCRIPTS[args.shell].encode())
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    invocation.write(_SCRIPTS[args.shell].encode())
 
 
 COMMAND = Command(

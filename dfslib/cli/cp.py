@@ -12,9 +12,9 @@ from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import places, remote_is_directory, remote_source_is_directory
 from dfslib.cli.get import download_pairs
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import SidedPath, beside_local, either_path, explained, to_change
 from dfslib.cli.put import put_data, upload_pairs
-from dfslib.cli.session import Session
 from dfslib.cli.transferring import add_transfer_arguments, counting, transferring
 from dfslib.client.parallel import Tally
 
@@ -31,73 +31,73 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_transfer_arguments(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    sources, destination = two_sides(session, args.sources, args.destination)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    sources, destination = two_sides(invocation, args.sources, args.destination)
     if sources[0].is_remote and destination.is_remote:
-        _copy_within(args, session, [source.path for source in sources], destination.path)
+        _copy_within(args, invocation, [source.path for source in sources], destination.path)
     elif [source.path for source in sources] == ["-"]:
-        put_data(args, session, destination.path, sys.stdin.buffer)
+        put_data(args, invocation, destination.path, sys.stdin.buffer)
     elif destination.path == "-" and not destination.is_remote:
-        write_out([source.path for source in sources], session, rate_bytes_s=args.bwlimit)
+        write_out([source.path for source in sources], invocation, rate_bytes_s=args.bwlimit)
     else:
-        pairs = pairs_across(session, sources, destination, recursive=args.recursive)
-        with transferring(session, "cp", args) as transfer:
+        pairs = pairs_across(invocation, sources, destination, recursive=args.recursive)
+        with transferring(invocation, "cp", args) as transfer:
             options = transfer.options._replace(recursive=args.recursive, keep_modes=args.recursive)
-            copy_across(session, pairs, options, to_remote=destination.is_remote)
+            copy_across(invocation, pairs, options, to_remote=destination.is_remote)
 
 
-def two_sides(session: Session, sources: Sequence[str], destination: str) -> tuple[list[SidedPath], SidedPath]:
+def two_sides(invocation: Invocation, sources: Sequence[str], destination: str) -> tuple[list[SidedPath], SidedPath]:
     """The paths of a command that copies between DFS and local disks, or within DFS. Raises SystemExit."""
     *found, place = beside_local([*sources, destination])
     if any(source.is_remote != found[0].is_remote for source in found):
-        session.complain("some sources are local and some are of DFS: give them to two commands")
+        invocation.complain("some sources are local and some are of DFS: give them to two commands")
         raise SystemExit(2)
     return found, place
 
 
 def pairs_across(
-    session: Session, sources: Sequence[SidedPath], destination: SidedPath, *, recursive: bool
+    invocation: Invocation, sources: Sequence[SidedPath], destination: SidedPath, *, recursive: bool
 ) -> list[tuple[str, str]]:
     """Each source with its exact place on the other side. Raises OSError."""
     paths = [source.path for source in sources]
     if destination.is_remote:
-        uploads = upload_pairs(session, paths, destination.path, recursive=recursive)
+        uploads = upload_pairs(invocation, paths, destination.path, recursive=recursive)
         return [(source, os.fsdecode(place)) for source, place in uploads]
-    downloads = download_pairs(session, paths, destination.path, recursive=recursive)
+    downloads = download_pairs(invocation, paths, destination.path, recursive=recursive)
     return [(os.fsdecode(source), place) for source, place in downloads]
 
 
 def copy_across(
-    session: Session, pairs: Sequence[tuple[str, str]], options: TransferOptions, *, to_remote: bool
+    invocation: Invocation, pairs: Sequence[tuple[str, str]], options: TransferOptions, *, to_remote: bool
 ) -> None:
     """Upload or download."""
     if to_remote:
-        session.namenode.upload([(source, os.fsencode(place)) for source, place in pairs], options)
+        invocation.namenode.upload([(source, os.fsencode(place)) for source, place in pairs], options)
     else:
-        session.namenode.download([(os.fsencode(source), place) for source, place in pairs], options)
+        invocation.namenode.download([(os.fsencode(source), place) for source, place in pairs], options)
 
 
-def _copy_within(args: argparse.Namespace, session: Session, sources: Sequence[str], destination: str) -> None:
+def _copy_within(args: argparse.Namespace, invocation: Invocation, sources: Sequence[str], destination: str) -> None:
     pairs = places(
-        to_change(session, sources, whole=args.recursive),
+        to_change(invocation, sources, whole=args.recursive),
         destination,
-        remote_is_directory(session),
-        source_is_directory=remote_source_is_directory(session) if args.recursive else None,
+        remote_is_directory(invocation),
+        source_is_directory=remote_source_is_directory(invocation) if args.recursive else None,
     )
-    with counting(session, args) as transfer:
+    with counting(invocation, args) as transfer:
         jobs, pace = transfer.options.jobs, Tally(None, args.bwlimit).pace
         for source, place in pairs:
 
             def fail(error: OSError, source: str = source) -> None:
-                transfer.fail(explained(session, error, source))
+                transfer.fail(explained(invocation, error, source))
 
             try:
                 if args.recursive:
-                    session.namenode.copy_tree(
+                    invocation.namenode.copy_tree(
                         source, place, fail, transfer.count, jobs=jobs, rate_bytes_s=args.bwlimit
                     )
                 else:
-                    transfer.count(source, session.namenode.copy(source, place, pace).size)
+                    transfer.count(source, invocation.namenode.copy(source, place, pace).size)
             except OSError as error:
                 fail(error)
 

@@ -8,8 +8,8 @@ from typing import Final
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.servers import HERE, add_server_options, is_here, serve
-from dfslib.cli.session import Session
 from dfslib.server_urls import DEFAULT_PORT
 
 _PORT: Final = DEFAULT_PORT + 1
@@ -26,14 +26,14 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     options = {
         "DFS_FS_ROOT": ("--data-dir", args.data_dir),
         "DFS_NAMENODE_URL": ("--namenode", args.namenode),
         "DFS_PUBLIC_URL": ("--public-url", args.public_url),
     }
     near = is_here(args.namenode or os.environ.get("DFS_NAMENODE_URL", ""))
-    serve("datanode", args, options, session, DFS_PORT=str(_PORT), DFS_HOST=HERE if near else "0.0.0.0")
+    serve("datanode", args, options, invocation, DFS_PORT=str(_PORT), DFS_HOST=HERE if near else "0.0.0.0")
 
 
 COMMAND = Command(

@@ -10,28 +10,28 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 IsDirectory = Callable[[str], bool | None]
 """Whether there is a directory; None where there is nothing."""
 
 
-def remote_is_directory(session: Session) -> IsDirectory:
+def remote_is_directory(invocation: Invocation) -> IsDirectory:
     def ask(path: str) -> bool | None:
         try:
-            return session.namenode.stat(path).is_dir
+            return invocation.namenode.stat(path).is_dir
         except FileNotFoundError:
             return None
 
     return ask
 
 
-def remote_source_is_directory(session: Session) -> IsDirectory:
+def remote_source_is_directory(invocation: Invocation) -> IsDirectory:
     """Of a source, which is taken as it is: a symbolic link is no directory."""
 
     def ask(path: str) -> bool | None:
         try:
-            return session.namenode.lstat(path).is_dir
+            return invocation.namenode.lstat(path).is_dir
         except FileNotFoundError:
             return None
 

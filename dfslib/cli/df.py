@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from dfslib.cli.command import Command, add_human, add_json
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.sizes import human, kibibytes, percent
 from dfslib.cli.tables import align
 
@@ -15,15 +15,15 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    usage = session.namenode.df()
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    usage = invocation.namenode.df()
     if args.json:
-        session.json(usage.as_json())
+        invocation.json(usage.as_json())
         return
     size = human if args.human else kibibytes
     header = ["Filesystem", "Size" if args.human else "1K-blocks", "Used", "Free", "Available", "Use%"]
     row = [
-        session.url,
+        invocation.url,
         size(usage.capacity),
         size(usage.used),
         size(usage.free),
@@ -33,7 +33,7 @@ def _run(args: argparse.Namespace, session: Session) -> None:
     header += ["Content", "Files", "Directories"]
     row += [size(usage.bytes), str(usage.files), str(usage.directories)]
     for line in align([header, row], "lrrrrrrrr"):
-        session.line(line)
+        invocation.line(line)
 
 
 COMMAND = Command(

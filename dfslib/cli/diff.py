@@ -6,8 +6,8 @@ import argparse
 import stat
 
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import either_path
-from dfslib.cli.session import Session
 from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_trees
 
 
@@ -23,18 +23,18 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    a, b = two_trees(session, args.a, args.b, may_be_new=False)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    a, b = two_trees(invocation, args.a, args.b, may_be_new=False)
     from dfslib.client.trees.comparing import Kind, Options, Reading, compare
 
     found = a.status("", follow=True)
     is_file = found is not None and not stat.S_ISDIR(found.st_mode)
     reading = Reading.ALWAYS if args.checksum or is_file else Reading.UNSURE
-    outcome = compare(a, b, Options(reading, selection_of(args), on_error=session.report))
+    outcome = compare(a, b, Options(reading, selection_of(args), on_error=invocation.report))
     told = [step for step in outcome.differences if step.kind is not Kind.ATTRIBUTES]
-    session.failed = session.failed or bool(told)
+    invocation.failed = invocation.failed or bool(told)
     if args.json:
-        session.json([{"path": step.path, "difference": step.kind.value} for step in told])
+        invocation.json([{"path": step.path, "difference": step.kind.value} for step in told])
         return
     said = "\0"  # no path has one
     for step in told:
@@ -43,9 +43,9 @@ def _run(args: argparse.Namespace, session: Session) -> None:
         if step.kind is not Kind.CONTENT:
             said = f"{step.path}/"
         if step.kind in (Kind.ONLY_A, Kind.ONLY_B):
-            session.line(f"only in {args.a if step.kind is Kind.ONLY_A else args.b}: {session.name(step.path)}")
+            invocation.line(f"only in {args.a if step.kind is Kind.ONLY_A else args.b}: {invocation.name(step.path)}")
         else:
-            session.line(f"differ: {session.name(step.path) if step.path else f'{args.a} and {args.b}'}")
+            invocation.line(f"differ: {invocation.name(step.path) if step.path else f'{args.a} and {args.b}'}")
 
 
 COMMAND = Command(

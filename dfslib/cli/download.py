@@ -5,14 +5,14 @@ from __future__ import annotations
 import argparse
 
 from dfslib.cli import get
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
-from dfslib.cli.session import Session
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if not args.sources:
         args.sources, args.destination = [remote_path(args.destination)], "."
-    get.COMMAND.run(args, session)
+    get.COMMAND.run(args, invocation)
 
 
 COMMAND = get.COMMAND._replace(run=_run)

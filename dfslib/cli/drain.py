@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.status import blocks
 
 if TYPE_CHECKING:
@@ -31,17 +31,17 @@ def find_node(status: ClusterStatus, wanted: str) -> DatanodeInfo | None:
     return found[0] if len(found) == 1 else None
 
 
-def whole_id(session: Session, wanted: str) -> str:
+def whole_id(invocation: Invocation, wanted: str) -> str:
     """`wanted`, unless it is a beginning of an id so short that it may be a slip: then the user is asked. Raises
     SystemExit where that is not agreed to."""
-    node = None if len(wanted) >= _SURE_LETTERS else find_node(session.namenode.status(), wanted)
+    node = None if len(wanted) >= _SURE_LETTERS else find_node(invocation.namenode.status(), wanted)
     if node is None or node.id == wanted:
         return wanted
     if not sys.stdin.isatty():
-        session.complain(f"{wanted}: at least {_SURE_LETTERS} letters of an id are wanted, as dfs status shows them")
+        invocation.complain(f"{wanted}: at least {_SURE_LETTERS} letters of an id are wanted, as dfs status shows them")
         raise SystemExit(2)
-    if not session.confirmed(f"Is it {node.id[:_SURE_LETTERS]} ({node.url})? [y/N] "):
-        session.complain("nothing was changed")
+    if not invocation.confirmed(f"Is it {node.id[:_SURE_LETTERS]} ({node.url})? [y/N] "):
+        invocation.complain("nothing was changed")
         raise SystemExit(1)
     return node.id
 
@@ -55,42 +55,42 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    wanted = whole_id(session, args.node)
-    node = find_node(session.namenode.drain(wanted, cancel=args.cancel), wanted)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    wanted = whole_id(invocation, args.node)
+    node = find_node(invocation.namenode.drain(wanted, cancel=args.cancel), wanted)
     if node is None:  # forgotten by somebody in the same moment
-        session.complain(f"{wanted}: no datanode has this id or URL any more")
+        invocation.complain(f"{wanted}: no datanode has this id or URL any more")
         return
     if args.cancel:
-        session.line(f"{node.id[:8]} ({node.url}): no longer drained")
+        invocation.line(f"{node.id[:8]} ({node.url}): no longer drained")
         return
-    counted = _follow(session, node, to_the_end=args.wait)
+    counted = _follow(invocation, node, to_the_end=args.wait)
     if counted is None:
         return
     name = f"{counted.id[:8]} ({counted.url})"
     if counted.to_move == 0:
-        session.line(f"{name}: nothing left to move: safe to remove. Stop it, then: dfs forget {counted.id[:8]}")
+        invocation.line(f"{name}: nothing left to move: safe to remove. Stop it, then: dfs forget {counted.id[:8]}")
     else:
         left = "blocks are being counted" if counted.to_move is None else f"{blocks(counted.to_move)} left to move"
-        session.line(f"{name}: {left}; to watch: dfs drain --wait {counted.id[:8]}")
+        invocation.line(f"{name}: {left}; to watch: dfs drain --wait {counted.id[:8]}")
 
 
-def _follow(session: Session, node: DatanodeInfo, *, to_the_end: bool) -> DatanodeInfo | None:
+def _follow(invocation: Invocation, node: DatanodeInfo, *, to_the_end: bool) -> DatanodeInfo | None:
     """The datanode when nothing is left to move, or else when it is known how much is. None where it was told
     that the drain has ended otherwise."""
-    progress = _Progress(session)
+    progress = _Progress(invocation)
     counting_until = time.monotonic() + _COUNTING_S
     while node.to_move != 0:
         if not to_the_end and (node.to_move is not None or time.monotonic() > counting_until):
             break
         time.sleep(_ASK_AGAIN_S)
-        status = session.namenode.status()
+        status = invocation.namenode.status()
         present = find_node(status, node.id)
         if present is None:
-            session.complain(f"{node.id[:8]}: was forgotten meanwhile")
+            invocation.complain(f"{node.id[:8]}: was forgotten meanwhile")
             return None
         if present.state == "alive":
-            session.complain(f"{node.id[:8]}: the drain was taken back meanwhile")
+            invocation.complain(f"{node.id[:8]}: the drain was taken back meanwhile")
             return None
         node = present
         if to_the_end:
@@ -101,8 +101,8 @@ def _follow(session: Session, node: DatanodeInfo, *, to_the_end: bool) -> Datano
 class _Progress:
     """Lines about a drain: one whenever the count changes, and one where nothing happens."""
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, invocation: Invocation) -> None:
+        self._invocation = invocation
         self._shown: int | None = None
         self._idle_since: float | None = None
         self._told = False
@@ -112,8 +112,8 @@ class _Progress:
         now = time.monotonic()
         if node.to_move and node.to_move != self._shown:
             self._shown = node.to_move
-            self._session.line(f"{node.id[:8]} ({node.url}): {blocks(node.to_move)} to move")
-            self._session.flush()
+            self._invocation.line(f"{node.id[:8]} ({node.url}): {blocks(node.to_move)} to move")
+            self._invocation.flush()
             self._idle_since = None
         elif busy or node.to_move is None:
             self._idle_since = None
@@ -121,7 +121,7 @@ class _Progress:
             self._idle_since = now
         elif not self._told and now - self._idle_since > _IDLE_S:
             self._told = True
-            self._session.write_error("dfs: nothing is being copied: too few other datanodes, or no room on them")
+            self._invocation.write_error("dfs: nothing is being copied: too few other datanodes, or no room on them")
 
 
 COMMAND = Command(

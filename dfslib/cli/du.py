@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dfslib.cli.command import Command, add_human, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import existing, remote_path
-from dfslib.cli.session import Session
 from dfslib.cli.sizes import human, kibibytes
 
 if TYPE_CHECKING:
@@ -34,13 +34,13 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 class _Counter:
     """Content once: a file of several names is counted at the first."""
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, invocation: Invocation) -> None:
+        self._invocation = invocation
         self._seen: set[int] = set()
 
     def totals(self, path: str) -> Iterator[tuple[str, int]]:
         """(path, bytes) of every directory below `path`, and last of itself, as du orders them."""
-        info = self._session.namenode.lstat(path)
+        info = self._invocation.namenode.lstat(path)
         if not info.is_dir:
             yield path, self._count(info)
             return
@@ -57,8 +57,8 @@ class _Counter:
 
     def _open(self, path: str) -> _Directory:
         directory = _Directory(path)
-        with self._session.reporting():
-            for entry in self._session.namenode.ls(path):
+        with self._invocation.reporting():
+            for entry in self._invocation.namenode.ls(path):
                 if entry.is_dir:
                     directory.todo.append(f"{path.rstrip('/')}/{entry.name}")
                 else:
@@ -74,21 +74,21 @@ class _Counter:
         return info.allocated
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     size = str if args.bytes else human if args.human else kibibytes
-    counter = _Counter(session)
+    counter = _Counter(invocation)
     found = []
-    for path in existing(session, args.paths):
-        with session.reporting():
+    for path in existing(invocation, args.paths):
+        with invocation.reporting():
             for below, total in counter.totals(path):
                 if args.summarize and below != path:
                     continue
                 if args.json:
                     found.append({"path": below, "bytes": total})
                 else:
-                    session.line(f"{size(total)}\t{session.name(below)}")
+                    invocation.line(f"{size(total)}\t{invocation.name(below)}")
     if args.json:
-        session.json(found)
+        invocation.json(found)
 
 
 COMMAND = Command(

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.servers import HERE, add_server_options, is_here, serve
-from dfslib.cli.session import Session
 
 PORT: Final = 8190
 _PORTS: Final = 100
@@ -71,13 +71,13 @@ def variables_of(folders: Sequence[Folder]) -> dict[str, str]:
     }
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     folders = [word for word in args.words if isinstance(word, Folder)]
     hosts = [word for word in args.words if isinstance(word, str)]
     if not folders or len(hosts) > 1 or (hosts and args.words[-1] != hosts[0]):
-        session.complain("what is to be where? dfs export FOLDER=/path... [HOST]")
+        invocation.complain("what is to be where? dfs export FOLDER=/path... [HOST]")
         raise SystemExit(2)
-    namenode = hosts[0] if hosts else os.environ.get("DFS_NAMENODE_URL") or session.url
+    namenode = hosts[0] if hosts else os.environ.get("DFS_NAMENODE_URL") or invocation.url
     options = {
         **{name: ("", value) for name, value in variables_of(folders).items()},
         "DFS_EXPORT_STATE": ("--data-dir", args.data_dir),
@@ -87,7 +87,7 @@ def _run(args: argparse.Namespace, session: Session) -> None:
     }
     host = host_for(namenode, "always" if args.relay else os.environ.get("DFS_EXPORT_RELAY"))
     port = free_port(args.host or os.environ.get("DFS_HOST") or host)
-    serve("exporter", args, options, session, DFS_PORT=str(port), DFS_HOST=host)
+    serve("exporter", args, options, invocation, DFS_PORT=str(port), DFS_HOST=host)
 
 
 def host_for(namenode: str, relay: str | None) -> str:

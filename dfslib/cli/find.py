@@ -14,9 +14,9 @@ from dfslib.cli import find_tests
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.find_tests import Test
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json
 from dfslib.cli.paths import existing, remote_path, to_take_away
-from dfslib.cli.session import Session
 from dfslib.cli.subtree import ANY_DEPTH, Found, subtree
 
 _WITH_VALUE: Final = {
@@ -122,9 +122,9 @@ def _alternatives(words: Sequence[_Part]) -> list[list[_Part]]:
 class _Expression:
     """Alternatives, each a row of tests and actions that goes on as long as they hold."""
 
-    def __init__(self, session: Session, words: Sequence[_Part], *, json: bool) -> None:
+    def __init__(self, invocation: Invocation, words: Sequence[_Part], *, json: bool) -> None:
         """Raises ValueError for bad usage, and OSError for a file to compare with, or a command, that is not there."""
-        self._session = session
+        self._invocation = invocation
         self._batches: list[_Batch] = []
         self._json = json
         self.found: list[dict[str, Any]] = []
@@ -152,7 +152,7 @@ class _Expression:
 
     def _test(self, name: str, value: Any) -> Test:
         if name == "newer":
-            than = self._session.namenode.stat(value).mtime_ns
+            than = self._invocation.namenode.stat(value).mtime_ns
             return lambda found: found.info.mtime_ns > than
         if name == "exec":
             return self._exec(value.split("\0"))
@@ -164,26 +164,26 @@ class _Expression:
     def _is_empty(self, found: Found) -> bool:
         if not found.info.is_dir:
             return found.info.is_file and found.info.size == 0
-        with self._session.reporting():
-            return next(self._session.namenode.scandir(found.path), None) is None
+        with self._invocation.reporting():
+            return next(self._invocation.namenode.scandir(found.path), None) is None
         return False
 
     def _print(self, found: Found) -> bool:
         if self._json:
             self.found.append(as_json(found.path, found.info))
         else:
-            self._session.line(self._session.name(found.path))
+            self._invocation.line(self._invocation.name(found.path))
         return True
 
     def _print0(self, found: Found) -> bool:
-        self._session.write(os.fsencode(found.path) + b"\0")
+        self._invocation.write(os.fsencode(found.path) + b"\0")
         return True
 
     def _delete(self, found: Found) -> bool:
         if not found.path.strip("/"):
             return True  # the root stays, as find leaves the current directory
-        with self._session.reporting():
-            remove = self._session.namenode.rmdir if found.info.is_dir else self._session.namenode.rm
+        with self._invocation.reporting():
+            remove = self._invocation.namenode.rmdir if found.info.is_dir else self._invocation.namenode.rm
             remove(found.path)
             return True
         return False
@@ -193,17 +193,17 @@ class _Expression:
         if "{}" not in words[0] and shutil.which(words[0]) is None:
             raise FileNotFoundError(errno.ENOENT, "there is no such command", words[0])
         if end == "+":
-            batch = _Batch(self._session, words[:-1])
+            batch = _Batch(self._invocation, words[:-1])
             self._batches.append(batch)
             return batch.take
-        return lambda found: _run_command(self._session, [word.replace("{}", found.path) for word in words]) == 0
+        return lambda found: _run_command(self._invocation, [word.replace("{}", found.path) for word in words]) == 0
 
 
 class _Batch:
     """A command that gets many paths at once."""
 
-    def __init__(self, session: Session, command: list[str]) -> None:
-        self._session = session
+    def __init__(self, invocation: Invocation, command: list[str]) -> None:
+        self._invocation = invocation
         self._command = command
         self._paths: list[str] = []
         self._size = 0
@@ -217,16 +217,16 @@ class _Batch:
         return True
 
     def run(self) -> None:
-        if self._paths and _run_command(self._session, [*self._command, *self._paths]) != 0:
-            self._session.failed = True
+        if self._paths and _run_command(self._invocation, [*self._command, *self._paths]) != 0:
+            self._invocation.failed = True
         self._paths, self._size = [], 0
 
 
-def _run_command(session: Session, command: list[str]) -> int:
+def _run_command(invocation: Invocation, command: list[str]) -> int:
     """Its exit status. A dfs that it runs talks to the cluster that this one does."""
-    session.flush()
-    with session.reporting():
-        return subprocess.run(command, env={**os.environ, "DFS_URL": session.url}, check=False).returncode
+    invocation.flush()
+    with invocation.reporting():
+        return subprocess.run(command, env={**os.environ, "DFS_URL": invocation.url}, check=False).returncode
     return 127
 
 
@@ -234,22 +234,22 @@ def _negated(test: Test) -> Test:
     return lambda found: not test(found)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     try:
-        expression = _Expression(session, args.expression, json=args.json)
+        expression = _Expression(invocation, args.expression, json=args.json)
     except ValueError as error:
-        session.complain(str(error))
+        invocation.complain(str(error))
         raise SystemExit(2) from error
     deletes = any(name == "delete" for name, _ in args.expression)
     deepest = ANY_DEPTH if args.maxdepth is None else args.maxdepth
-    for path in to_take_away(session, args.paths, whole=False) if deletes else existing(session, args.paths):
-        with session.reporting():
-            for found in subtree(session, path, deepest=deepest, contents_first=deletes):
+    for path in to_take_away(invocation, args.paths, whole=False) if deletes else existing(invocation, args.paths):
+        with invocation.reporting():
+            for found in subtree(invocation, path, deepest=deepest, contents_first=deletes):
                 if found.depth >= (args.mindepth or 0):
                     expression.look_at(found)
     expression.finish()
     if args.json:
-        session.json(expression.found)
+        invocation.json(expression.found)
 
 
 COMMAND = Command(

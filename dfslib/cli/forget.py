@@ -7,18 +7,18 @@ import argparse
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
 from dfslib.cli.drain import find_node, whole_id
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("node", metavar="NODE", type=nonempty, help="its id as dfs status shows it, or its URL")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    wanted = whole_id(session, args.node)
-    node = find_node(session.namenode.status(), wanted)
-    session.namenode.forget(node.id if node else wanted)
-    session.line(f"{node.id[:8]} ({node.url}): forgotten" if node else f"{wanted}: forgotten")
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    wanted = whole_id(invocation, args.node)
+    node = find_node(invocation.namenode.status(), wanted)
+    invocation.namenode.forget(node.id if node else wanted)
+    invocation.line(f"{node.id[:8]} ({node.url}): forgotten" if node else f"{wanted}: forgotten")
 
 
 COMMAND = Command(

@@ -10,10 +10,10 @@ from dfslib.cli.arguments import local_name
 from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import local_is_directory, places, remote_source_is_directory
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
 from dfslib.cli.put import add_tree_arguments, tell_left_out
 from dfslib.cli.quoting import quote
-from dfslib.cli.session import Session
 from dfslib.cli.transferring import transferring
 
 
@@ -28,27 +28,27 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_tree_arguments(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if not args.sources:
-        session.complain(f"what is to be had, and where? As in: dfs get {quote(args.destination)} .")
+        invocation.complain(f"what is to be had, and where? As in: dfs get {quote(args.destination)} .")
         raise SystemExit(2)
     if args.destination == "-":
-        write_out(args.sources, session, rate_bytes_s=args.bwlimit)
+        write_out(args.sources, invocation, rate_bytes_s=args.bwlimit)
         return
-    pairs = download_pairs(session, args.sources, args.destination, recursive=args.recursive)
-    with transferring(session, "get", args) as transfer:
+    pairs = download_pairs(invocation, args.sources, args.destination, recursive=args.recursive)
+    with transferring(invocation, "get", args) as transfer:
         skip_equal = args.recursive and not args.force
         options = transfer.options._replace(recursive=args.recursive, skip_equal=skip_equal)
-        transfer.skipped = session.namenode.download(pairs, options)
-    tell_left_out(session, transfer)
+        transfer.skipped = invocation.namenode.download(pairs, options)
+    tell_left_out(invocation, transfer)
 
 
 def download_pairs(
-    session: Session, sources: Sequence[str], destination: str, *, recursive: bool
+    invocation: Invocation, sources: Sequence[str], destination: str, *, recursive: bool
 ) -> list[tuple[bytes, str]]:
     """Each source in DFS, patterns too, with its exact local place. Raises OSError."""
-    found = to_change(session, sources, whole=recursive)
-    is_directory = remote_source_is_directory(session) if recursive else None
+    found = to_change(invocation, sources, whole=recursive)
+    is_directory = remote_source_is_directory(invocation) if recursive else None
     pairs = places(found, destination, local_is_directory, source_is_directory=is_directory)
     return [(os.fsencode(source), place) for source, place in pairs]
 

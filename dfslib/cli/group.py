@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import TYPE_CHECKING, Final
 
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
@@ -16,33 +16,33 @@ _ALONE: Final = "this namenode is alone: it begins a group once it is started wi
 _BY_DATABASE: Final = "the others that share its database stand by: any of them leads when this one ends"
 
 
-def run(args: argparse.Namespace, session: Session) -> None:
+def run(args: argparse.Namespace, invocation: Invocation) -> None:
     """What `args.action` says, one of ACTIONS."""
     if problem := _misused(args):
-        session.complain(problem)
+        invocation.complain(problem)
         raise SystemExit(2)
     if args.action == "ls":
-        group = session.namenode.status().group
+        group = invocation.namenode.status().group
         if args.json:
-            session.json([one.as_json() for one in group.namenodes])
+            invocation.json([one.as_json() for one in group.namenodes])
             return
         for line in describe(group) or [_ALONE]:
-            session.line(line)
+            invocation.line(line)
         return
     if args.action == "add":
         number, _, url = args.namenode.partition("@")
-        found = session.namenode.add_namenode(int(number), url)
+        found = invocation.namenode.add_namenode(int(number), url)
         done = "added; it votes once it has caught up"
     elif args.action == "remove":
-        found = session.namenode.remove_namenode(int(args.namenode))
+        found = invocation.namenode.remove_namenode(int(args.namenode))
         done = "removed; its process has ended, or will when it hears of it"
     else:
-        found = session.namenode.transfer_leadership(int(args.namenode))
+        found = invocation.namenode.transfer_leadership(int(args.namenode))
         done = "leads"
     if args.json:
-        session.json([one.as_json() for one in found])
+        invocation.json([one.as_json() for one in found])
     else:
-        session.line(f"namenode {args.namenode.partition('@')[0]}: {done}")
+        invocation.line(f"namenode {args.namenode.partition('@')[0]}: {done}")
 
 
 def _misused(args: argparse.Namespace) -> str:

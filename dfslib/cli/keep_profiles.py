@@ -8,7 +8,7 @@ from typing import Final
 
 from dfslib.cli import profiles
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.tables import align
 from dfslib.config import ConfigError, load
 
@@ -23,15 +23,15 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     given = sum(word is not None for word in (args.name, args.address))
     if given != _USAGE[args.action].count(" "):
-        session.complain(f"it is: dfs profile {_USAGE[args.action]}")
+        invocation.complain(f"it is: dfs profile {_USAGE[args.action]}")
         raise SystemExit(2)
     path = profiles.place(os.environ)
     try:
         if args.action == "ls":
-            _list(profiles.read(path), session, as_json=args.json)
+            _list(profiles.read(path), invocation, as_json=args.json)
             return
         if args.action == "add":
             url = load({"DFS_URL": args.address or "-"}, "DFS_URL")["DFS_URL"]
@@ -48,18 +48,18 @@ def _run(args: argparse.Namespace, session: Session) -> None:
                 del found.urls[args.name]
                 found.default = None if found.default == args.name else found.default
     except (ConfigError, ValueError) as error:
-        session.complain(str(error).removeprefix("DFS_URL="))
+        invocation.complain(str(error).removeprefix("DFS_URL="))
         raise SystemExit(2) from error
 
 
-def _list(found: profiles.Profiles, session: Session, *, as_json: bool) -> None:
+def _list(found: profiles.Profiles, invocation: Invocation, *, as_json: bool) -> None:
     if as_json:
         urls = found.urls.items()
-        session.json([{"name": name, "url": url, "default": name == found.default} for name, url in urls])
+        invocation.json([{"name": name, "url": url, "default": name == found.default} for name, url in urls])
         return
     rows = [["*" if name == found.default else " ", name, url] for name, url in sorted(found.urls.items())]
     for line in align(rows, "lll"):
-        session.line(line)
+        invocation.line(line)
 
 
 COMMAND = Command(

@@ -7,8 +7,8 @@ import argparse
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import places, remote_is_directory
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.session import Session
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -17,14 +17,14 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-s", "--symbolic", action="store_true", help="a symbolic link instead of a second name")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    targets = args.targets if args.symbolic else to_change(session, map(remote_path, args.targets))
-    for target, place in places(targets, args.link, remote_is_directory(session)):
-        with session.reporting():
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    targets = args.targets if args.symbolic else to_change(invocation, map(remote_path, args.targets))
+    for target, place in places(targets, args.link, remote_is_directory(invocation)):
+        with invocation.reporting():
             if args.symbolic:
-                session.namenode.symlink(target, place)
+                invocation.namenode.symlink(target, place)
             else:
-                session.namenode.ln(target, place)
+                invocation.namenode.ln(target, place)
 
 
 COMMAND = Command(

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dfslib.cli.colours import Colours, add_colour, rewrite
 from dfslib.cli.command import Command, add_human, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json, long_lines
 from dfslib.cli.paths import existing, remote_path
-from dfslib.cli.session import Session
 from dfslib.cli.sizes import human
 from dfslib.cli.subtree import join
 from dfslib.cli.tables import in_columns
@@ -47,22 +47,22 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 class _Lister:
-    def __init__(self, args: argparse.Namespace, session: Session) -> None:
+    def __init__(self, args: argparse.Namespace, invocation: Invocation) -> None:
         self._args = args
-        self._session = session
-        self._colours = Colours(args.color, session.on_terminal)
+        self._invocation = invocation
+        self._colours = Colours(args.color, invocation.on_terminal)
         self._blocks: list[str] = []
         self._found: list[dict[str, Any]] = []
 
     def run(self) -> None:
-        paths = existing(self._session, self._args.paths)
+        paths = existing(self._invocation, self._args.paths)
         files: list[tuple[str, FileInfo]] = []
         directories: list[str] = []
         for path in paths:
-            with self._session.reporting():
-                info = self._session.namenode.lstat(path)
+            with self._invocation.reporting():
+                info = self._invocation.namenode.lstat(path)
                 if info.is_symlink and not (self._args.long or self._args.numeric or self._args.itself):
-                    info = self._session.namenode.stat(path)
+                    info = self._invocation.namenode.stat(path)
                 if info.is_dir and not self._args.itself:
                     directories.append(path)
                 else:
@@ -77,19 +77,19 @@ class _Lister:
         for path in directories:
             first = self._directory(path, headed, first)
         if self._args.json:
-            self._session.json(self._found)
+            self._invocation.json(self._found)
 
     def _directory(self, top: str, headed: bool, first: bool) -> bool:
         pending = [top]
         while pending:
             path = pending.pop()
-            with self._session.reporting():
-                entries = self._ordered(self._session.namenode.ls(path), lambda entry: entry.info)
+            with self._invocation.reporting():
+                entries = self._ordered(self._invocation.namenode.ls(path), lambda entry: entry.info)
                 if self._args.json:
                     self._found += [as_json(join(path, entry.name), entry.info, entry.name) for entry in entries]
                 else:
                     if headed:
-                        self._session.line(("" if first else "\n") + f"{self._session.name(path)}:")
+                        self._invocation.line(("" if first else "\n") + f"{self._invocation.name(path)}:")
                     self._total(entries)
                     self._print([(entry.name, entry.info) for entry in entries])
                 first = False
@@ -107,32 +107,32 @@ class _Lister:
     def _total(self, entries: list[Entry]) -> None:
         if self._args.long or self._args.numeric:
             total = sum(entry.info.allocated for entry in entries)
-            self._session.line(f"total {human(total) if self._args.human else -(-total // 1024)}")
+            self._invocation.line(f"total {human(total) if self._args.human else -(-total // 1024)}")
 
     def _name(self, name: str, info: FileInfo) -> str:
-        return self._colours.paint(self._session.name(name), info, name)
+        return self._colours.paint(self._invocation.name(name), info, name)
 
     def _print(self, files: list[tuple[str, FileInfo]]) -> None:
-        session = self._session
+        invocation = self._invocation
         if self._args.slash:
             files = [(name + "/" * (info.is_dir and not name.endswith("/")), info) for name, info in files]
         if self._args.long or self._args.numeric:
-            named = [(self._name(name, info) + _arrow(session, info), info) for name, info in files]
+            named = [(self._name(name, info) + _arrow(invocation, info), info) for name, info in files]
             lines = long_lines(named, time.time(), human_sizes=self._args.human, numeric=self._args.numeric)
         else:
             lines = [self._name(name, info) for name, info in files]
-            if session.on_terminal and not self._args.single:
+            if invocation.on_terminal and not self._args.single:
                 lines = in_columns(lines, shutil.get_terminal_size().columns)
         for line in lines:
-            session.line(line)
+            invocation.line(line)
 
 
-def _arrow(session: Session, info: FileInfo) -> str:
-    return f" -> {session.name(info.target)}" if info.is_symlink else ""
+def _arrow(invocation: Invocation, info: FileInfo) -> str:
+    return f" -> {invocation.name(info.target)}" if info.is_symlink else ""
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    _Lister(args, session).run()
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    _Lister(args, invocation).run()
 
 
 COMMAND = Command(

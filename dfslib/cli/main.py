@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from dfslib.cli import interruption
+from dfslib.cli.invocation import Invocation, OutputFailed, describe, flush_output, write_error
 from dfslib.cli.mount_arguments import is_source_and_place
 from dfslib.cli.reading import parse
-from dfslib.cli.session import OutputFailed, Session, describe, flush_output, write_error
 
 MOUNT_HELPER: Final = "--mount-helper"
 """By which `dfs.py` is told to be mount(8)'s helper: no name of a directory."""
@@ -58,12 +58,12 @@ def _run(arguments: list[str]) -> int:
     if arguments == ["help", "--man"]:
         from dfslib.cli import manual
 
-        Session("").write(manual.page().encode())
+        Invocation("").write(manual.page().encode())
         return 0
     try:
         args, url = parse(arguments)
-        session = Session(url, args.timeout, wait=args.wait, quiet=args.quiet, shows_requests=args.requests)
-        args.run(args, session)
+        invocation = Invocation(url, args.timeout, wait=args.wait, quiet=args.quiet, shows_requests=args.requests)
+        args.run(args, invocation)
     except SystemExit as end:
         return int(end.code or 0)
     except BrokenPipeError:
@@ -71,4 +71,4 @@ def _run(arguments: list[str]) -> int:
     except OSError as error:
         write_error(f"dfs: {describe(error)}")
         return 1
-    return 1 if session.failed else 0
+    return 1 if invocation.failed else 0

@@ -6,8 +6,8 @@ import argparse
 
 from dfslib.cli.arguments import octal_mode
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
-from dfslib.cli.session import Session
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -16,10 +16,10 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-m", "--mode", metavar="MODE", type=octal_mode, help="permission bits in octal (default: 755)")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     for path in args.paths:
-        with session.reporting():
-            session.namenode.mkdir(path, parents=args.parents, mode=args.mode)
+        with invocation.reporting():
+            invocation.namenode.mkdir(path, parents=args.parents, mode=args.mode)
 
 
 COMMAND = Command(

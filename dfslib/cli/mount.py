@@ -18,10 +18,10 @@ from urllib.parse import urlsplit
 from dfslib.cli import interruption
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation, describe
 from dfslib.cli.mount_arguments import configure
 from dfslib.cli.parsers import Parser
 from dfslib.cli.root_key import shown_by_environment
-from dfslib.cli.session import Session, describe
 from dfslib.client.namenode import HttpNameNode
 from dfslib.config import ConfigError
 from dfslib.errors import DfsError
@@ -58,30 +58,30 @@ def build_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     try:
         settings = parse_settings(args)
     except ValueError as error:
-        session.complain(str(error))
+        invocation.complain(str(error))
         raise SystemExit(2) from error
-    serve(args, settings, session)
+    serve(args, settings, invocation)
 
 
-def serve(args: argparse.Namespace, settings: MountSettings, session: Session) -> None:
+def serve(args: argparse.Namespace, settings: MountSettings, invocation: Invocation) -> None:
     """Mount. In the background it returns when the mount answers."""
     if settings.ca is not None:
         os.environ["DFS_TLS_CA"] = str(settings.ca)  # whoever connects looks there
-    if args.mkfs and not _make_empty(settings.url, settings.token, session, yes=args.yes):
+    if args.mkfs and not _make_empty(settings.url, settings.token, invocation, yes=args.yes):
         return
     try:
         _log_to(args.log if args.foreground or args.log is not None else _SYSLOG)
     except OSError as error:
-        session.complain(f"the log: {describe(error)}")
+        invocation.complain(f"the log: {describe(error)}")
         return
     if args.foreground:
-        _mount(settings, args.export, lambda: None, session.complain)
+        _mount(settings, args.export, lambda: None, invocation.complain)
     else:
-        _in_background(settings, args.export, session)
+        _in_background(settings, args.export, invocation)
 
 
 def parse_settings(args: argparse.Namespace) -> MountSettings:
@@ -180,25 +180,25 @@ def _url(host: str, port: int) -> str:
     return server_url(host, port)
 
 
-def _make_empty(url: str, token: TokenSource | None, session: Session, *, yes: bool) -> bool:
+def _make_empty(url: str, token: TokenSource | None, invocation: Invocation, *, yes: bool) -> bool:
     """Remove everything in the tree."""
     if not yes:
         sys.stderr.write(f"dfs: --mkfs removes every file of {url}. Type yes to go on: ")
         sys.stderr.flush()
         if sys.stdin.readline().strip() != "yes":
-            session.complain("nothing was removed, nothing is mounted")
+            invocation.complain("nothing was removed, nothing is mounted")
             return False
     try:
         with HttpNameNode(url, token=token) as namenode:
             for entry in namenode.ls("/"):
                 namenode.rm(f"/{entry.name}", recursive=True)
     except OSError as error:
-        session.complain(describe(error))
+        invocation.complain(describe(error))
         return False
     return True
 
 
-def _in_background(settings: MountSettings, exports: Sequence[Folder], session: Session) -> None:
+def _in_background(settings: MountSettings, exports: Sequence[Folder], invocation: Invocation) -> None:
     """A child serves; this process goes when the child says that the mount answers, or why it cannot."""
     reading, writing = os.pipe()
     child = os.fork()
@@ -214,7 +214,7 @@ def _in_background(settings: MountSettings, exports: Sequence[Folder], session: 
         raise
     if said != _DONE:
         os.waitpid(child, 0)
-        session.complain(said.decode("utf-8", "replace").strip() or "the mount ended without a word")
+        invocation.complain(said.decode("utf-8", "replace").strip() or "the mount ended without a word")
 
 
 def _serve_for(settings: MountSettings, exports: Sequence[Folder], writing: int) -> NoReturn:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from dfslib.cli import mount
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.errors import DfsError
 from dfslib.mount.fuse_mounting import remount
 from dfslib.mount.mount_options import KERNEL_OPTIONS, flags_of
@@ -68,9 +68,9 @@ def run(arguments: Sequence[str]) -> int:
         return _say(error, _USAGE)
     if args.fake:
         return 0
-    session = Session(settings.url)
-    mount.serve(asked, settings, session)
-    if session.failed:
+    invocation = Invocation(settings.url)
+    mount.serve(asked, settings, invocation)
+    if invocation.failed:
         return _FAILED
     if args.verbose:
         _say(f"{settings.url} is mounted at {args.target}", 0)

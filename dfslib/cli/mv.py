@@ -11,8 +11,8 @@ from contextlib import suppress
 from dfslib.cli.command import Command
 from dfslib.cli.cp import copy_across, pairs_across, two_sides
 from dfslib.cli.destinations import places, remote_is_directory, remote_source_is_directory
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import SidedPath, either_path, explained, to_take_away
-from dfslib.cli.session import Session
 from dfslib.cli.transferring import Transfer, add_transfer_arguments, counting, transferring
 
 
@@ -25,29 +25,29 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_transfer_arguments(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    sources, destination = two_sides(session, args.sources, args.destination)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    sources, destination = two_sides(invocation, args.sources, args.destination)
     if sources[0].is_remote != destination.is_remote:
-        _move_across(args, session, sources, destination)
+        _move_across(args, invocation, sources, destination)
         return
     pairs = places(
-        to_take_away(session, [source.path for source in sources], whole=True),
+        to_take_away(invocation, [source.path for source in sources], whole=True),
         destination.path,
-        remote_is_directory(session),
-        source_is_directory=remote_source_is_directory(session),
+        remote_is_directory(invocation),
+        source_is_directory=remote_source_is_directory(invocation),
     )
-    with counting(session, args) as transfer:
+    with counting(invocation, args) as transfer:
         for source, place in pairs:
             try:
-                _rename(session, transfer, source, place, replace=not args.no_clobber)
+                _rename(invocation, transfer, source, place, replace=not args.no_clobber)
             except OSError as error:
-                transfer.fail(explained(session, error, source))
+                transfer.fail(explained(invocation, error, source))
 
 
-def _rename(session: Session, transfer: Transfer, source: str, place: str, *, replace: bool) -> None:
+def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str, *, replace: bool) -> None:
     """Where another machine has one of the two on its disk, it is copied, compared and removed, as between DFS and a
     local disk."""
-    dfs = session.namenode
+    dfs = invocation.namenode
     try:
         transfer.count(source, dfs.rename(source, place, replace=replace).size)
         return
@@ -69,24 +69,24 @@ def _rename(session: Session, transfer: Transfer, source: str, place: str, *, re
 
 
 def _move_across(
-    args: argparse.Namespace, session: Session, sources: Sequence[SidedPath], destination: SidedPath
+    args: argparse.Namespace, invocation: Invocation, sources: Sequence[SidedPath], destination: SidedPath
 ) -> None:
     """One source after the other: what has arrived is gone from here also where a later one fails."""
     from dfslib.client.trees.moving import remove_copied  # a move within DFS reads none of this
     from dfslib.client.trees.sides import LocalSide, RemoteSide
 
-    pairs = pairs_across(session, sources, destination, recursive=True)
-    with transferring(session, "mv", args) as transfer:
+    pairs = pairs_across(invocation, sources, destination, recursive=True)
+    with transferring(invocation, "mv", args) as transfer:
         options = transfer.options._replace(keep_owners=True)
         for source, place in pairs:
             remote, local = (place, source) if destination.is_remote else (source, place)
-            sides = LocalSide(local), RemoteSide(session.namenode, remote)
+            sides = LocalSide(local), RemoteSide(invocation.namenode, remote)
             a, b = sides if destination.is_remote else sides[::-1]
             try:
                 if args.no_clobber and b.status("") is not None:
                     raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
                 failed = transfer.failed
-                copy_across(session, [(source, place)], options, to_remote=destination.is_remote)
+                copy_across(invocation, [(source, place)], options, to_remote=destination.is_remote)
                 if transfer.failed == failed:
                     remove_copied(a, b, options)
             except OSError as error:

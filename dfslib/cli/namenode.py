@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli import group
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.servers import HERE, add_server_options, is_here, serve
-from dfslib.cli.session import Session
 from dfslib.cli.status import describe_metadata
 from dfslib.server_urls import DEFAULT_PORT
 
@@ -62,44 +62,44 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="with --force: do not ask")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.action is None:
-        _serve(args, session)
+        _serve(args, invocation)
         return
     if any((args.data_dir, args.port, args.host, args.replication, args.new_cluster, args.peers, args.id)):
-        session.complain(
+        invocation.complain(
             f"options of a namenode that is run do not go with {args.action}: --url says which one is meant"
         )
         raise SystemExit(2)
     if args.action in group.ACTIONS:
-        group.run(args, session)
+        group.run(args, invocation)
         return
     if args.namenode is not None or args.json:
-        session.complain("dfs namenode open takes no number, and has no JSON")
+        invocation.complain("dfs namenode open takes no number, and has no JSON")
         raise SystemExit(2)
-    before = session.namenode.status().metadata
+    before = invocation.namenode.status().metadata
     if not args.force:
         if before.state == "open":
-            session.line(f"the metadata is served already: {before.detail}" if before.detail else _SERVED)
+            invocation.line(f"the metadata is served already: {before.detail}" if before.detail else _SERVED)
         else:
-            session.complain(f"the metadata is not served: {before.detail}")
+            invocation.complain(f"the metadata is not served: {before.detail}")
         return
-    if not args.yes and not _agreed(session, before):
+    if not args.yes and not _agreed(invocation, before):
         return
-    after = session.namenode.open_metadata(force=True).metadata
+    after = invocation.namenode.open_metadata(force=True).metadata
     same = (after.restored_until, after.detail) == (before.restored_until, before.detail)
     if before.state == "open" and same:  # what is opened by force is a restore to the last change
-        session.line(_SERVED)
+        invocation.line(_SERVED)
         return
     for line in describe_metadata(after, time.time()):
-        session.line(line)
+        invocation.line(line)
     if after.held:
-        session.line("Look at the files, at /lost+found and at `dfs fsck`; then `dfs release`.")
+        invocation.line("Look at the files, at /lost+found and at `dfs fsck`; then `dfs release`.")
 
 
-def _serve(args: argparse.Namespace, session: Session) -> None:
+def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.force or args.yes:
-        session.complain("--force and --yes are for: dfs namenode open")
+        invocation.complain("--force and --yes are for: dfs namenode open")
         raise SystemExit(2)
     given = {
         "DFS_DB_PATH": ("--data-dir", args.data_dir),
@@ -110,7 +110,7 @@ def _serve(args: argparse.Namespace, session: Session) -> None:
         "DFS_INSECURE": ("--insecure", "true" if args.insecure else None),
         "DFS_LOG_LEVEL": ("--debug", "DEBUG" if args.debug else None),
     }
-    serve("namenode", args, given, session, DFS_HOST=HERE if _is_here(args.peers) else "0.0.0.0")
+    serve("namenode", args, given, invocation, DFS_HOST=HERE if _is_here(args.peers) else "0.0.0.0")
 
 
 def _is_here(peers: str | None) -> bool:
@@ -119,15 +119,17 @@ def _is_here(peers: str | None) -> bool:
     return all(is_here(place) for place in places if place)
 
 
-def _agreed(session: Session, before: MetadataState) -> bool:
+def _agreed(invocation: Invocation, before: MetadataState) -> bool:
     if not sys.stdin.isatty():
-        session.complain("namenode open --force asks before it begins; where nobody can be asked, give --yes")
+        invocation.complain("namenode open --force asks before it begins; where nobody can be asked, give --yes")
         raise SystemExit(2)
     for line in describe_metadata(before, time.time()):
-        session.line(line)
-    if session.confirmed("Serve the metadata of this namenode? What only others have been told of is given up. [y/N] "):
+        invocation.line(line)
+    if invocation.confirmed(
+        "Serve the metadata of this namenode? What only others have been told of is given up. [y/N] "
+    ):
         return True
-    session.complain("nothing was opened")
+    invocation.complain("nothing was opened")
     return False
 
 

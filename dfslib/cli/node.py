@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.sizes import human
 from dfslib.cli.status import moment
 from dfslib.cli.tables import align
@@ -35,22 +35,22 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     problem = _misused(args)
     if problem:
-        session.complain(problem)
+        invocation.complain(problem)
         raise SystemExit(2)
     if args.action == "ls":
-        _list(session.namenode.datanodes(), session, as_json=args.json)
+        _list(invocation.namenode.datanodes(), invocation, as_json=args.json)
         return
     if args.action == "approve":
-        found = session.namenode.approve(args.node)
+        found = invocation.namenode.approve(args.node)
     else:
-        found = session.namenode.revoke(args.node, force=args.force)
+        found = invocation.namenode.revoke(args.node, force=args.force)
     if args.json:
-        session.json([node.as_json() for node in found])
+        invocation.json([node.as_json() for node in found])
     else:
-        session.line(f"{args.node}: {'let in' if args.action == 'approve' else 'revoked'}")
+        invocation.line(f"{args.node}: {'let in' if args.action == 'approve' else 'revoked'}")
 
 
 def _misused(args: argparse.Namespace) -> str:
@@ -64,12 +64,12 @@ def _misused(args: argparse.Namespace) -> str:
     return ""
 
 
-def _list(nodes: list[MemberInfo], session: Session, *, as_json: bool) -> None:
+def _list(nodes: list[MemberInfo], invocation: Invocation, *, as_json: bool) -> None:
     if as_json:
-        session.json([node.as_json() for node in nodes])
+        invocation.json([node.as_json() for node in nodes])
         return
     if not nodes:
-        session.line("there are no datanodes")
+        invocation.line("there are no datanodes")
         return
     rows = [["ID", "STATE", "KEY OF", "SINCE", "BLOCKS", "USED", "URL"]]
     for node in nodes:
@@ -77,7 +77,7 @@ def _list(nodes: list[MemberInfo], session: Session, *, as_json: bool) -> None:
         since = "-" if node.since is None else moment(node.since)
         rows.append([node.id[:_LETTERS], state, node.root or "-", since, str(node.blocks), human(node.used), node.url])
     for line in align(rows, "llllrrl"):
-        session.line(line)
+        invocation.line(line)
 
 
 COMMAND = Command(

@@ -7,7 +7,7 @@ import shlex
 from typing import Final
 
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 _OURS: Final = {"master": "namenode", "volume": "datanode"}
 _OPTIONS: Final = (("--host", "ip"), ("--port", "port"), ("--data-dir", "name"), ("--namenode", "master"))
@@ -20,7 +20,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--master", "-master", "-mserver", metavar="HOST:PORT", help="--namenode")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     ours = _OURS[args.command]
     given = {option: getattr(args, name) for option, name in _OPTIONS if getattr(args, name) is not None}
     if ours == "namenode":
@@ -29,7 +29,7 @@ def _run(args: argparse.Namespace, session: Session) -> None:
         given.setdefault("--namenode", "localhost:8180")
     given.setdefault("--data-dir", f"./{ours}")
     words = ["dfs", ours, *(word for pair in given.items() for word in pair)]
-    session.complain(f"a {args.command} is called {ours} here: {shlex.join(words)}")
+    invocation.complain(f"a {args.command} is called {ours} here: {shlex.join(words)}")
     raise SystemExit(2)
 
 

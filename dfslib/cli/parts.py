@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import IO, Final
 
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
-from dfslib.cli.session import Session
 
 PIECE_BYTES: Final = 256 << 10
 """What a datanode is asked for at once."""
@@ -57,24 +57,24 @@ def rewrite(words: list[str]) -> list[str]:
 class Headings:
     """`==> /notes.txt <==` before each file where there are several."""
 
-    def __init__(self, session: Session, paths: Sequence[str]) -> None:
-        self._session = session
-        self._several = len(paths) > 1 and not session.quiet
+    def __init__(self, invocation: Invocation, paths: Sequence[str]) -> None:
+        self._invocation = invocation
+        self._several = len(paths) > 1 and not invocation.quiet
         self._shown: str | None = None
 
     def show(self, path: str) -> None:
         """What follows is of this file."""
         if self._several and path != self._shown:
-            name = "standard input" if path == "-" else self._session.name(path)
-            self._session.line(("" if self._shown is None else "\n") + f"==> {name} <==")
+            name = "standard input" if path == "-" else self._invocation.name(path)
+            self._invocation.line(("" if self._shown is None else "\n") + f"==> {name} <==")
             self._shown = path
 
 
 @contextmanager
-def opened(session: Session, path: str) -> Iterator[IO[bytes]]:
+def opened(invocation: Invocation, path: str) -> Iterator[IO[bytes]]:
     """A file of DFS, or all of standard input, to be read from anywhere."""
     if path != "-":
-        with session.namenode.open(path, "rb") as file:
+        with invocation.namenode.open(path, "rb") as file:
             yield file
         return
     with tempfile.SpooledTemporaryFile(8 << 20) as file:

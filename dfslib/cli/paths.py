@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from dfslib.cli.arguments import nonempty
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 SCHEME: Final = "dfs:"
 """What a path of DFS may begin with, and has to beside local ones."""
@@ -59,63 +59,65 @@ def beside_local(words: Sequence[str]) -> list[SidedPath]:
     ]
 
 
-def matches(session: Session, word: str) -> list[str]:
+def matches(invocation: Invocation, word: str) -> list[str]:
     """The paths that a word stands for. One without `*?[` is itself, there or not; so is one that exists by this very
     name. Else it is a pattern: `*` and `?` match no slash and no dot at the beginning of a name, `**` any number of
     directories, or at the end all that is below; `\\*` is a star. Empty where nothing matches."""
     if not _MAGIC.search(word):
         return [word]
     try:
-        session.namenode.lstat(word)
+        invocation.namenode.lstat(word)
         return [word]
     except (FileNotFoundError, NotADirectoryError):
         pass
     pattern = _ALL_BELOW.sub(r"\1**/*\2", _NEGATED.sub("[!", _ESCAPED.sub(r"[\1]", word)))
-    return list(dict.fromkeys(session.namenode.glob(pattern, recursive=True, prefer_names=True)))
+    return list(dict.fromkeys(invocation.namenode.glob(pattern, recursive=True, prefer_names=True)))
 
 
-def existing(session: Session, words: Iterable[str], *, whole: bool = False) -> list[str]:
+def existing(invocation: Invocation, words: Iterable[str], *, whole: bool = False) -> list[str]:
     """What the words name, in their order, for a command that reads. A pattern without a match is reported as a missing
     file is, and the others go on. `whole`: directories are taken with all that is in them, so that what matches below
     another match is left out."""
     found: list[str] = []
     for word in words:
-        with session.reporting():
-            paths = matches(session, word)
+        with invocation.reporting():
+            paths = matches(invocation, word)
             if not paths:
                 raise no_match(word)
             found += _tops(paths) if whole else paths
     return found
 
 
-def to_change(session: Session, words: Iterable[str], *, whole: bool = False, missing_ok: bool = False) -> list[str]:
+def to_change(
+    invocation: Invocation, words: Iterable[str], *, whole: bool = False, missing_ok: bool = False
+) -> list[str]:
     """As `existing`, for a command that changes something: where a pattern has no match that is an error before
     anything is changed (OSError); with `missing_ok` it is none."""
     found: list[str] = []
     for word in words:
-        paths = matches(session, word)
+        paths = matches(invocation, word)
         if not paths and not missing_ok:
             raise no_match(word)
         found += _tops(paths) if whole else paths
     return found
 
 
-def to_take_away(session: Session, words: Sequence[str], *, whole: bool, missing_ok: bool = False) -> list[str]:
+def to_take_away(invocation: Invocation, words: Sequence[str], *, whole: bool, missing_ok: bool = False) -> list[str]:
     """As `to_change`, for a command after which the paths are no more. In an empty folder a shell passes on `*` as it
     is written: what is meant by that is no file of DFS (OSError)."""
     for word in words:
-        if _MAGIC.search(word.partition("/")[0]) and matches(session, word) != [word]:
+        if _MAGIC.search(word.partition("/")[0]) and matches(invocation, word) != [word]:
             text = f"it may have been meant for local files: in DFS it is {shlex.quote('/' + word)}"
             raise OSError(errno.EINVAL, text, word)
-    return to_change(session, words, whole=whole, missing_ok=missing_ok)
+    return to_change(invocation, words, whole=whole, missing_ok=missing_ok)
 
 
-def explained(session: Session, error: OSError, source: str) -> OSError:
+def explained(invocation: Invocation, error: OSError, source: str) -> OSError:
     """The error of a copy within DFS. Where `source` is a local file and none of DFS it says how that is copied."""
     with contextlib.suppress(OSError):
         if isinstance(error, FileNotFoundError) and os.path.lexists(source):
             try:
-                session.namenode.lstat(source)
+                invocation.namenode.lstat(source)
             except FileNotFoundError:
                 return missing_beside_local(source)
     return error

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 if TYPE_CHECKING:
     from dfslib.client.parallel import Progress
@@ -17,12 +17,12 @@ _REDRAW_S: Final = 0.1
 
 
 @contextlib.contextmanager
-def progress_bar(session: Session, what: str) -> Iterator[Progress | None]:
+def progress_bar(invocation: Invocation, what: str) -> Iterator[Progress | None]:
     """A callback that moves the bar, or None where standard error is no terminal, or nothing is to be said.
 
     While it is shown, the session's errors appear above it.
     """
-    if session.quiet or not sys.stderr.isatty():
+    if invocation.quiet or not sys.stderr.isatty():
         yield None
         return
     # imported here: it takes as long to load as a small command takes to run
@@ -49,9 +49,9 @@ def progress_bar(session: Session, what: str) -> Iterator[Progress | None]:
                 drawn = now
                 bar.update(task, completed=done, total=total)
 
-        before = session.write_error
-        session.write_error = lambda text: console.print(text, markup=False, highlight=False, soft_wrap=True)
+        before = invocation.write_error
+        invocation.write_error = lambda text: console.print(text, markup=False, highlight=False, soft_wrap=True)
         try:
             yield show
         finally:
-            session.write_error = before
+            invocation.write_error = before

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command
 from dfslib.cli.destinations import local_source_is_directory, places, remote_is_directory
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import quote
-from dfslib.cli.session import Session
 from dfslib.cli.transferring import Transfer, add_transfer_arguments, counting, transferring
 from dfslib.client.owners import own_user
 from dfslib.client.parallel import Tally
@@ -31,11 +31,11 @@ def add_tree_arguments(parser: argparse.ArgumentParser) -> None:
     add_transfer_arguments(parser)
 
 
-def tell_left_out(session: Session, transfer: Transfer) -> None:
+def tell_left_out(invocation: Invocation, transfer: Transfer) -> None:
     """Of a transfer with -r. The summary has the number alone."""
     if transfer.skipped and not transfer.as_json:
         files = "1 file" if transfer.skipped == 1 else f"{transfer.skipped} files"
-        session.line(f"skipped {files} of the same size and time; -f transfers them too")
+        invocation.line(f"skipped {files} of the same size and time; -f transfers them too")
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -52,55 +52,55 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.text is not None or not args.sources:
-        _put_text(args, session)
+        _put_text(args, invocation)
         return
     if "-" in args.sources and len(args.sources) > 1:
-        session.complain("- is standard input, which is put alone; a file of this name is ./-")
+        invocation.complain("- is standard input, which is put alone; a file of this name is ./-")
         raise SystemExit(2)
     if args.sources == ["-"]:
-        put_data(args, session, args.destination, sys.stdin.buffer)
+        put_data(args, invocation, args.destination, sys.stdin.buffer)
         return
-    pairs = upload_pairs(session, args.sources, args.destination, recursive=args.recursive)
-    with transferring(session, "put", args) as transfer:
+    pairs = upload_pairs(invocation, args.sources, args.destination, recursive=args.recursive)
+    with transferring(invocation, "put", args) as transfer:
         options = transfer.options._replace(
             recursive=args.recursive,
             skip_equal=args.recursive and not args.force,
             keep_modes=args.recursive or args.preserve,
             keep_owners=args.preserve,
         )
-        transfer.skipped = session.namenode.upload(pairs, options)
-    tell_left_out(session, transfer)
+        transfer.skipped = invocation.namenode.upload(pairs, options)
+    tell_left_out(invocation, transfer)
 
 
-def _put_text(args: argparse.Namespace, session: Session) -> None:
+def _put_text(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.text is None:
-        session.complain(f"what is to be put, and where? As in: dfs put {quote(args.destination)} /")
+        invocation.complain(f"what is to be put, and where? As in: dfs put {quote(args.destination)} /")
         raise SystemExit(2)
     if args.sources:
-        session.complain("--text is put in the place of files: give only the name that it is to have")
+        invocation.complain("--text is put in the place of files: give only the name that it is to have")
         raise SystemExit(2)
-    put_data(args, session, args.destination, os.fsencode(args.text))
+    put_data(args, invocation, args.destination, os.fsencode(args.text))
 
 
-def put_data(args: argparse.Namespace, session: Session, destination: str, data: Data) -> None:
+def put_data(args: argparse.Namespace, invocation: Invocation, destination: str, data: Data) -> None:
     """Bytes, or what comes out of a pipe, to exactly `destination`."""
-    with counting(session, args) as transfer:
+    with counting(invocation, args) as transfer:
         try:
             uid, gid = own_user()
-            made = session.namenode.tee(destination, data, uid=uid, gid=gid, moved=Tally(None, args.bwlimit).pace)
+            made = invocation.namenode.tee(destination, data, uid=uid, gid=gid, moved=Tally(None, args.bwlimit).pace)
             transfer.count(destination, made.size)
         except OSError as error:
             transfer.fail(error)
 
 
 def upload_pairs(
-    session: Session, sources: Sequence[str], destination: str, *, recursive: bool
+    invocation: Invocation, sources: Sequence[str], destination: str, *, recursive: bool
 ) -> list[tuple[str, bytes]]:
     """Each local source with its exact place in DFS. Raises OSError."""
     is_directory = local_source_is_directory if recursive else None
-    pairs = places(sources, destination, remote_is_directory(session), source_is_directory=is_directory)
+    pairs = places(sources, destination, remote_is_directory(invocation), source_is_directory=is_directory)
     return [(source, os.fsencode(place)) for source, place in pairs]
 
 

@@ -6,7 +6,7 @@ import argparse
 import time
 
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.status import describe_metadata
 
 
@@ -14,16 +14,16 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     del parser  # it takes no arguments of its own
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     del args
-    held = session.namenode.status().metadata.held
-    status = session.namenode.release()
+    held = invocation.namenode.status().metadata.held
+    status = invocation.namenode.release()
     if held:
-        session.line("released: blocks that no file uses are deleted from the datanodes again")
+        invocation.line("released: blocks that no file uses are deleted from the datanodes again")
     else:
-        session.line("nothing was held: blocks that no file uses are deleted from the datanodes as ever")
+        invocation.line("nothing was held: blocks that no file uses are deleted from the datanodes as ever")
     for line in describe_metadata(status.metadata, time.time()):
-        session.line(line)
+        invocation.line(line)
 
 
 COMMAND = Command(

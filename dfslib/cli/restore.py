@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from dfslib.cli.arguments import local_name
 from dfslib.cli.backup import described
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.status import describe_metadata
 from dfslib.client.special_files import is_special, resolved
 
@@ -30,39 +30,41 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="do not ask")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.file is not None and args.source is not None:
-        session.complain("either a FILE or --from says what is restored, not both")
+        invocation.complain("either a FILE or --from says what is restored, not both")
         raise SystemExit(2)
     if args.file is not None and (args.file == "-" or is_special(resolved(args.file))):
-        session.complain("a backup is read twice, to be checked and to be restored: store it as a file first")
+        invocation.complain("a backup is read twice, to be checked and to be restored: store it as a file first")
         raise SystemExit(2)
     if not args.yes and not sys.stdin.isatty():
-        session.complain("restore asks before it begins; where nobody can be asked, give --yes")
+        invocation.complain("restore asks before it begins; where nobody can be asked, give --yes")
         raise SystemExit(2)
-    before = session.namenode.status()
-    _tell(session, before)
-    session.line(f"cluster {before.cluster_id}: {sum(node.state == 'alive' for node in before.nodes)} datanodes alive")
+    before = invocation.namenode.status()
+    _tell(invocation, before)
+    invocation.line(
+        f"cluster {before.cluster_id}: {sum(node.state == 'alive' for node in before.nodes)} datanodes alive"
+    )
     if args.file is not None:
-        backup = session.namenode.check_backup(args.file)
-        session.line(f"{session.name(args.file)}: {described(backup)}")
+        backup = invocation.namenode.check_backup(args.file)
+        invocation.line(f"{invocation.name(args.file)}: {described(backup)}")
         if backup.newer:
-            session.line(backup.newer)
-    session.flush()
-    where = session.name(args.file) if args.file is not None else args.source or "the datanode that has the latest"
-    if not args.yes and not session.confirmed(f"Restore the metadata from {where}? Later changes are lost. [y/N] "):
-        session.complain("nothing was restored")
+            invocation.line(backup.newer)
+    invocation.flush()
+    where = invocation.name(args.file) if args.file is not None else args.source or "the datanode that has the latest"
+    if not args.yes and not invocation.confirmed(f"Restore the metadata from {where}? Later changes are lost. [y/N] "):
+        invocation.complain("nothing was restored")
         return
     if args.file is None:
-        _tell(session, session.namenode.restore(args.source))
+        _tell(invocation, invocation.namenode.restore(args.source))
     else:
-        _tell(session, session.namenode.restore(file=args.file, older=True))
-    session.line("Look at the files and at `dfs fsck`; then `dfs release`.")
+        _tell(invocation, invocation.namenode.restore(file=args.file, older=True))
+    invocation.line("Look at the files and at `dfs fsck`; then `dfs release`.")
 
 
-def _tell(session: Session, status: ClusterStatus) -> None:
+def _tell(invocation: Invocation, status: ClusterStatus) -> None:
     for line in describe_metadata(status.metadata, time.time()):
-        session.line(line)
+        invocation.line(line)
 
 
 COMMAND = Command(

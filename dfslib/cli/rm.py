@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_take_away
-from dfslib.cli.session import Session
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -15,11 +15,11 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-f", "--force", action="store_true", help="no error for what is not there")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    for path in to_take_away(session, args.paths, whole=args.recursive, missing_ok=args.force):
-        with session.reporting():
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    for path in to_take_away(invocation, args.paths, whole=args.recursive, missing_ok=args.force):
+        with invocation.reporting():
             try:
-                session.namenode.rm(path, recursive=args.recursive)
+                invocation.namenode.rm(path, recursive=args.recursive)
             except FileNotFoundError:
                 if not args.force:
                     raise

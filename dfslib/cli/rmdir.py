@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.session import Session
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -14,13 +14,13 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-p", "--parents", action="store_true", help="also those above it, where they are empty then")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    for path in to_change(session, args.paths):
-        with session.reporting():
-            session.namenode.rmdir(path)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    for path in to_change(invocation, args.paths):
+        with invocation.reporting():
+            invocation.namenode.rmdir(path)
             above = path.strip("/").rpartition("/")[0]
             while args.parents and above:
-                session.namenode.rmdir(f"/{above}")
+                invocation.namenode.rmdir(f"/{above}")
                 above = above.rpartition("/")[0]
 
 

@@ -7,7 +7,7 @@ import os
 
 from dfslib.cli import interruption
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -16,7 +16,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     from dfslib.runtime.server import run  # a tenth of a second, which the help does not take
 
     interruption.leave_to_python()

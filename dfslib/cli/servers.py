@@ -13,7 +13,7 @@ from typing import Final
 from dfslib.cli import interruption
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.commands import require_extra
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.config import ConfigError, load_for
 from dfslib.server_urls import DEFAULT_PORT, full_urls, is_local_url, server_url
 
@@ -46,7 +46,7 @@ def serve(
     role: str,
     args: argparse.Namespace,
     options: Mapping[str, tuple[str, str | None]],
-    session: Session,
+    invocation: Invocation,
     **defaults: str,
 ) -> None:
     """Run until Ctrl-C or SIGTERM. `options`: by variable the option that stands for it, and its value or None.
@@ -71,7 +71,7 @@ def serve(
     except ConfigError as error:
         name = re.match(r"\w*", str(error))
         option = options.get(name[0] if name else "", ("", None))[0]
-        session.complain(f"{option}: {error}" if option else str(error))
+        invocation.complain(f"{option}: {error}" if option else str(error))
         raise SystemExit(2) from error
     url = server_url(env["DFS_HOST"], env["DFS_PORT"], "https" if env.get("DFS_TLS_CERT") else "http")
 

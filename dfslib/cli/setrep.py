@@ -6,8 +6,8 @@ import argparse
 from typing import Final
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.session import Session
 from dfslib.cli.subtree import subtree
 from dfslib.config import parse_replication
 
@@ -35,26 +35,26 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-R", "--recursive", action="store_true", help="directories with all that is in them")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    for path in to_change(session, args.paths, whole=args.recursive):
-        with session.reporting():
-            info = session.namenode.stat(path)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    for path in to_change(invocation, args.paths, whole=args.recursive):
+        with invocation.reporting():
+            info = invocation.namenode.stat(path)
             if not args.recursive:
-                _set(session, path, args.copies, info.replication)
+                _set(invocation, path, args.copies, info.replication)
                 continue
-            for found in subtree(session, path):
+            for found in subtree(invocation, path):
                 if found.info.is_file or found.info.is_dir:
-                    with session.reporting():
-                        _set(session, found.path, args.copies, found.info.replication)
+                    with invocation.reporting():
+                        _set(invocation, found.path, args.copies, found.info.replication)
 
 
-def _set(session: Session, path: str, copies: str, now: str) -> None:
+def _set(invocation: Invocation, path: str, copies: str, now: str) -> None:
     if copies == now:
         return
     if copies == "default":
-        session.namenode.removexattr(path, _ATTRIBUTE)
+        invocation.namenode.removexattr(path, _ATTRIBUTE)
     else:
-        session.namenode.setxattr(path, _ATTRIBUTE, copies.encode())
+        invocation.namenode.setxattr(path, _ATTRIBUTE, copies.encode())
 
 
 COMMAND = Command(

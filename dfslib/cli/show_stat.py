@@ -7,9 +7,9 @@ import time
 from typing import TYPE_CHECKING
 
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json, group_name, mode_text, user_name
 from dfslib.cli.paths import existing, remote_path
-from dfslib.cli.session import Session
 
 if TYPE_CHECKING:
     from dfslib.client.results import FileInfo
@@ -27,10 +27,10 @@ def _time(time_ns: int) -> str:
     return f"{time.strftime('%Y-%m-%d %H:%M:%S', local)}.{fraction:09d} {time.strftime('%z', local)}"
 
 
-def _lines(session: Session, path: str, info: FileInfo) -> list[str]:
-    arrow = f" -> {session.name(info.target)}" if info.is_symlink else ""
+def _lines(invocation: Invocation, path: str, info: FileInfo) -> list[str]:
+    arrow = f" -> {invocation.name(info.target)}" if info.is_symlink else ""
     lines = [
-        f"  File: {session.name(path)}{arrow}",
+        f"  File: {invocation.name(path)}{arrow}",
         f"  Size: {info.size:<15} Allocated: {info.allocated:<15} {info.type}",
         f" Inode: {info.ino:<15} Links: {info.nlink:<19} Version: {info.version}",
         f"Access: ({info.mode:04o}/{mode_text(info)})  Uid: ({info.uid:5}/{user_name(info.uid):>8})"
@@ -41,18 +41,18 @@ def _lines(session: Session, path: str, info: FileInfo) -> list[str]:
     return [line.rstrip() for line in lines] + [f"{name}: {_time(value)}" for name, value in times]
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     found = []
-    for path in existing(session, args.paths):
-        with session.reporting():
-            info = session.namenode.stat(path) if args.follow else session.namenode.lstat(path)
+    for path in existing(invocation, args.paths):
+        with invocation.reporting():
+            info = invocation.namenode.stat(path) if args.follow else invocation.namenode.lstat(path)
             if args.json:
                 found.append(as_json(path, info))
                 continue
-            for line in _lines(session, path, info):
-                session.line(line)
+            for line in _lines(invocation, path, info):
+                invocation.line(line)
     if args.json:
-        session.json(found)
+        invocation.json(found)
 
 
 COMMAND = Command(

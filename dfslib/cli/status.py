@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli import group
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.session import Session
 from dfslib.cli.sizes import human, percent
 from dfslib.cli.tables import align
 
@@ -168,27 +168,27 @@ def describe_mounts(mounts: Sequence[MountInfo]) -> list[str]:
     return found
 
 
-def _mounts(status: ClusterStatus, session: Session) -> list[MountInfo] | None:
+def _mounts(status: ClusterStatus, invocation: Invocation) -> list[MountInfo] | None:
     """None where they are not for this user, or the namenode cannot tell."""
     if status.metadata.state != "open":
         return None
     try:
-        return session.namenode.mounts()
+        return invocation.namenode.mounts()
     except OSError as error:
         if isinstance(error, PermissionError) or error.errno == errno.EOPNOTSUPP:
             return None
         raise
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    status = session.namenode.status()
-    mounts = _mounts(status, session)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    status = invocation.namenode.status()
+    mounts = _mounts(status, invocation)
     if args.json:
         known = None if mounts is None else [mount.as_json() for mount in mounts]
-        session.json(status.as_json() | {"mounts": known})
+        invocation.json(status.as_json() | {"mounts": known})
         return
     for line in lines(status, time.time(), mounts or ()):
-        session.line(line)
+        invocation.line(line)
 
 
 COMMAND = Command(

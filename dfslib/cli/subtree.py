@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from dfslib.cli.session import Session
+    from dfslib.cli.invocation import Invocation
     from dfslib.client.entry import Entry
     from dfslib.client.results import FileInfo
 
@@ -25,11 +25,13 @@ def join(directory: str, name: str) -> str:
     return directory + name if directory.endswith("/") else f"{directory}/{name}"
 
 
-def subtree(session: Session, top: str, *, deepest: int = ANY_DEPTH, contents_first: bool = False) -> Iterator[Found]:
+def subtree(
+    invocation: Invocation, top: str, *, deepest: int = ANY_DEPTH, contents_first: bool = False
+) -> Iterator[Found]:
     """`top` itself and, sorted by name, what is below it. Raises OSError where `top` cannot be had; a directory below
     that cannot be read is reported, and the others go on."""
-    first = Found(top, session.namenode.lstat(top), 0)
-    open_directories = [(first, _entries(session, first, deepest))]
+    first = Found(top, invocation.namenode.lstat(top), 0)
+    open_directories = [(first, _entries(invocation, first, deepest))]
     if not contents_first:
         yield first
     while open_directories:
@@ -42,12 +44,12 @@ def subtree(session: Session, top: str, *, deepest: int = ANY_DEPTH, contents_fi
             continue
         found = Found(join(directory.path, entry.name), entry.info, directory.depth + 1)
         if entry.is_dir:
-            open_directories.append((found, _entries(session, found, deepest)))
+            open_directories.append((found, _entries(invocation, found, deepest)))
         if not (entry.is_dir and contents_first):
             yield found
 
 
-def _entries(session: Session, found: Found, deepest: int) -> Iterator[Entry]:
+def _entries(invocation: Invocation, found: Found, deepest: int) -> Iterator[Entry]:
     if found.info.is_dir and found.depth < deepest:
-        with session.reporting():
-            yield from session.namenode.scandir(found.path)
+        with invocation.reporting():
+            yield from invocation.namenode.scandir(found.path)

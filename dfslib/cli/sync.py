@@ -7,8 +7,8 @@ import stat
 from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import either_path
-from dfslib.cli.session import Session
 from dfslib.cli.transferring import Transfer, add_transfer_arguments, transferring
 from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_trees
 
@@ -30,12 +30,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_transfer_arguments(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    a, b = two_trees(session, args.a, args.b, may_be_new=True)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    a, b = two_trees(invocation, args.a, args.b, may_be_new=True)
     from dfslib.client.trees.comparing import Options, Reading, compare  # a fifth of a second, which help does not take
     from dfslib.client.trees.syncing import Syncer, plan
 
-    with transferring(session, "sync", args) as transfer:
+    with transferring(invocation, "sync", args) as transfer:
         reading = Reading.ALWAYS if args.checksum else Reading.NEVER
         jobs, rate = transfer.options.jobs, transfer.options.rate_bytes_s
         options = Options(reading, selection_of(args), jobs=jobs, on_error=transfer.fail, rate_bytes_s=rate)
@@ -43,18 +43,18 @@ def _run(args: argparse.Namespace, session: Session) -> None:
         unread = transfer.failed > 0
         todo = plan(outcome, delete=args.delete and not unread)
         if _would_empty(outcome, todo) and not args.force:
-            session.complain(f"{args.a} is empty: --delete would remove all that is in {args.b}; with -f it does")
+            invocation.complain(f"{args.a} is empty: --delete would remove all that is in {args.b}; with -f it does")
             raise SystemExit(1)
         transfer.skipped = len(outcome.equal)
-        syncer = Syncer(session.namenode, a, b, transfer.options._replace(keep_modes=True))
+        syncer = Syncer(invocation.namenode, a, b, transfer.options._replace(keep_modes=True))
         if args.dry_run:
             syncer.refuse(todo)
-            _show(session, todo, transfer)
+            _show(invocation, todo, transfer)
             return
         syncer.run(todo, outcome.directories)
         transfer.more["deleted"] = syncer.deleted
         if args.delete and (unread or syncer.has_spared):
-            session.complain("nothing was deleted, as not everything could be read and copied")
+            invocation.complain("nothing was deleted, as not everything could be read and copied")
 
 
 def _would_empty(outcome: Outcome, todo: Plan) -> bool:
@@ -62,7 +62,7 @@ def _would_empty(outcome: Outcome, todo: Plan) -> bool:
     return bool(todo.delete) and not outcome.equal and set(outcome.directories) <= {""} and not todo.copy
 
 
-def _show(session: Session, todo: Plan, transfer: Transfer) -> None:
+def _show(invocation: Invocation, todo: Plan, transfer: Transfer) -> None:
     steps = todo.steps()
     transfer.is_told = False
     if transfer.as_json:
@@ -71,7 +71,7 @@ def _show(session: Session, todo: Plan, transfer: Transfer) -> None:
         return
     for verb, step in steps:
         is_directory = any(found is not None and stat.S_ISDIR(found.st_mode) for found in (step.a, step.b))
-        session.line(f"{verb:6} {session.name(step.path or '.')}{'/' * is_directory}")
+        invocation.line(f"{verb:6} {invocation.name(step.path or '.')}{'/' * is_directory}")
 
 
 COMMAND = Command(

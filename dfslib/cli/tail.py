@@ -7,9 +7,9 @@ import errno
 from typing import Final
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.parts import Headings, add_arguments, opened, pieces, rewrite, start_of_last_lines
 from dfslib.cli.paths import existing
-from dfslib.cli.session import Session
 
 _LOOK_EVERY_S: Final = 0.5
 _KNOWN_BYTES: Final = 4096
@@ -32,9 +32,9 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 class _Tail:
     """One file, and how far it was shown."""
 
-    def __init__(self, session: Session, path: str, headings: Headings) -> None:
+    def __init__(self, invocation: Invocation, path: str, headings: Headings) -> None:
         self.path = path
-        self._session = session
+        self._invocation = invocation
         self._headings = headings
         self._position = 0
         self._known = b""
@@ -62,7 +62,7 @@ class _Tail:
 
     def _begin(self, sign: str, count: int, *, in_bytes: bool) -> None:
         self._position = 0
-        with opened(self._session, self.path) as file:
+        with opened(self._invocation, self.path) as file:
             if sign == "+" and in_bytes:
                 self._position = max(0, count - 1)
             elif in_bytes:
@@ -103,12 +103,12 @@ class _Tail:
 
     def notice(self) -> int:
         """Remember which content the file has now; its size."""
-        info = self._session.namenode.stat(self.path)
+        info = self._invocation.namenode.stat(self.path)
         self._etag, self._ino = info.etag, info.ino
         return info.size
 
     def _read_on(self) -> None:
-        with opened(self._session, self.path) as file:
+        with opened(self._invocation, self.path) as file:
             file.seek(self._position - len(self._known))
             if file.read(len(self._known)) != self._known:
                 self._start_over("was replaced")
@@ -122,23 +122,23 @@ class _Tail:
 
     def _show(self, piece: bytes) -> None:
         self._headings.show(self.path)
-        self._session.write(piece)
+        self._invocation.write(piece)
         self._position += len(piece)
         self._shown += len(piece)
         self._known = (self._known + piece[-_KNOWN_BYTES:])[-_KNOWN_BYTES:]
 
     def _tell(self, what: str) -> None:
-        self._session.write_error(f"dfs: {self._session.name(self.path)} {what}")
+        self._invocation.write_error(f"dfs: {self._invocation.name(self.path)} {what}")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    paths = existing(session, args.paths)
-    headings = Headings(session, paths)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    paths = existing(invocation, args.paths)
+    headings = Headings(invocation, paths)
     sign, count = args.lines if args.bytes is None else args.bytes
     followed = []
     for path in paths:
-        with session.reporting():
-            tail = _Tail(session, path, headings)
+        with invocation.reporting():
+            tail = _Tail(invocation, path, headings)
             follows = args.follow and path != "-"
             if follows:
                 tail.notice()
@@ -146,10 +146,10 @@ def _run(args: argparse.Namespace, session: Session) -> None:
             if follows:
                 followed.append(tail)
     while followed:
-        session.flush()
-        session.pause(_LOOK_EVERY_S)
+        invocation.flush()
+        invocation.pause(_LOOK_EVERY_S)
         for tail in tuple(followed):
-            with session.reporting():
+            with invocation.reporting():
                 tail.go_on()
                 continue
             followed.remove(tail)

@@ -11,9 +11,9 @@ from urllib.parse import urlsplit
 
 from dfslib.cli.arguments import local_path, nonempty, period, whole_number
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.session import Session
 from dfslib.cli.status import moment
 from dfslib.cli.tables import align
 from dfslib.config import ConfigError
@@ -69,18 +69,18 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     problem = _misused(args)
     if problem:
-        session.complain(problem)
+        invocation.complain(problem)
         raise SystemExit(2)
-    _show_root_key(args, session)
+    _show_root_key(args, invocation)
     if args.action == "create":
-        _create(args, session)
+        _create(args, invocation)
     elif args.action == "ls":
-        _list(session.namenode.tokens(), session, as_json=args.json)
+        _list(invocation.namenode.tokens(), invocation, as_json=args.json)
     else:
-        _revoke(args, session)
+        _revoke(args, invocation)
 
 
 def _misused(args: argparse.Namespace) -> str:
@@ -102,22 +102,22 @@ def _misused(args: argparse.Namespace) -> str:
     return ""
 
 
-def _show_root_key(args: argparse.Namespace, session: Session) -> None:
+def _show_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
     """Where it was asked for, or there is no token and it can be read."""
     from dfslib.cli import root_key  # help and bad usage do not take the time
     from dfslib.security.keys import ROOT_FILE
 
     if args.data_dir is not None:
         (args.data_dir / ROOT_FILE).open("rb").close()  # else it would look as if it were refused
-        session.token = root_key.shown_by_folder(args.data_dir)
+        invocation.token = root_key.shown_by_folder(args.data_dir)
     elif args.secret_file is not None:
         try:
-            session.token = root_key.shown_by_secret(args.secret_file)
+            invocation.token = root_key.shown_by_secret(args.secret_file)
         except ConfigError as error:
-            session.complain(f"--secret-file: {error}")
+            invocation.complain(f"--secret-file: {error}")
             raise SystemExit(2) from error
-    elif not (os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")) and _is_here(session.url):
-        session.token = root_key.shown_by_environment(os.environ)
+    elif not (os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")) and _is_here(invocation.url):
+        invocation.token = root_key.shown_by_environment(os.environ)
 
 
 def _is_here(url: str) -> bool:
@@ -126,9 +126,9 @@ def _is_here(url: str) -> bool:
     return all(host == "localhost" or host == "::1" or host.startswith("127.") for host in hosts)
 
 
-def _create(args: argparse.Namespace, session: Session) -> None:
-    is_first = not session.namenode.tokens()
-    made = session.namenode.create_token(
+def _create(args: argparse.Namespace, invocation: Invocation) -> None:
+    is_first = not invocation.namenode.tokens()
+    made = invocation.namenode.create_token(
         args.path or "/",
         args.rights or "rw",
         ttl_s=args.ttl,
@@ -138,33 +138,35 @@ def _create(args: argparse.Namespace, session: Session) -> None:
         groups=args.groups or (),
     )
     if args.json:
-        session.json(made.as_json())
+        invocation.json(made.as_json())
         return
-    if not session.quiet:
+    if not invocation.quiet:
         until = "until it is revoked" if made.expires_s is None else f"until {moment(made.expires_s)}"
-        session.write_error(f"dfs: token {made.id} ({made.rights}, {on_one_line(made.path)}) is good {until}")
-        session.write_error("dfs: it is told only now. To show it: export DFS_TOKEN=..., or DFS_TOKEN_FILE=FILE")
+        invocation.write_error(f"dfs: token {made.id} ({made.rights}, {on_one_line(made.path)}) is good {until}")
+        invocation.write_error("dfs: it is told only now. To show it: export DFS_TOKEN=..., or DFS_TOKEN_FILE=FILE")
         if is_first:
-            session.write_error("dfs: whoever uses the cluster needs one from now on, mounts too, unless DFS_AUTH=open")
-    session.line(made.token)
+            invocation.write_error(
+                "dfs: whoever uses the cluster needs one from now on, mounts too, unless DFS_AUTH=open"
+            )
+    invocation.line(made.token)
 
 
-def _revoke(args: argparse.Namespace, session: Session) -> None:
+def _revoke(args: argparse.Namespace, invocation: Invocation) -> None:
     whole = _TOKEN.fullmatch(args.id or "")  # of which no more than the id goes into a URL
     token_id = args.id if whole is None else whole[1]
-    left = session.namenode.revoke_token(token_id, path=args.path)
+    left = invocation.namenode.revoke_token(token_id, path=args.path)
     if args.json:
-        session.json([token.as_json() for token in left])
+        invocation.json([token.as_json() for token in left])
     else:
-        session.line(f"revoked: {token_id or on_one_line(args.path)}")
+        invocation.line(f"revoked: {token_id or on_one_line(args.path)}")
 
 
-def _list(tokens: list[TokenInfo], session: Session, *, as_json: bool) -> None:
+def _list(tokens: list[TokenInfo], invocation: Invocation, *, as_json: bool) -> None:
     if as_json:
-        session.json([token.as_json() for token in tokens])
+        invocation.json([token.as_json() for token in tokens])
         return
     if not tokens:
-        session.line("there are no tokens")
+        invocation.line("there are no tokens")
         return
     rows = [["ID", "RIGHTS", "USER", "PATH", "CREATED", "EXPIRES", "NAME"]]
     for token in tokens:
@@ -180,7 +182,7 @@ def _list(tokens: list[TokenInfo], session: Session, *, as_json: bool) -> None:
             ]
         )
     for line in align(rows, "lllllll"):
-        session.line(line)
+        invocation.line(line)
 
 
 def _end(token: TokenInfo) -> str:

@@ -8,8 +8,8 @@ import re
 from typing import Final
 
 from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import matches, remote_path
-from dfslib.cli.session import Session
 
 _SECONDS: Final = re.compile(r"@(-?)([0-9]{1,12})(?:\.([0-9]{1,9}))?")
 
@@ -37,16 +37,16 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    for path in [path for word in args.paths for path in matches(session, word) or [word]]:
-        with session.reporting():
-            is_there = session.namenode.exists(path)
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    for path in [path for word in args.paths for path in matches(invocation, word) or [word]]:
+        with invocation.reporting():
+            is_there = invocation.namenode.exists(path)
             if args.no_create and not is_there:
                 continue
             if args.date is None or not is_there:
-                session.namenode.touch(path)
+                invocation.namenode.touch(path)
             if args.date is not None:
-                session.namenode.utime(path, ns=(args.date, args.date))
+                invocation.namenode.utime(path, ns=(args.date, args.date))
 
 
 COMMAND = Command(

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dfslib.cli.arguments import rate, whole_number
 from dfslib.cli.command import add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.progress_bar import progress_bar
-from dfslib.cli.session import Session
 from dfslib.cli.sizes import human
 from dfslib.client.transfers import JOBS, TransferOptions
 
@@ -43,8 +43,10 @@ class Transfer:
     """One command's transfers. `options` count them; who carries them out sets `skipped` and adds to `more`.
     `is_told`: whether there is a summary for people."""
 
-    def __init__(self, session: Session, args: argparse.Namespace, progress: Progress | None, *, is_told: bool) -> None:
-        self._session = session
+    def __init__(
+        self, invocation: Invocation, args: argparse.Namespace, progress: Progress | None, *, is_told: bool
+    ) -> None:
+        self._invocation = invocation
         self._lock = threading.Lock()
         self._started_s = time.monotonic()
         self.as_json: bool = args.json
@@ -63,7 +65,7 @@ class Transfer:
 
     def fail(self, error: OSError) -> None:
         """Report what was not done. Raises ConnectionError again."""
-        self._session.report(error)
+        self._invocation.report(error)
         with self._lock:
             self.failed += 1
 
@@ -78,28 +80,28 @@ class Transfer:
         took_s = time.monotonic() - self._started_s
         if self.as_json:
             counted = {"files": self.files, "bytes": self.bytes, "seconds": round(took_s, 3)}
-            self._session.json({**counted, "skipped": self.skipped, "failed": self.failed, **self.more})
+            self._invocation.json({**counted, "skipped": self.skipped, "failed": self.failed, **self.more})
         elif self.is_told:
             files = "1 file" if self.files == 1 else f"{self.files} files"
             told = [f"{files}, {human(self.bytes)}B in {took_s:.1f} s, {human(round(self.bytes / took_s))}B/s"]
             told += [f"{name} {count}" for name, count in self.more.items() if isinstance(count, int) and count]
             told += [f"skipped {self.skipped}"] * bool(self.skipped) + [f"failed {self.failed}"] * bool(self.failed)
-            self._session.write_error("; ".join(told))
+            self._invocation.write_error("; ".join(told))
 
 
 @contextlib.contextmanager
-def transferring(session: Session, what: str, args: argparse.Namespace) -> Iterator[Transfer]:
+def transferring(invocation: Invocation, what: str, args: argparse.Namespace) -> Iterator[Transfer]:
     """The bar while the block runs, and a summary after it: on a terminal, or where it is asked for."""
-    with progress_bar(session, what) as progress:
-        is_told = args.verbose or (sys.stderr.isatty() and not session.quiet)
-        transfer = Transfer(session, args, progress, is_told=is_told)
+    with progress_bar(invocation, what) as progress:
+        is_told = args.verbose or (sys.stderr.isatty() and not invocation.quiet)
+        transfer = Transfer(invocation, args, progress, is_told=is_told)
         yield transfer
     transfer.tell()
 
 
 @contextlib.contextmanager
-def counting(session: Session, args: argparse.Namespace) -> Iterator[Transfer]:
+def counting(invocation: Invocation, args: argparse.Namespace) -> Iterator[Transfer]:
     """As `transferring`, for what is over at once or has no size: no bar, and a summary only where it is asked for."""
-    transfer = Transfer(session, args, None, is_told=args.verbose)
+    transfer = Transfer(invocation, args, None, is_told=args.verbose)
     yield transfer
     transfer.tell()

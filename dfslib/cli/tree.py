@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.colours import Colours, add_colour, rewrite
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json
 from dfslib.cli.paths import existing, remote_path
-from dfslib.cli.session import Session
 from dfslib.cli.subtree import join
 
 if TYPE_CHECKING:
@@ -25,15 +25,15 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 class _Tree:
-    def __init__(self, session: Session, depth: int | None, colours: Colours) -> None:
-        self._session = session
+    def __init__(self, invocation: Invocation, depth: int | None, colours: Colours) -> None:
+        self._invocation = invocation
         self._colours = colours
         self._depth = depth
         self.directories = 0
         self.files = 0
 
     def print(self, top: str) -> None:
-        self._session.line(self._session.name(top))
+        self._invocation.line(self._invocation.name(top))
         stack = [self._level(top, "")]
         while stack:
             level = stack[-1]
@@ -41,9 +41,9 @@ class _Tree:
                 stack.pop()
                 continue
             path, prefix, entry, last = level.pop()
-            name = self._colours.paint(self._session.name(entry.name), entry.info, entry.name)
-            arrow = f" -> {self._session.name(entry.info.target)}" if entry.is_symlink else ""
-            self._session.line(f"{prefix}{'└── ' if last else '├── '}{name}{arrow}")
+            name = self._colours.paint(self._invocation.name(entry.name), entry.info, entry.name)
+            arrow = f" -> {self._invocation.name(entry.info.target)}" if entry.is_symlink else ""
+            self._invocation.line(f"{prefix}{'└── ' if last else '├── '}{name}{arrow}")
             self._count(entry)
             if entry.is_dir and (self._depth is None or len(stack) < self._depth):
                 stack.append(self._level(path, prefix + ("    " if last else "│   ")))
@@ -56,7 +56,7 @@ class _Tree:
 
     def json(self, top: str) -> dict[str, Any]:
         """A directory as an object whose `entries` are such objects."""
-        root: dict[str, Any] = as_json(top, self._session.namenode.stat(top))
+        root: dict[str, Any] = as_json(top, self._invocation.namenode.stat(top))
         pending = [(top, root, 0)] if root["type"] == "directory" else []
         while pending:
             path, node, depth = pending.pop()
@@ -71,8 +71,8 @@ class _Tree:
         return root
 
     def _entries(self, path: str) -> list[Entry]:
-        with self._session.reporting():
-            return self._session.namenode.ls(path)
+        with self._invocation.reporting():
+            return self._invocation.namenode.ls(path)
         return []
 
     def _count(self, entry: Entry) -> None:
@@ -82,19 +82,19 @@ class _Tree:
             self.files += 1
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    tree = _Tree(session, args.depth, Colours(args.color, session.on_terminal))
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    tree = _Tree(invocation, args.depth, Colours(args.color, invocation.on_terminal))
     found = []
-    for path in existing(session, args.paths):
-        with session.reporting():
+    for path in existing(invocation, args.paths):
+        with invocation.reporting():
             if args.json:
                 found.append(tree.json(path))
             else:
                 tree.print(path)
     if args.json:
-        session.json(found)
+        invocation.json(found)
     else:
-        session.line(
+        invocation.line(
             f"\n{_plural(tree.directories, 'directory', 'directories')}, {_plural(tree.files, 'file', 'files')}"
         )
 

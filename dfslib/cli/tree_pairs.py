@@ -9,8 +9,8 @@ import stat
 from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import nonempty
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import SCHEME, SidedPath, beside_local, missing_beside_local
-from dfslib.cli.session import Session
 
 if TYPE_CHECKING:
     from dfslib.client.trees.selection import Selection
@@ -38,15 +38,15 @@ def selection_of(args: argparse.Namespace) -> Selection:
     return Selection([Rule(*rule) for rule in args.rules])
 
 
-def two_trees(session: Session, first: str, second: str, *, may_be_new: bool) -> tuple[Side, Side]:
+def two_trees(invocation: Invocation, first: str, second: str, *, may_be_new: bool) -> tuple[Side, Side]:
     """A and B. Raises SystemExit where it is not clear which is of DFS, and OSError where A is missing, or B unless it
     `may_be_new`, where one alone is a directory, and where they are the same or one is in the other."""
     places = beside_local([first, second])
     both = all(place.is_remote for place in places)
     if both and not all(word.startswith(("/", SCHEME)) for word in (first, second)):
-        session.complain("which side is in DFS? Begin it with dfs:, as in dfs:/projects")
+        invocation.complain("which side is in DFS? Begin it with dfs:, as in dfs:/projects")
         raise SystemExit(2)
-    a, b = (_side(session, place) for place in places)
+    a, b = (_side(invocation, place) for place in places)
     found, there = a.status("", follow=True), b.status("", follow=True)
     if found is None:
         if both and os.path.lexists(places[0].path):
@@ -61,26 +61,26 @@ def two_trees(session: Session, first: str, second: str, *, may_be_new: bool) ->
     if there is None and not may_be_new:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(places[1]))
     if both:
-        _check_apart(session, places[0].path, places[1].path)
+        _check_apart(invocation, places[0].path, places[1].path)
     return a, b
 
 
-def _side(session: Session, place: SidedPath) -> Side:
+def _side(invocation: Invocation, place: SidedPath) -> Side:
     from dfslib.client.trees.sides import LocalSide, RemoteSide
 
-    return RemoteSide(session.namenode, place.path) if place.is_remote else LocalSide(place.path)
+    return RemoteSide(invocation.namenode, place.path) if place.is_remote else LocalSide(place.path)
 
 
-def _check_apart(session: Session, a: str, b: str) -> None:
+def _check_apart(invocation: Invocation, a: str, b: str) -> None:
     """By inodes: symbolic links lead to the same one by other names."""
-    lines = [_inodes(session, path) for path in (a, b)]
+    lines = [_inodes(invocation, path) for path in (a, b)]
     if lines[0][:1] == lines[1][:1] and lines[0][0] is not None:
         raise OSError(errno.EINVAL, "both are the same", a, None, b)
     if lines[0][0] in lines[1] or (lines[1][0] is not None and lines[1][0] in lines[0]):
         raise OSError(errno.EINVAL, "one is in the other", a, None, b)
 
 
-def _inodes(session: Session, path: str) -> list[int | None]:
+def _inodes(invocation: Invocation, path: str) -> list[int | None]:
     """Of the path and of all directories above it; None for what is not there."""
     from dfslib.client import remote_paths
 
@@ -88,7 +88,7 @@ def _inodes(session: Session, path: str) -> list[int | None]:
     place = remote_paths.plain(path)
     while True:
         try:
-            found.append(session.namenode.stat(place).ino)
+            found.append(invocation.namenode.stat(place).ino)
         except FileNotFoundError:
             found.append(None)
         if place == "/":

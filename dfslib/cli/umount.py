@@ -6,7 +6,7 @@ import argparse
 
 from dfslib.cli.arguments import local_path
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.errors import DfsError
 from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Flushed, mounted
@@ -17,22 +17,22 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-l", "--lazy", action="store_true", help="although it is in use, or not all is written")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     for mountpoint in args.mountpoints:
         try:
             with mounted(mountpoint.absolute()) as found:
                 if found is None:
-                    session.complain(f"{mountpoint}: not a mount of DFS")
+                    invocation.complain(f"{mountpoint}: not a mount of DFS")
                     continue
                 flushed = Flushed.ALL if args.lazy else found.flush()
             if flushed is Flushed.NOT_YET:
-                session.complain(f"{mountpoint}: not all is written yet: try again, or give that up with --lazy")
+                invocation.complain(f"{mountpoint}: not all is written yet: try again, or give that up with --lazy")
                 continue
             if flushed is Flushed.LOST:
-                session.complain(f"{mountpoint}: some changes are lost: the mount's log tells which")
+                invocation.complain(f"{mountpoint}: some changes are lost: the mount's log tells which")
             unmount(mountpoint.absolute(), lazy=args.lazy)
         except DfsError as error:
-            session.complain(str(error))
+            invocation.complain(str(error))
 
 
 COMMAND = Command(

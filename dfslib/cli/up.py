@@ -23,9 +23,9 @@ from typing import Final
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.footprint import Footprint
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.processes import Child, labels
 from dfslib.cli.root_key import shown_by_environment
-from dfslib.cli.session import Session
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
 from dfslib.config import PEERS_MAX, parse_replication
@@ -459,24 +459,26 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--public-host", metavar="HOST", type=nonempty, help="where clients reach the datanodes")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     plans = plan(args)
     if max(item.port for item in plans) > 65535:
-        session.complain(f"--port {args.port} leaves no ports for {args.datanodes} datanodes")
+        invocation.complain(f"--port {args.port} leaves no ports for {args.datanodes} datanodes")
         raise SystemExit(2)
     copies = args.replication or os.environ.get("DFS_REPLICATION", "all")
     if copies.isdigit() and int(copies) > args.datanodes:
-        session.complain(f"{copies} copies of each block need {copies} datanodes, and --datanodes is {args.datanodes}")
+        invocation.complain(
+            f"{copies} copies of each block need {copies} datanodes, and --datanodes is {args.datanodes}"
+        )
         raise SystemExit(2)
     _check_ports(args.host, plans)
     near = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(args.host, args.host)
     try:
         cluster = Cluster(plans, near, args)
     except (FileExistsError, NotADirectoryError):
-        session.complain(f"--data {args.data}: a folder is wanted, and there is a file")
+        invocation.complain(f"--data {args.data}: a folder is wanted, and there is a file")
         return
     cluster.run()
-    session.failed = session.failed or cluster.failed
+    invocation.failed = invocation.failed or cluster.failed
 
 
 COMMAND = Command(

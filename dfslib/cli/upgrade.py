@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.session import Session
 from dfslib.cli.status import FINALIZE
 from dfslib.cli.tables import align
 
@@ -34,45 +34,45 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="finalize: do not ask")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.action == "finalize":
-        status = _finalize(session, ask=not args.yes, quiet=args.json)
+        status = _finalize(invocation, ask=not args.yes, quiet=args.json)
         if status is None:
             return
     else:
-        status = session.namenode.upgrade_status()
+        status = invocation.namenode.upgrade_status()
     if args.json:
-        session.json(status.as_json())
+        invocation.json(status.as_json())
         return
     told = lines(status)
     if args.action == "finalize":
         told = [line for line in told if line != _NOTHING]  # said already, in the line before
     for line in told:
-        session.line(line)
+        invocation.line(line)
 
 
-def _finalize(session: Session, *, ask: bool, quiet: bool) -> UpgradeStatus | None:
+def _finalize(invocation: Invocation, *, ask: bool, quiet: bool) -> UpgradeStatus | None:
     """Where it stands then; None where the user was told that nothing has changed."""
     if ask and not sys.stdin.isatty():
-        session.complain("upgrade finalize asks before it begins; where nobody can be asked, give --yes")
+        invocation.complain("upgrade finalize asks before it begins; where nobody can be asked, give --yes")
         raise SystemExit(2)
-    before = session.namenode.upgrade_status()
+    before = invocation.namenode.upgrade_status()
     if before.level < before.newest_level and not before.possible:
         told = _obstacles(before)
         more = [f"and {len(told) - _TOLD_MAX} more, see dfs upgrade status"] if len(told) > _TOLD_MAX else []
-        session.complain(f"the cluster stays at level {before.level}: {'; '.join(told[:_TOLD_MAX] + more)}")
+        invocation.complain(f"the cluster stays at level {before.level}: {'; '.join(told[:_TOLD_MAX] + more)}")
         return None
     if ask and before.possible:
         for line in lines(before):
-            session.line(line)
+            invocation.line(line)
         question = f"Raise the cluster to level {before.newest_level}? There is no way back after that. [y/N] "
-        if not session.confirmed(question):
-            session.complain(f"the cluster stays at level {before.level}")
+        if not invocation.confirmed(question):
+            invocation.complain(f"the cluster stays at level {before.level}")
             return None
-    after = session.namenode.finalize_upgrade()
+    after = invocation.namenode.finalize_upgrade()
     if not quiet:
         risen = after.level > before.level
-        session.line(f"raised from level {before.level}" if risen else "there is nothing left to finalize")
+        invocation.line(f"raised from level {before.level}" if risen else "there is nothing left to finalize")
     return after
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import argparse
 
 from dfslib.cli import put
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if not args.sources and args.text is None:
         args.sources, args.destination = [args.destination], "/"
-    put.COMMAND.run(args, session)
+    put.COMMAND.run(args, invocation)
 
 
 COMMAND = put.COMMAND._replace(run=_run)

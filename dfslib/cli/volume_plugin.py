@@ -8,7 +8,7 @@ from pathlib import Path
 
 from dfslib.cli.arguments import local_path
 from dfslib.cli.command import Command
-from dfslib.cli.session import Session
+from dfslib.cli.invocation import Invocation
 from dfslib.errors import DfsError
 from dfslib.mount.volumes.serving import PluginSettings, run_plugin
 from dfslib.runtime.checkout import command_of
@@ -31,15 +31,15 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-o", dest="options", metavar="OPTION,...", action="append", default=[], help="of the mount")
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if os.geteuid() != 0:
-        session.complain("a volume plugin mounts for containers: it needs root")
+        invocation.complain("a volume plugin mounts for containers: it needs root")
         return
     configure_logging("INFO")
     try:
-        run_plugin(PluginSettings(session.url, args.socket, args.folder.absolute(), args.options, command_of("dfs")))
+        run_plugin(PluginSettings(invocation.url, args.socket, args.folder.absolute(), args.options, command_of("dfs")))
     except DfsError as error:
-        session.complain(str(error))
+        invocation.complain(str(error))
 
 
 COMMAND = Command(

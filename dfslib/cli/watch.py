@@ -9,8 +9,8 @@ import threading
 from typing import TYPE_CHECKING, Any, Final
 
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
-from dfslib.cli.session import Session
 
 if TYPE_CHECKING:
     from dfslib.client.watching import Event, Watch
@@ -28,23 +28,23 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
-    with session.namenode.watch(args.path, args.after) as watch:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    with invocation.namenode.watch(args.path, args.after) as watch:
         if args.json:
-            session.line(json.dumps({"event": "position", "position": watch.position}))
+            invocation.line(json.dumps({"event": "position", "position": watch.position}))
         found: queue.Queue[Event | Exception] = queue.Queue(_WAITING_MAX)
         threading.Thread(target=_read, args=(watch, found), daemon=True).start()
         while True:
             if found.empty():
-                session.flush()
+                invocation.flush()
             try:
                 event = found.get(timeout=_LOOK_EVERY_S)
             except queue.Empty:
-                session.pause(0)
+                invocation.pause(0)
                 continue
             if isinstance(event, Exception):
                 raise event
-            session.line(json.dumps(_as_json(event)) if args.json else _text(session, event))
+            invocation.line(json.dumps(_as_json(event)) if args.json else _text(invocation, event))
 
 
 def _read(watch: Watch, found: queue.Queue[Event | Exception]) -> None:
@@ -61,11 +61,11 @@ def _as_json(event: Event) -> dict[str, Any]:
     return {"event": fields.pop("kind"), **{name: value for name, value in fields.items() if value not in (None, "")}}
 
 
-def _text(session: Session, event: Event) -> str:
+def _text(invocation: Invocation, event: Event) -> str:
     if event.kind == "reset":
-        return f"reset      {session.name(event.path)}: look at all of it again, {event.reason}"
-    path = session.name(event.path)
-    return f"{event.kind:10} {path if event.old_path is None else f'{session.name(event.old_path)} -> {path}'}"
+        return f"reset      {invocation.name(event.path)}: look at all of it again, {event.reason}"
+    path = invocation.name(event.path)
+    return f"{event.kind:10} {path if event.old_path is None else f'{invocation.name(event.old_path)} -> {path}'}"
 
 
 COMMAND = Command(

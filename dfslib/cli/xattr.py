@@ -7,8 +7,8 @@ import os
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.session import Session
 
 _ARGUMENTS = {"list": 0, "get": 1, "set": 2, "remove": 1}
 """How many each takes behind the path."""
@@ -29,37 +29,37 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _run(args: argparse.Namespace, session: Session) -> None:
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     given = sum(word is not None for word in (args.name, args.value))
     if given != _ARGUMENTS[args.action]:
         wanted = " ".join(["PATH", "NAME", "VALUE"][: 1 + _ARGUMENTS[args.action]])
-        session.complain(f"it is: dfs xattr {args.action} {wanted}")
+        invocation.complain(f"it is: dfs xattr {args.action} {wanted}")
         raise SystemExit(2)
     name = args.name or ""
     if name and "." not in name:
         name = f"user.{name}"
-    paths = to_change(session, [args.path])
+    paths = to_change(invocation, [args.path])
     if args.action in ("list", "get") and len(paths) > 1:
         raise OSError(f"{args.path} is {len(paths)} files: xattr {args.action} shows one at a time")
     for path in paths:
-        with session.reporting():
+        with invocation.reporting():
             if args.action == "set":
-                session.namenode.setxattr(path, name, os.fsencode(args.value))
+                invocation.namenode.setxattr(path, name, os.fsencode(args.value))
             elif args.action == "remove":
-                session.namenode.removexattr(path, name)
+                invocation.namenode.removexattr(path, name)
             else:
-                _show(args, session, path, name)
+                _show(args, invocation, path, name)
 
 
-def _show(args: argparse.Namespace, session: Session, path: str, name: str) -> None:
-    names = [name] if name else session.namenode.listxattr(path)
+def _show(args: argparse.Namespace, invocation: Invocation, path: str, name: str) -> None:
+    names = [name] if name else invocation.namenode.listxattr(path)
     if args.json:
-        session.json({name: os.fsdecode(session.namenode.getxattr(path, name)) for name in names})
+        invocation.json({name: os.fsdecode(invocation.namenode.getxattr(path, name)) for name in names})
     elif name:
-        session.write(session.namenode.getxattr(path, name) + (b"\n" if session.on_terminal else b""))
+        invocation.write(invocation.namenode.getxattr(path, name) + (b"\n" if invocation.on_terminal else b""))
     else:
         for found in names:
-            session.line(session.name(found))
+            invocation.line(invocation.name(found))
 
 
 COMMAND = Command(

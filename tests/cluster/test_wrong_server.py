@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.main import main
-from dfslib.cli.session import Session
 from dfslib.wire import routes
 from http_client import HttpDataNode, HttpNameNode
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports
@@ -138,5 +138,5 @@ def test_every_answer_says_who_gives_it(make_cluster: MakeCluster) -> None:
 def test_a_command_waits_where_it_is_told_to() -> None:
     url = f"http://127.0.0.1:{free_ports(1)[0]}/"
     with pytest.raises(ConnectionError, match="refused"):
-        _ = Session(url).namenode
-    assert Session(url, wait=True).namenode.url == url
+        _ = Invocation(url).namenode
+    assert Invocation(url, wait=True).namenode.url == url

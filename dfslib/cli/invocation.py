@@ -42,7 +42,7 @@ def describe(error: OSError | ValueError) -> str:
     return f"{shown}: {error.strerror}" if shown else error.strerror
 
 
-class Session:
+class Invocation:
     """One run of a command. `failed` is set by every error that was reported."""
 
     def __init__(
