@@ -134,7 +134,7 @@ class ClusterStatus:
             detail=self._keeper.detail or guard.detail,
             copied_until=_seconds(cluster.copied_until_ns),
             restored_until=_seconds(cluster.restored_until_ns),
-            held=self._keeper.hold.held,
+            held=self._keeper.safe_mode.held,
             checked=_seconds(guard.marker.checked_ns or None),
             checking=guard.is_checking,
             damage=f"{aside.reason}; it was set aside in {aside.folder}" if aside is not None else "",

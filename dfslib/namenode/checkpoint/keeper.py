@@ -27,11 +27,11 @@ from dfslib.namenode.checkpoint.ending import Ending
 from dfslib.namenode.checkpoint.fetching import survey
 from dfslib.namenode.checkpoint.format import Header, name_of
 from dfslib.namenode.checkpoint.gate import Gate
-from dfslib.namenode.checkpoint.hold import Hold
 from dfslib.namenode.checkpoint.opening import HOW_TO_BEGIN, Joiner, NewCluster, Opening, Restore, Survey, Wait
 from dfslib.namenode.checkpoint.quorum import Outdated, Undecided, Verdict
 from dfslib.namenode.checkpoint.recovery import recover
 from dfslib.namenode.checkpoint.restoring import begin_epoch, clear, mark, set_aside, unfinished
+from dfslib.namenode.checkpoint.safe_mode import SafeMode
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace import records
@@ -77,7 +77,7 @@ class Keeper:
         begins a cluster at once. `is_newest`: that is known of the metadata without any datanode. `on_open` is called
         when the metadata is there, before anything is served, and when another epoch begins with it."""
         self.cluster = Cluster()
-        self.hold = Hold(engine, clock.monotonic_s)
+        self.safe_mode = SafeMode(engine, clock.monotonic_s)
         self.ending = Ending(engine, gate, self.cluster, folder)
         self._is_newest = is_newest
         self._on_open = on_open
@@ -407,7 +407,7 @@ class Keeper:
         assert record is not None
         restored = self._engine.read(records.get_restored)
         self.cluster.opened(record.cluster_id, record.epoch, record.level, restored.until_ns if restored else None)
-        self.hold.load()
+        self.safe_mode.load()
         self._admission.opened()
 
 

@@ -161,7 +161,7 @@ class ClusterRoutes:
     async def release(self, request: web.Request) -> web.Response:
         """Delete again what no file uses, before the time after a restore is over."""
         Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RELEASE))
-        await self._keeper.hold.release()
+        await self._keeper.safe_mode.release()
         return answer_json(self._status.cluster())
 
     def _named(self, params: Params, *, also_away: bool = False) -> NodeId:

@@ -78,7 +78,7 @@ class Reporting:
             lambda txn: reconcile(txn, node.id, page, self._in_flight, is_indexed=is_indexed)
         )
         self._registry.joined(node.id, node.incarnation)  # still
-        if self._keeper.hold.held:
+        if self._keeper.safe_mode.held:
             self._finder.found(unknown, node.id)
             unknown = []
         self._registry.report(node, self._monotonic(), first=message.after == 0, last=message.last)

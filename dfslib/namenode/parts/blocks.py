@@ -64,7 +64,7 @@ class Blocks:
             self.orders,
             lambda txn, block: wanted_copies(txn, block, default),
             monotonic_s,
-            lambda: keeper.hold.held,
+            lambda: keeper.safe_mode.held,
             lambda: self.survey.is_kept,
             lambda finding: surplus.take(finding),
         )

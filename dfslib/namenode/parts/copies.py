@@ -7,11 +7,11 @@ from typing import Final
 
 from dfslib.namenode.backup.files import FOLDER as BACKUPS
 from dfslib.namenode.backup.files import BackupFiles
-from dfslib.namenode.checkpoint.hold import COUNT_EVERY_S
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.checkpoint.recent import Recent
+from dfslib.namenode.checkpoint.safe_mode import COUNT_EVERY_S
 from dfslib.namenode.checkpoint.second_log import SecondLog
 from dfslib.namenode.checkpoint.shipper import Shipper
 from dfslib.namenode.events.feed import FOLDER as EVENTS
@@ -83,6 +83,6 @@ class Copies:
         )
         self.chores: Final = (
             Chore(self.feed.run_once, _EVENTS_EVERY_S, "events"),
-            Chore(self.keeper.hold.run_once, COUNT_EVERY_S, "hold"),
+            Chore(self.keeper.safe_mode.run_once, COUNT_EVERY_S, "hold"),
             Chore(self.shipper.run_once, settings["DFS_CHECKPOINT_EVERY"], "checkpoint"),
         )

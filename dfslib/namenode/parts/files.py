@@ -68,7 +68,7 @@ class Files:
             Clocks(wall_ns, monotonic_s, given.stamps),
             settings["DFS_GARBAGE_DELAY"],
             readers,
-            lambda: copies.keeper.hold.held,
+            lambda: copies.keeper.safe_mode.held,
         )
         service = self.service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves)
         exported = ExportedFiles(engine, peers.session, peers.lines.session, peers.exporters, trust, monotonic_s)

@@ -282,7 +282,7 @@ def test_who_has_parted_is_refused_once_it_is_open_until_a_person_says_so(tmp_pa
         await namenode.keeper.open_by_force()
         assert namenode.epoch == EPOCH + 1
         assert namenode.engine.read(records.last_inode) == inode + 1_000_000
-        assert namenode.keeper.hold.held
+        assert namenode.keeper.safe_mode.held
         assert (namenode.state, namenode.keeper.detail) == (State.OPEN, "")
         assert namenode.keeper.agrees(position)
         await namenode.join(1, position)
@@ -430,7 +430,7 @@ def test_opened_by_force_while_it_waits(tmp_path: Path) -> None:
         assert (namenode.state, namenode.epoch) == (State.OPEN, EPOCH + 1)
         restored = namenode.engine.read(records.get_restored)
         assert restored is not None
-        assert (restored.until_ns, namenode.keeper.hold.held) == (until_ns, True)
+        assert (restored.until_ns, namenode.keeper.safe_mode.held) == (until_ns, True)
         assert namenode.keeper.agrees(str(Position(EPOCH, 9999, b"others..", bytes(16))))
         await namenode.join(1, str(Position(EPOCH, 9999, b"others..", bytes(16))))
 

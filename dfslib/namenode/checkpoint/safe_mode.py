@@ -22,7 +22,7 @@ COUNT_EVERY_S: Final = 60.0
 """At most so much longer than said it is held over a restart."""
 
 
-class Hold:
+class SafeMode:
     def __init__(self, engine: MetadataEngine, monotonic: Callable[[], float]) -> None:
         self._engine = engine
         self._monotonic = monotonic
