@@ -44,7 +44,7 @@ class CommitQueue:
         self._thread.start()
 
     async def store(self, new: NewBlock, data: bytes) -> Stored:
-        """Store a small block durably. Raises as `BlockWriter` does. A caller that is cancelled has its
+        """Store a small block durably. Raises as `IncomingBlock` does. A caller that is cancelled has its
         intent cancelled: then the block does not appear."""
         if self._closed:
             raise Unavailable("the datanode is stopping")

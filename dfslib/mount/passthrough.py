@@ -84,8 +84,8 @@ class Passthrough:
     loop."""
 
     def __init__(
-        self, session: SessionClient, files: OpenFiles, kernel: KernelCache, parts: Parts, local: LocalBlocks, tasks: Tasks,
-        monotonic: Callable[[], float], unchanging: bool,
+        self, session: SessionClient, files: OpenFiles, kernel: KernelCache, parts: Parts, local: LocalBlocks,
+        tasks: Tasks, monotonic: Callable[[], float], unchanging: bool,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files

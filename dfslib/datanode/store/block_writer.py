@@ -194,8 +194,8 @@ class IncomingBlock:
 
 
 def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> list[Stored | DfsError]:
-    """Store small blocks together, each as `IncomingBlock` does; one that fails fails alone, but for a disk that fails to
-    sync: that fails all of them.
+    """Store small blocks together, each as `IncomingBlock` does; one that fails fails alone, but for a disk that fails
+    to sync: that fails all of them.
 
     The disk is told of all files before the first is waited for, and each directory is synced once: in
     batches of 16 a file costs a quarter of the CPU time and half of the waiting that it costs alone.

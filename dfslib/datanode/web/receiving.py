@@ -37,7 +37,7 @@ class Writer(Protocol[T_co]):
 async def receive_block(services: Services, new: NewBlock, pieces: AsyncIterator[bytes], length: int | None) -> Stored:
     """Store what arrives as a block; `length` where it was announced. Nothing is stored where this raises.
 
-    Raises FileTooLarge past BLOCK_SIZE, what BlockWriter raises, and what `pieces` raises.
+    Raises FileTooLarge past BLOCK_SIZE, what IncomingBlock raises, and what `pieces` raises.
     """
     check_length(length)
     with services.store.writing(new.block) as intent:

@@ -41,7 +41,7 @@ def test_where_there_are_none(run: Run, cluster: FakeCluster, monkeypatch: pytes
     cluster.mkdir("/d")
     assert run("ls").out == "d\n"
     assert "\033[01;34md" in run("tree", "--color=always").out
-    monkeypatch.setattr("dfslib.cli.invocation.Session.on_terminal", True)
+    monkeypatch.setattr("dfslib.cli.invocation.Invocation.on_terminal", True)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.delenv("NO_COLOR", raising=False)
     assert run("ls").out == "\033[01;34md\033[0m\n"

@@ -240,5 +240,5 @@ def test_an_interruption_is_130_and_one_line(run: Run, cluster: FakeCluster, mon
 def test_names_on_a_terminal_are_quoted(run: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.put("/a b", b"")
     cluster.put("/x\n", b"")
-    monkeypatch.setattr("dfslib.cli.invocation.Session.on_terminal", True)
+    monkeypatch.setattr("dfslib.cli.invocation.Invocation.on_terminal", True)
     assert run("ls", "-1").out == "'a b'\n'x'$'\\n'\n"

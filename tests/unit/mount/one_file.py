@@ -67,7 +67,7 @@ class OneFile:
         if fault is not None:
             raise fault
 
-    # As mount.session.Session.
+    # As mount.session.SessionClient.
 
     def at_once(self, operation: Any) -> None:
         """It completes nothing itself."""
