@@ -53,8 +53,8 @@ test-all: ## lint and all tests, whatever has passed before
 soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost
 	$(MODULE) tests.faults.soak --minutes $(MINUTES)
 
-simulate: $(DEV) ## the whole cluster in one process with simulated time, network and faults: SEEDS=1000, or SEED=17; PLANT=NAME: with a fault to find
-	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(if $(PLANT),--plant $(PLANT))
+simulate: $(DEV) ## the whole cluster in one process with simulated time, network and faults: SEEDS=1000, or SEED=17; TRIAL=group or orders; PLANT=NAME: with a fault to find
+	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(if $(TRIAL),--trial $(TRIAL)) $(if $(PLANT),--plant $(PLANT))
 
 lint: $(DEV) ## ruff, and mypy --strict over the tests and bench as well
 	$(BIN)/ruff check .

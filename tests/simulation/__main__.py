@@ -19,7 +19,7 @@ from dfslib.runtime.checkout import command_of  # noqa: E402 - clocks come first
 from tests.simulation.plants import PLANTS  # noqa: E402
 from tests.simulation.scenario import serve  # noqa: E402
 from tests.simulation.simulation import Simulation, simulate  # noqa: E402
-from tests.simulation.trial import Trial  # noqa: E402
+from tests.simulation.trial import TRIALS  # noqa: E402
 
 _SEEDS: Final = 1 << 32
 _LAST_LINES: Final = 40
@@ -35,6 +35,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="only this one, with all that happens in it")
     parser.add_argument("--seconds", type=float, default=1e9, help="begin no other seed after this time")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="so many side by side")
+    parser.add_argument("--trial", choices=list(TRIALS), default="any", help="of which kind (trial.py)")
     parser.add_argument("--plant", choices=sorted(PLANTS), help="a fault to be found: succeeds where one seed finds it")
     parser.add_argument("--scenarios", action="store_true", help="for scenario.py")
     chosen = parser.parse_args()
@@ -42,16 +43,18 @@ def main() -> int:
         serve()
         return 0
     if chosen.seed is not None:
-        return _run(chosen.seed, chosen.plant, sys.stdout)
+        return _run(chosen.seed, chosen.trial, chosen.plant, sys.stdout)
     first = random.randrange(_SEEDS) if chosen.first is None else chosen.first
-    return _Runs(range(first, first + chosen.seeds), chosen.plant, time.monotonic() + chosen.seconds).run(chosen.jobs)
+    seeds = range(first, first + chosen.seeds)
+    return _Runs(seeds, chosen.trial, chosen.plant, time.monotonic() + chosen.seconds).run(chosen.jobs)
 
 
 class _Runs:
     """Each seed in a process of its own, which begins as this one is now."""
 
-    def __init__(self, seeds: range, plant: str | None, end_s: float) -> None:
+    def __init__(self, seeds: range, trial: str, plant: str | None, end_s: float) -> None:
         self._seeds = iter(seeds)
+        self._trial = trial
         self._plant = plant
         self._began_s = time.monotonic()
         self._end_s = end_s
@@ -90,7 +93,7 @@ class _Runs:
             self._running[process] = seed
             return
         with (self._traces / str(seed)).open("w") as trace:
-            _run(seed, self._plant, trace)
+            _run(seed, self._trial, self._plant, trace)
 
     def _ended(self, seed: int, status: int) -> None:
         self._done += 1
@@ -104,14 +107,14 @@ class _Runs:
         print("\n".join(trace.read_text().splitlines()[-_LAST_LINES:]))
         plant = f" --plant {self._plant}" if self._plant else ""
         print(f"SEED {seed} FAILED after {self._done} seeds; all of its trace: {trace}; again:")
-        print(f"    {' '.join(command_of('tests.simulation'))} --seed {seed}{plant}", flush=True)
+        print(f"    {' '.join(command_of('tests.simulation'))} --trial {self._trial} --seed {seed}{plant}", flush=True)
 
 
-def _run(seed: int, plant: str | None, trace: TextIO) -> NoReturn:
+def _run(seed: int, trial: str, plant: str | None, trace: TextIO) -> NoReturn:
     async def work(simulation: Simulation) -> None:
         if plant is not None:
             PLANTS[plant]()
-        await Trial(simulation).run()
+        await TRIALS[trial](simulation)
 
     simulate(seed, trace, work)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
@@ -14,6 +14,7 @@ from tests.simulation.faults import Faults
 from tests.simulation.operators import Operator
 from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
+from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
 from tests.simulation.workload import Workload
 
@@ -35,7 +36,9 @@ _SETTINGS: Final = {
 
 
 class Trial:
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: Simulation, namenodes: Sequence[int]) -> None:
+        """`namenodes`: how many there may be."""
+        self._namenodes = namenodes
         self._simulation = simulation
 
     async def run(self) -> None:
@@ -44,7 +47,7 @@ class Trial:
         replication = chance.choice(("all", "2"))
         settings = {**_SETTINGS, "DFS_REPLICATION": replication}
         mounts = self._simulation.chance("mounts").choices((True, False), k=2)
-        cluster = Cluster(world, chance.choice((1, 1, 3)), chance.choice((3, 4)), mounts, settings)
+        cluster = Cluster(world, chance.choice(self._namenodes), chance.choice((3, 4)), mounts, settings)
         for server in cluster.servers:
             server.start()
         clients = [HttpFiles(world, number) for number in range(2)]
@@ -109,6 +112,21 @@ class Trial:
         for files in (operator, MountFiles(world, fresh)):
             await workload.read_all(files)
         fresh.process.end()
+
+
+async def _orders_alone(simulation: Simulation) -> None:
+    scene = await Scene.begin(simulation.world, 1, 1, _SETTINGS)
+    await Orders(simulation.world, scene.cluster, simulation.chance("orders")).run(_TURNS)
+    if not await scene.is_healthy():
+        raise Broken(f"{await scene.check()}")
+
+
+TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
+    "any": lambda simulation: Trial(simulation, (1, 1, 3)).run(),
+    "group": lambda simulation: Trial(simulation, (3,)).run(),
+    "orders": _orders_alone,
+}
+"""What a seed may be spent on: all of a trial, that with a group of namenodes, or its turns of three mounts alone."""
 
 
 async def _until(condition: Callable[[], Any], what: str, deadline_s: float) -> None:
