@@ -12,7 +12,9 @@ import tarfile
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import urljoin, urlsplit
@@ -27,13 +29,13 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.model import ROOT
 from dfslib.security import passes
 from dfslib.wire import routes, session
-from dfslib.wire.exporters import LINES_MAX, ExporterRequest
+from dfslib.wire.exporters import LINES_MAX, ExporterAnswer, ExporterRequest
 from tests.children import child, peak_rss
 from tests.cluster import real_cluster
 from tests.cluster.admin_token import administering
 from tests.cluster.exporter import Exporter
 from tests.cluster.group import Group
-from tests.cluster.plain_http import address_of, call
+from tests.cluster.plain_http import Answer, address_of, call
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.cluster.stranger import Stranger
 from tests.cluster.test_sessions import Client
@@ -143,37 +145,72 @@ def test_nothing_is_passed_on_without_a_pass_for_it(cluster: Cluster, exporter: 
         assert call(cluster.url, "GET", routes.with_pass(routes.CLUSTER_EXPORT_LINE, ticket)).error == "EUNPROVEN"
 
 
-class Hostile(BaseHTTPRequestHandler):
-    """Answers with a page, which has all that it was told."""
+class Hostile:
+    """An exporter of somebody who makes his own passes. It answers with a page, which has all that it was told."""
 
-    def do_GET(self) -> None:
-        body = str(self.headers).encode()
-        self.send_response(200)
-        for name, value in {"Content-Type": "text/html", "Set-Cookie": "a=b", "Content-Length": len(body)}.items():
-            self.send_header(name, str(value))
-        self.end_headers()
-        self.wfile.write(body)
+    def __init__(self, cluster: Cluster, digit: str, url: str = "") -> None:
+        """`url`: where it says that it is; without one it is relayed."""
+        self._cluster = cluster
+        self._evil = Stranger(cluster.url, digit * 24 + "e0e0e0e0")
+        self._evil.enrol()
+        self._offer = ExporterRequest(
+            self._evil.node, "", 1, 1, url, "", [f"/{digit}"], relay="never" if url else "always"
+        )
+        (self._ino,) = self._offered().inodes
+
+    def _offered(self) -> ExporterAnswer:
+        answer = self._evil.ask("POST", routes.CLUSTER_EXPORT, msgspec.json.encode(self._offer))
+        return msgspec.json.decode(answer.body, type=ExporterAnswer)
+
+    def path(self, name: bytes) -> str:
+        """At the namenode."""
+        shown = passes.make_pass(self._evil.key, passes.of_exported(self._ino, name), time.time())
+        return routes.with_pass(f"{routes.EXPORTS}/{self._ino}/{name.decode()}", shown)
+
+    def get(self, name: bytes, **headers: str) -> Answer:
+        """What a client is answered."""
+        self._offered()
+        with ThreadPoolExecutor(1) as pool:
+            asking = pool.submit(partial(call, self._cluster.url, "GET", self.path(name), None, **headers))
+            while not asking.done():
+                for ticket in self._offered().tickets:
+                    asyncio.run(self._serve(ticket))
+                    return asking.result()
+            return asking.result()
+
+    async def _serve(self, ticket: str) -> None:
+        address = routes.with_pass(routes.CLUSTER_EXPORT_LINE, ticket)
+        async with aiohttp.ClientSession(self._cluster.url) as http, http.ws_connect(address) as line:
+            told = await line.receive_bytes()
+            head = b"Content-Type: text/html\r\nSet-Cookie: a=b; Domain=invalid; Path=/\r\nConnection: close"
+            await line.send_bytes(b"HTTP/1.1 200 OK\r\n%b\r\nContent-Length: %d\r\n\r\n%b" % (head, len(told), told))
 
 
 def test_an_exporter_learns_no_token_and_has_no_page_at_the_namenode(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(0)
-    evil = Stranger(cluster.url, "f" * 24 + "e0e0e0e0")
-    evil.enrol()
-    with HTTPServer(("127.0.0.1", 0), Hostile) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        offer = ExporterRequest(evil.node, "", 1, 1, f"http://127.0.0.1:{server.server_port}", "", ["/x"])
-        (ino,) = evil.ask("POST", routes.CLUSTER_EXPORT, msgspec.json.encode(offer)).json()["inodes"]
-        answers = []
-        for name in (b"x.txt", b"x.html"):
-            shown = passes.make_pass(evil.key, passes.of_exported(ino, name), time.time())
-            path = routes.with_pass(routes.exported(ino, name), shown)
-            answers.append(call(cluster.url, "GET", path, Cookie="dfs_token=secret", Authorization="Bearer secret"))
-        server.shutdown()
-    text, page = answers
+    evil = Hostile(make_cluster(0), "f")
+    text, page = (
+        evil.get(name, Cookie="dfs_token=secret", Authorization="Bearer secret") for name in (b"x.txt", b"x.html")
+    )
     assert text.status == 200
     assert (b"secret" in text.body, b"Signature" in text.body, "set-cookie" in text.headers) == (False, False, False)
     assert text.headers["content-type"].startswith("text/plain")
     assert page.headers["content-security-policy"] == "sandbox"
+
+
+def test_nobody_reads_other_servers_through_the_namenode(make_cluster: MakeCluster) -> None:
+    """An exporter names any address that it likes."""
+
+    class Inner(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\nsecret")
+
+    cluster = make_cluster(0)
+    with HTTPServer(("127.0.0.1", 0), Inner) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        evil = Hostile(cluster, "f", f"http://127.0.0.1:{server.server_port}")
+        answer = call(cluster.url, "GET", evil.path(b"../../admin"))
+        server.shutdown()
+    assert (answer.status, b"secret" in answer.body) == (403, False)
 
 
 def test_two_behind_nat_may_name_the_same_address(cluster: Cluster, dfs: HttpNameNode) -> None:

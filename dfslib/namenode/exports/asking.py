@@ -45,10 +45,12 @@ class Elsewhere(NamedTuple):
 
 
 class Way(NamedTuple):
-    """How the namenode asks an exporter."""
+    """How the namenode asks an exporter. `is_line`: the exporter makes the connections; else `url` is any address that
+    it has named."""
 
     session: PeerSession
     url: str
+    is_line: bool
 
 
 class ExportedFiles:
@@ -151,7 +153,7 @@ class ExportedFiles:
     def way(self, place: Elsewhere) -> Way:
         """Raises ExporterAway."""
         exporter = self._require(place)
-        return Way(self._lines if exporter.relayed else self._session, exporter.url)
+        return Way(self._lines if exporter.relayed else self._session, exporter.url, bool(exporter.relayed))
 
     def _require(self, place: Elsewhere) -> Exporter:
         return self._exporters.require(place.exporter, self._monotonic())

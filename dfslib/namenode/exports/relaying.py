@@ -2,6 +2,7 @@
 
 The answer comes from the namenode's own origin, where browsers have their tokens, and an exporter may be anybody's
 machine. So it hears no credentials of a client, and the namenode itself says what a browser may do with a file.
+It can make passes for itself and name any address, so nothing is passed on but over its own lines.
 """
 
 from __future__ import annotations
@@ -98,13 +99,17 @@ class RelayRoutes:
 
     def _admit(self, request: web.Request, *whats: passes.What) -> tuple[Way, dict[str, str]]:
         """The way to the exporter, and the client's pass as a header: with that the namenode signs nothing in its own
-        name (Trust.headers). Raises AccessDenied unless the pass is for one of `whats`; ExporterAway."""
+        name (Trust.headers). Raises AccessDenied unless the pass is for one of `whats` and the exporter is relayed;
+        ExporterAway."""
         ino, shown = request.match_info["ino"], request.query.get(routes.PASS, "")
         is_number = ino.isascii() and ino.isdigit() and len(ino) < len(str(FIRST_INODE))
         place = self._exported.place(InodeId(int(ino))) if is_number else None
         if place is None or not any(self._trust.has_given(place.exporter, what, shown) for what in whats):
             raise AccessDenied("this needs a pass for it, which expires: ask for the file by its path")
-        return self._exported.way(place), {routes.HEADER_PASS: shown}
+        way = self._exported.way(place)
+        if not way.is_line:
+            raise AccessDenied("the machine that has these files is not relayed: ask for the file by its path")
+        return way, {routes.HEADER_PASS: shown}
 
 
 def _there(way: Way, request: web.Request) -> URL:
