@@ -54,6 +54,7 @@ def open_peer_session(
         read_bufsize=_READ_BUFFER_BYTES,
         auto_decompress=False,
         max_field_size=routes.MAX_HEADER_BYTES,
+        cookie_jar=aiohttp.DummyCookieJar(),  # else one peer has headers sent to others, and fills our memory
         middlewares=(shown,),
     )
 

@@ -213,6 +213,14 @@ def test_nobody_reads_other_servers_through_the_namenode(make_cluster: MakeClust
     assert (answer.status, b"secret" in answer.body) == (403, False)
 
 
+def test_an_exporter_adds_nothing_to_what_another_one_is_asked(make_cluster: MakeCluster) -> None:
+    """Cookies would fill the namenode's memory, and make its requests to all others too long."""
+    cluster = make_cluster(0)
+    assert Hostile(cluster, "f").get(b"x").status == 200
+    told = Hostile(cluster, "d").get(b"x")
+    assert (told.status, b"Cookie" in told.body) == (200, False)
+
+
 def test_two_behind_nat_may_name_the_same_address(cluster: Cluster, dfs: HttpNameNode) -> None:
     """And a third one has it where the namenode is."""
     near = Exporter(cluster, "/near", "near")
