@@ -26,7 +26,8 @@ _CLOSE_S: Final = 10.0
 
 
 async def carry_frames(one: WebSocket, other: WebSocket) -> None:
-    """Both ways, until one of them ends. Pings go from end to end where neither has `autoping`."""
+    """Both ways, until one of them ends, or takes nothing for two minutes. Pings go from end to end where neither has
+    `autoping`."""
     await _until_one_ends(_frames(one, other), _frames(other, one))
 
 
@@ -56,16 +57,17 @@ async def _until_one_ends(*ways: Coroutine[Any, Any, None]) -> None:
 
 
 async def _frames(source: WebSocket, target: WebSocket) -> None:
-    with suppress(ConnectionError, aiohttp.ClientError):
+    with suppress(ConnectionError, aiohttp.ClientError, TimeoutError):
         async for message in source:
-            if message.type is WSMsgType.BINARY:
-                await target.send_bytes(message.data)
-            elif message.type is WSMsgType.TEXT:
-                await target.send_str(message.data)
-            elif message.type is WSMsgType.PING:
-                await target.ping(message.data)
-            elif message.type is WSMsgType.PONG:
-                await target.pong(message.data)
+            async with asyncio.timeout(_STALL_S):  # nobody notices meanwhile that the source has ended
+                if message.type is WSMsgType.BINARY:
+                    await target.send_bytes(message.data)
+                elif message.type is WSMsgType.TEXT:
+                    await target.send_str(message.data)
+                elif message.type is WSMsgType.PING:
+                    await target.ping(message.data)
+                elif message.type is WSMsgType.PONG:
+                    await target.pong(message.data)
 
 
 async def _send(near: socket.socket, far: WebSocket) -> None:
