@@ -13,7 +13,7 @@ import pytest
 
 from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import call
-from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
+from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 
 DFS = [sys.executable, str(ROOT / "dfs.py")]
@@ -187,6 +187,21 @@ def test_a_move_over_the_border_keeps_times_and_attributes(cluster: Cluster, sha
     found = back.stat().st_mode & 0o777, back.stat().st_mtime_ns, os.getxattr(back, "user.colour")
     assert found == (0o640, 1_700_000_000_123_456_789, b"blue")
     assert "No such file" in run(cluster, "mv", "/rw/none", "/none").stderr
+
+
+@pytest.mark.parametrize("command", ["/outer/sub/file /inner", "ROOT/sub/file dfs:/inner", "dfs:/outer/sub ROOT"])
+def test_a_file_is_not_moved_onto_itself(make_cluster: MakeCluster, command: str) -> None:
+    """Its only copy would be removed: two exports may have one file, and so has the exporter's own disk."""
+    cluster = make_cluster(0)
+    exporter = Exporter(cluster, "/outer:rw\n/inner:rw")
+    (inner := exporter.root / "sub").mkdir()
+    (inner / "file").write_text("the only one")
+    exporter.env["DFS_EXPORT_ROOT"] = f"{exporter.root}\n{inner}"
+    exporter.start()
+    done = run(cluster, "mv", *command.replace("ROOT", str(exporter.root)).split())
+    exporter.stop()
+    assert (inner / "file").read_text() == "the only one"
+    assert (done.returncode, "the same file" in done.stderr) == (1, True), done
 
 
 @pytest.mark.parametrize("word", ["nowhere=/x", "/tmp=x", "host"])

@@ -62,12 +62,14 @@ class Options:
 @dataclass
 class Outcome:
     """`differences` in the order of a walk, directories before what is in them. `equal` are A's files without one.
-    `directories`: those of A, with their attributes; `holding`: those with something in them that was not selected."""
+    `directories`: those of A, with their attributes; `holding`: those with something in them that was not selected.
+    `shared`: files that are one and the same on both sides, which exports and mounts make possible."""
 
     differences: list[Difference] = field(default_factory=list)
     equal: dict[str, Status] = field(default_factory=dict)
     directories: dict[str, Status] = field(default_factory=dict)
     holding: set[str] = field(default_factory=set)
+    shared: list[str] = field(default_factory=list)
 
 
 def compare(a: Side, b: Side, options: Options) -> Outcome:
@@ -136,6 +138,8 @@ class _Comparison:
         if kind is None or (kind is Kind.ATTRIBUTES and not path):  # the tops are two places, which people chose
             if a is not None and not _is_directory(a):
                 self._outcome.equal[path] = a
+                if b is not None and _is_one_file(a, b):
+                    self._outcome.shared.append(path)
             return
         for folder in above(path):
             if made := self._passing.pop(folder, None):
@@ -179,6 +183,11 @@ def _is_directory(status: Status | None) -> bool:
 
 def _attributes(status: Status) -> tuple[int, int]:
     return status.st_mode & MODE_BITS, status.st_mtime_ns
+
+
+def _is_one_file(a: Status, b: Status) -> bool:
+    """Its inode has another number by each way to it. But nobody can give a copy the ctime of its source."""
+    return (a.st_ctime_ns, a.st_mtime_ns) == (b.st_ctime_ns, b.st_mtime_ns)
 
 
 def _same_version(a: Status, b: Status) -> bool:

@@ -18,13 +18,15 @@ from dfslib.client.trees.syncing import Syncer, plan
 
 def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
     """Remove A, all of which B has by now: read again on both sides, compared, and on the disks. Where anything
-    differs nothing is removed; what came into A or changed since stays. Of `options` these count: `jobs`,
-    `rate_bytes_s`, `on_error`."""
+    differs, or is no copy but the file itself, nothing is removed; what came into A or changed since stays. Of
+    `options` these count: `jobs`, `rate_bytes_s`, `on_error`."""
     failures: list[OSError] = []
     outcome = compare(a, b, _reading(options, failures.append))
     for difference in outcome.differences:
         if difference.kind not in (Kind.ONLY_B, Kind.ATTRIBUTES):
             failures.append(OSError(0, "not removed, its copy is another one", a.place(difference.path)))
+    for path in outcome.shared:
+        failures.append(OSError(0, f"not removed, {b.place(path)} is the same file", a.place(path)))
     found = [*outcome.equal.items(), *((step.path, step.a) for step in outcome.differences)]
     files = {path: status for path, status in found if status is not None and path not in outcome.directories}
     if not failures:
