@@ -36,12 +36,16 @@ class KernelBackings:
         self._device = device
 
     def add(self, descriptor: int) -> int:
+        if self._device < 0:
+            raise OSError(errno.ENODEV, "the mount has ended")
         asked = bytearray(fuse.BACKING_MAP.pack(descriptor, 0, 0))
         number: int = fcntl.ioctl(self._device, fuse.BACKING_OPEN, asked)  # for bytes it would give these
         return number
 
     def remove(self, number: int) -> None:
-        with contextlib.suppress(OSError):  # they all go with the mount
+        if self._device < 0:  # they all have gone with the mount
+            return
+        with contextlib.suppress(OSError):  # it may be taken off this moment
             fcntl.ioctl(self._device, fuse.BACKING_CLOSE, struct.pack("=I", number))
 
     def close(self) -> None:

@@ -247,3 +247,10 @@ def test_who_has_it_open_keeps_writers_of_his_mount_out(cluster: Cluster, mount:
     )
     assert requests.get(f"{cluster.url}fs/freed", timeout=DEADLINE_S).content == data
     run("echo changed > freed; grep changed freed", mount.path)
+
+
+def test_a_mount_ends_well_while_the_kernel_has_a_copy(cluster: Cluster, make_mount: MakeMount) -> None:
+    ending = make_mount(cluster.url, "-o", "ro,passthrough")
+    put(cluster, "at-the-end", 20)
+    open_until_copied(ending, "at-the-end")
+    assert ending.stop() == 0, ending.log.read_text()
