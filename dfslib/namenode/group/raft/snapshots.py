@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import logging
+import shutil
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -51,9 +53,9 @@ class Snapshots:
 
     def clear(self) -> None:
         """Delete what was left. Raises OSError."""
-        self._folder.mkdir(exist_ok=True)
-        for path in self._folder.iterdir():
-            path.unlink()
+        with contextlib.suppress(FileNotFoundError):
+            shutil.rmtree(self._folder)
+        self._folder.mkdir()
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get(routes.GROUP_SNAPSHOT, self._serve)]
@@ -62,9 +64,10 @@ class Snapshots:
         response, sealed = await accept(request, self._identity, "snapshot")
         if sealed is None:
             return response
-        path = self._folder / f"sent-{next(self._names)}"
+        folder = self._folder / f"sent-{next(self._names)}"
+        """Its own: the making of a snapshot that is broken off leaves more than the file."""
         self.under_way += 1
-        sending = asyncio.create_task(self._make_and_send(sealed, path), name="snapshot")
+        sending = asyncio.create_task(self._make_and_send(sealed, folder / "store"), name="snapshot")
         has_gone = asyncio.ensure_future(sealed.receive())
         """The other one says nothing, and ends the connection once it has taken all."""
         try:
@@ -81,12 +84,13 @@ class Snapshots:
             for task in (sending, has_gone):
                 task.cancel()
             await asyncio.gather(sending, has_gone, return_exceptions=True)
-            path.unlink(missing_ok=True)
+            await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
             await sealed.close()
         return response
 
     async def _make_and_send(self, sealed: Sealed, path: Path) -> None:
         async with self._turn:
+            path.parent.mkdir()
             base = await self._make(path)
             with await asyncio.to_thread(path.open, "rb") as file:
                 await self._send(sealed, base, file)

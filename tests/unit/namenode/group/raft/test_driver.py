@@ -216,6 +216,12 @@ async def test_who_was_away_for_long_takes_a_snapshot(tmp_path: Path) -> None:
             await until(lambda: away.texts == [*texts, "more"])
 
 
+def leave_half_a_snapshot(path: Path) -> None:
+    """As the process of `copy_store` does that is killed."""
+    (aside := path.with_name(f"{path.name}.copying")).mkdir()
+    (aside / "data.mdb").write_bytes(b"half")
+
+
 @in_a_loop
 async def test_who_wants_a_snapshot_no_more_holds_up_nobody(tmp_path: Path) -> None:
     with pytest.MonkeyPatch.context() as patched:
@@ -231,6 +237,7 @@ async def test_who_wants_a_snapshot_no_more_holds_up_nobody(tmp_path: Path) -> N
 
             async def hang_at_first(path: Path) -> int:
                 if not is_asked.is_set():
+                    leave_half_a_snapshot(path)
                     is_asked.set()
                     await asyncio.Event().wait()
                 return await write(path)
@@ -241,6 +248,18 @@ async def test_who_wants_a_snapshot_no_more_holds_up_nobody(tmp_path: Path) -> N
             await away.stop()
             away.start()
             await until(lambda: away.texts == texts)
+            await until(lambda: not any((leader.folder / "snapshots").iterdir()))
+
+
+@in_a_loop
+async def test_who_died_over_a_snapshot_starts_again(tmp_path: Path) -> None:
+    async with group(tmp_path, 1) as (member,):
+        await leader_of([member])
+        await member.stop()
+        leave_half_a_snapshot(member.folder / "snapshots/sent-3")
+        member.start()
+        await leader_of([member])
+        assert not any((member.folder / "snapshots").iterdir())
 
 
 @in_a_loop
