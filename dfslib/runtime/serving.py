@@ -150,6 +150,20 @@ class _Connection(web.RequestHandler):
         super().__init__(server, loop=asyncio.get_running_loop(), **options)
         self._headers = headers
 
+    def data_received(self, data: bytes) -> None:
+        """Once the server stops, the framework drops all that comes, also the body for which a handler waits: client
+        and server would wait for one another until the time to stop is over. So that body is let through."""
+        request = self._current_request
+        if not (self._close or self._force_close) or request is None or request.content.is_eof():
+            super().data_received(data)
+        elif self.transport is not None:
+            closing = self._close, self._force_close
+            self._close = self._force_close = False
+            try:
+                super().data_received(data)
+            finally:
+                self._close, self._force_close = closing
+
     def handle_error(
         self,
         request: web.BaseRequest,
