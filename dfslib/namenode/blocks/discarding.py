@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable
 
+from dfslib.errors import Unavailable
 from dfslib.model import BlockId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import records
+from dfslib.runtime.logs import event
+
+log = logging.getLogger("dfs.blocks")
 
 
 class Discarding:
@@ -29,6 +34,8 @@ class Discarding:
             unused = await self._engine.transact(
                 lambda txn: [block for block in asked if records.find_block(txn, block) is None]
             )
+        except Unavailable as error:  # as when another namenode has taken over
+            log.info(event("blocks are not discarded", count=len(asked), reason=error))
         finally:  # where it is not answered, the datanodes' next reports tell
             for block in asked:
                 self._in_flight.settled(block, used=block not in unused)
