@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import posixpath
 
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
@@ -21,8 +22,11 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     from dfslib.client.trees.sides import RemoteSide
     from dfslib.client.trees.syncing import Syncer, plan
 
-    invocation.namenode.stat(args.source)  # what is not there is no empty directory
-    a, b = RemoteSide(invocation.namenode, args.source), RemoteSide(invocation.namenode, args.destination)
+    source = invocation.namenode.stat(args.source)  # what is not there is no empty directory
+    destination = args.destination
+    if not source.is_dir and invocation.namenode.isdir(destination):
+        destination = posixpath.join(destination, posixpath.basename(args.source))
+    a, b = RemoteSide(invocation.namenode, args.source), RemoteSide(invocation.namenode, destination)
     with transferring(invocation, "adopt", args) as transfer:
         outcome = compare(a, b, Options(jobs=args.jobs, on_error=transfer.fail))
         transfer.skipped = len(outcome.equal)
@@ -33,6 +37,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 COMMAND = Command(
     examples="""\
   dfs adopt /machines/alice/photos/2024 /photos/2024
+  dfs adopt /machines/alice/photos/x.jpg /photos        a file goes into a directory that is there
 
 The files are on datanodes then, with as many copies as all others, and the exporter may go. Each is read on both sides
 before it counts. Run again, it does only what is left: files of the same size and time are done.""",

@@ -19,6 +19,7 @@ from dfslib.cli.servers import HERE, add_server_options, is_here, serve
 PORT: Final = 8190
 _PORTS: Final = 100
 _EXPORT: Final = re.compile(r"(?P<folder>.+?)=(?P<path>/.*)", re.DOTALL)
+_MODE: Final = re.compile(r"[:,](ro|rw|wr|r|w)/?\Z", re.IGNORECASE)
 
 
 class Folder(NamedTuple):
@@ -38,6 +39,8 @@ def folder_of(text: str) -> Folder:
     found = _EXPORT.fullmatch(text)
     if found is None:
         raise argparse.ArgumentTypeError(f"{text!r} is not FOLDER=/path, such as ./photos=/machines/alice/photos")
+    if (mode := _MODE.search(found["path"])) and mode[0] not in (":ro", ":rw"):
+        raise argparse.ArgumentTypeError(f"{text!r} would be a name with {mode[0]!r} in it: write :ro or :rw")
     folder = Path(found["folder"])
     if not folder.is_dir():
         raise argparse.ArgumentTypeError(f"{folder}: there is no such directory")
@@ -50,7 +53,8 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         metavar="FOLDER=/path",
         type=_word,
         nargs="+",
-        help="a folder of this machine, and where it is to be in the tree; behind the last one the namenode's HOST",
+        help="a folder of this machine, and where it is to be in the tree; behind the last one the namenode's "
+        "HOST[:PORT]",
     )
     add_server_options(parser, PORT, "exporter's key, by which the namenode knows it again")
     parser.add_argument(
@@ -75,7 +79,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     folders = [word for word in args.words if isinstance(word, Folder)]
     hosts = [word for word in args.words if isinstance(word, str)]
     if not folders or len(hosts) > 1 or (hosts and args.words[-1] != hosts[0]):
-        invocation.complain("what is to be where? dfs export FOLDER=/path... [HOST]")
+        invocation.complain("what is to be where? dfs export FOLDER=/path... [HOST[:PORT]]")
         raise SystemExit(2)
     namenode = hosts[0] if hosts else os.environ.get("DFS_NAMENODE_URL") or invocation.url
     options = {

@@ -356,7 +356,7 @@ class Changes:
 
     def _set_xattr(self, asked: wire.SetXattr, user: User | None) -> Attr:
         if not asked.name.startswith(b"user."):
-            raise InvalidArgument("on other machines there are extended attributes that begin with user.")
+            raise InvalidArgument("files of other machines cannot be immutable, and have `user.` attributes alone")
         if asked.name.startswith(PREFIX.encode()):
             raise NotPermitted("this attribute is the exporter's own")
         with self.folder.opened(asked.path, user, follow=True) as found, disk_errors():

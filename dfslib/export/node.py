@@ -109,7 +109,10 @@ def _check(folders: Sequence[Offered], state: Path) -> None:
         if root == Path("/"):
             raise ConfigError("DFS_EXPORT_ROOT=/ would show this machine's keys and devices: name a folder")
         if state.is_relative_to(root):
-            raise ConfigError(f"DFS_EXPORT_STATE={state} holds this exporter's key, and lies in what is exported")
+            raise ConfigError(
+                f"{state} holds this exporter's key, and lies in what is exported: "
+                "name another place with --data-dir or DFS_EXPORT_STATE"
+            )
         if any(other == path or other.startswith(path + b"/") for other in paths if other is not path):
             raise ConfigError(f"DFS_EXPORT_PATH: {os.fsdecode(path)} cannot have another export in it")
 

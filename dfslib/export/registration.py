@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import stat
 from collections.abc import Callable, Sequence
 from random import Random
@@ -108,7 +109,7 @@ class Registration:
         if not self.is_offered:
             self.is_offered = True
             for export in self._exports:
-                log.info(event("exported", path=export.path, url=answer.url, inode=export.folder.ino))
+                log.info(event("exported", path=os.fsdecode(export.path), url=answer.url, inode=export.folder.ino))
         self._tell_way(answer.relayed)
         for ticket in answer.tickets:
             self._call(self._namenode.url, ticket)

@@ -100,6 +100,8 @@ def test_what_is_adopted_is_in_the_cluster(exported: Cluster, folder: Path) -> N
     (folder / "2024/one.txt").write_text("other\n")
     said(exported, "adopt", f"{TOP}/2024", "/photos/2024")
     assert said(exported, "cat", "/photos/2024/one.txt") == "other\n"
+    said(exported, "adopt", f"{TOP}/2024/one.txt", "/photos/")
+    assert said(exported, "cat", "/photos/one.txt") == "other\n"
 
 
 KILLED = """
@@ -204,7 +206,7 @@ def test_a_file_is_not_moved_onto_itself(make_cluster: MakeCluster, command: str
     assert (done.returncode, "the same file" in done.stderr) == (1, True), done
 
 
-@pytest.mark.parametrize("word", ["nowhere=/x", "/tmp=x", "host"])
+@pytest.mark.parametrize("word", ["nowhere=/x", "/tmp=x", "host", "/tmp=/x:RW", "/tmp=/x,rw"])
 def test_what_makes_no_sense_is_refused(cluster: Cluster, word: str) -> None:
     assert run(cluster, "export", word).returncode == 2
 

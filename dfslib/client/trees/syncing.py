@@ -154,4 +154,4 @@ def _refusal(a: Side, b: Side, difference: Difference) -> OSError:
         return not_copied(kind_of_mode(difference.a.st_mode), a.place(difference.path))
     number = errno.EISDIR if _is_directory(difference.b) else errno.ENOTDIR
     what = "a directory is in the way" if _is_directory(difference.b) else "a file is in the way of a directory"
-    return OSError(number, f"not replaced, {what}; --delete removes it", b.place(difference.path))
+    return OSError(number, f"not replaced, {what}; sync --delete removes it", b.place(difference.path))
