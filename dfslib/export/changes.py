@@ -252,13 +252,8 @@ class Changes:
         """An exporter that is not root has to widen the mode of a read-only file to open it. Raises OSError."""
         with suppress(PermissionError):
             return os.open(_at(found), os.O_RDWR)
-        with self._modes:
-            mode = stat.S_IMODE(os.fstat(found).st_mode)
-            _at(found).chmod(mode | stat.S_IRUSR | stat.S_IWUSR)
-            try:
-                return os.open(_at(found), os.O_RDWR)
-            finally:
-                _at(found).chmod(mode)
+        with self._modes, _widened(found):
+            return os.open(_at(found), os.O_RDWR)
 
     def _sync(self, path: bytes, user: User | None) -> None:
         """For who may read the file, or write it."""
@@ -339,7 +334,8 @@ class Changes:
             if (attr.uid, attr.gid) == (on_disk.st_uid, on_disk.st_gid):
                 os.chown(_at(found), -1 if uid is None else uid, -1 if gid is None else gid)
             elif wanted != (attr.uid, attr.gid):
-                note_owner(str(_at(found)), wanted)
+                with _widened(found):  # an attribute is set by who may write
+                    note_owner(str(_at(found)), wanted)
 
     @staticmethod
     def _require_change(attr: Attr, asked: wire.SetAttr, user: User | None) -> None:
@@ -391,6 +387,17 @@ def _left(directory: int, name: bytes, number: tuple[int, int]) -> int:
 
 def _number(found: os.stat_result) -> tuple[int, int]:
     return found.st_dev, found.st_ino
+
+
+@contextmanager
+def _widened(found: int) -> Iterator[None]:
+    """Inside, its owner may read and write the file. For who has `_modes`. Raises OSError."""
+    mode = stat.S_IMODE(os.fstat(found).st_mode)
+    _at(found).chmod(mode | stat.S_IRUSR | stat.S_IWUSR)
+    try:
+        yield
+    finally:
+        _at(found).chmod(mode)
 
 
 def _at(descriptor: int) -> Path:

@@ -220,7 +220,7 @@ def test_a_new_read_only_file_is_written_by_an_exporter_that_modes_hold_for(clus
 
 MAKE = """
 mkdir d; echo one > d/f; echo two >> d/f; chmod 0 d/f; chmod 600 d/f; touch -d @5 d/f; cp -p d/f g; chgrp 7 g; mv g h
-mkdir t; (cd t; ln -s f link; mkfifo fifo; echo x > f; chmod 444 f); cp -a t d/
+mkdir t; (cd t; ln -s f link; mkfifo fifo; echo x > f; chmod 444 f; chgrp 7 f); cp -a t d/
 stat -c '%u %g %a' d/t/link d/f h
 """
 
