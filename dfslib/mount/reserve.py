@@ -1,7 +1,7 @@
 """How much a mount takes from programs before it knows that datanodes have had room for it.
 
 The namenode gives each mount a share of what is free (namenode/sessions/reserves.py). A write beyond that share waits
-until it is stored: so the write that does not fit is the one that fails.
+for those before it, and then until it is stored: so the write that does not fit is the only one that fails.
 """
 
 from __future__ import annotations
@@ -28,15 +28,25 @@ class Reserve:
         """The namenode has said so, and knew of all that is committed. None: it does not know the room."""
         self._left_bytes = math.inf if share is None else share - self._budget.used_bytes
 
+    def covers(self, size: int) -> bool:
+        """Whether there is room for so many bytes more, or nobody could tell."""
+        return size <= self._left_bytes or not self._session.connected
+
     def take(self, size: int) -> bool:
-        """So many bytes were written. Whether there is room for them, or nobody could tell."""
+        """So many bytes were written. Whether it `covers` them."""
         self._left_bytes -= size
-        return self._left_bytes >= 0 or not self._session.connected
+        return self.covers(0)
+
+    async def settle(self) -> None:
+        """Store all that was taken, and ask for a new share. Else a write beyond the share could take the room of those
+        before it, or be lost in one batch with them."""
+        await self._files.flush_all()  # whoever has lost something is told by its handle
+        with suppress(Unavailable):
+            answer = await self._session.call(wire.GetSpace())
+            assert isinstance(answer, wire.SpaceAnswer)
+            self.renew(answer.reserve)
 
     async def do_without(self, handle: Handle) -> None:
         """Return when what was written through the handle is stored. Raises NoSpace, and what else it is lost by."""
         with suppress(Unavailable):  # it is written on, as all is in an outage
             await self._files.flush(handle)
-            answer = await self._session.call(wire.GetSpace())
-            assert isinstance(answer, wire.SpaceAnswer)
-            self.renew(answer.reserve)

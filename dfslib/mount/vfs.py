@@ -458,8 +458,11 @@ class VFS:
         kill_privileges: bool = False,
     ) -> int:
         self._changes += 1
+        may_wait = caller.pid != KERNEL_PID
+        if may_wait and not self._reserve.covers(len(data)):
+            await self._reserve.settle()
         size = await self._files.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
-        if not self._reserve.take(size) and caller.pid != KERNEL_PID:
+        if not self._reserve.take(size) and may_wait:
             await self._reserve.do_without(handle)
         return size
 
