@@ -47,8 +47,12 @@ class Syncing:
             self._is_trimming = True
             self._tasks.spawn(self._trim(), "sync the oldest")
 
+    def lost(self, error: DfsError) -> None:
+        """Bytes of a file are lost. As on Linux, the next `sync` tells of it, whoever else was told."""
+        self._lost = error
+
     async def sync(self) -> None:
-        """Raises Unavailable in an outage, NoSpace, and once why something is lost since the last call."""
+        """Raises Unavailable in an outage or where the namenode is full, and once why something is lost."""
         failures = await self._files.flush_all()
         if not await self._completing.flush(self._timeout_s):
             raise Unavailable("the namenode does not take what was done")
@@ -83,6 +87,6 @@ class Syncing:
         except DfsError as error:
             if error.retryable:
                 raise
-            self._lost = error
+            self.lost(error)
         if self._unsynced.get(ino) == commit:
             self._unsynced.pop(ino, None)

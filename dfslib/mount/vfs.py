@@ -127,7 +127,7 @@ class VFS:
         self._reserve = Reserve(self._session, self._files, budget)
         outlets = Outlets(
             self._session, self._datanodes, budget, options.timeout_s, clock, self._committed,
-            self._files.content_is_off, self._locks,
+            self._files.content_is_off, self._locks, lambda error: self._syncing.lost(error),
         )  # fmt: skip
         self._files.use(outlets)
         self._allocation = Allocation(self._session, self._files, self._invalidations, self._kernel)

@@ -52,7 +52,7 @@ _SYNC_PATIENCE: Final = 4
 
 class Outlets(NamedTuple):
     """What all writers of a mount share. `committed` is told after the fact; `content_is_off`: the file is other than
-    was believed."""
+    was believed; `lost`: why bytes that were taken are given up."""
 
     session: SessionClient
     datanodes: Datanodes
@@ -62,6 +62,7 @@ class Outlets(NamedTuple):
     committed: Callable[[File, wire.Attributes], None]
     content_is_off: Callable[[File], None]
     locks: Generations
+    lost: Callable[[DfsError], None]
 
 
 class Writer:
@@ -289,6 +290,7 @@ class Writer:
         end = max(batch.overlay.end for batch in lost)
         self.file.lose(Loss(error, end, self._out.clock.monotonic_s()))
         self._out.content_is_off(self.file)
+        self._out.lost(error)
         self._out.budget.give(size_bytes)  # last: whoever waits for room is to see that
 
     def _committed(self, batch: Batch, delivered: Delivered) -> None:

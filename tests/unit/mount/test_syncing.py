@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from dfslib.errors import InputOutput
+from dfslib.errors import InputOutput, NoSpace
 from dfslib.model import ROOT
 from dfslib.mount import syncing, untold_steps
 from dfslib.mount.fuse_protocol import Op
@@ -16,6 +16,7 @@ from tests.deadline import DEADLINE_S, until
 from tests.unit.mount.in_process import InProcess
 from tests.unit.mount.test_completing import make, own_directory
 from tests.unit.mount.test_leaves import PROGRAM, counted, with_mounts
+from tests.unit.mount.test_reserve import leave_room
 
 
 async def syncfs(vfs: VFS) -> None:
@@ -61,6 +62,21 @@ def test_a_loss_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
         await syncfs(one)
 
     with_mounts(2, run, completes=True)
+
+
+def test_bytes_that_were_lost_before_the_call_are_told_of_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run(namenode: InProcess, one: VFS) -> None:
+        attr, opened = await one.create(PROGRAM, ROOT, b"f", 0o644, os.O_WRONLY | os.O_CREAT)
+        await one.write(PROGRAM, opened.handle, 0, b"taken", append=False)
+        await leave_room(namenode, one, 0, monkeypatch)
+        await one._files.written(attr.ino)  # as it is sent a second later, with nobody waiting
+        with pytest.raises(NoSpace):
+            await syncfs(one)
+        await syncfs(one)
+        with pytest.raises(NoSpace):
+            await one.fsync(opened.handle, data_only=False)
+
+    with_mounts(1, run)
 
 
 def test_not_all_files_are_remembered_until_somebody_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
