@@ -128,7 +128,8 @@ class UntoldSteps:
         self._count_opens(step.ino, step.opens)
         self._bytes += _size_of(step)
         self._count += 1
-        for ino in _touched(step):
+        replaced = () if step.replaced == wire.NOTHING else (step.replaced,)  # it may have another name, or be open
+        for ino in (*_touched(step), *replaced):
             self._last[ino] = self._last_change = self._count
             self._last.move_to_end(ino)
         while len(self._last) > _LAST_MAX:

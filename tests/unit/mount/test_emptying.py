@@ -74,3 +74,23 @@ def test_a_listing_shows_what_was_done_and_is_not_told(monkeypatch: pytest.Monke
         assert await entries(one, ROOT) == {b"d": (directory, 3)}
 
     with_mounts(1, run, completes=True)
+
+
+def test_a_listing_shows_that_a_file_has_lost_its_other_name_to_a_rename(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(delegations, "_REST_S", 0.0)
+
+    async def run(namenode: InProcess, one: VFS) -> None:
+        shared = (await one.mkdir(PROGRAM, ROOT, b"shared", 0o755)).ino
+        directory = await own_directory(one)
+        ino = await make(one, directory, b"old", b"")
+        await one.link(PROGRAM, ino, shared, b"link")
+        await one._completing.give_back([shared, directory])
+        while not one._completing._given.has_names(directory):  # again, with all that is in it
+            await make(one, directory, b"new", b"")
+        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
+        await one._completing.told()
+        await one.rename(PROGRAM, directory, b"new", directory, b"old", 0)
+        assert one._completing._steps
+        assert await entries(one, shared) == {b"link": (ino, 1)}
+
+    with_mounts(1, run, completes=True)
