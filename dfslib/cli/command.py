@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Command(NamedTuple):
-    """A subcommand. `configure` adds its arguments; `run` works, and reports what fails to the session.
+    """A subcommand. `configure` adds its arguments; `run` works, and reports what fails to the invocation.
 
     `examples` are shown at the end of its help. `rewrite` gives the words behind the command's name the form that
     argparse reads, where tradition has another one (`head -5`); it raises ValueError for bad usage.

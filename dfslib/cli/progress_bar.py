@@ -20,7 +20,7 @@ _REDRAW_S: Final = 0.1
 def progress_bar(invocation: Invocation, what: str) -> Iterator[Progress | None]:
     """A callback that moves the bar, or None where standard error is no terminal, or nothing is to be said.
 
-    While it is shown, the session's errors appear above it.
+    While it is shown, the command's errors appear above it.
     """
     if invocation.quiet or not sys.stderr.isatty():
         yield None

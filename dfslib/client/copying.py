@@ -61,7 +61,7 @@ def _read_and_write(
         body = Body(cast(BinaryIO, file), moved)
         made = operations.write(destination, body, WriteOptions(mode=info.mode if is_new else None))
     if is_new and (made.uid, made.gid) != (info.uid, info.gid):
-        with suppress(PermissionError):  # only root gives files away: it stays his who has copied it
+        with suppress(PermissionError):  # only root gives files away: the copy stays the caller's
             made = operations.set_attributes(destination, AttributeChange(uid=info.uid, gid=info.gid))
     return made
 

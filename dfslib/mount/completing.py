@@ -35,6 +35,7 @@ _OF_FILES: Final = (
 )  # fmt: skip
 """Change what they name."""
 _CHANGES: Final = (*_OF_FILES, wire.Create, wire.Link, wire.Unlink)
+"""Wait for all changes before them, as those of `_OF_MORE` do anyway."""
 _FREE: Final = (wire.GaveBack, wire.Forget, wire.Abandon, wire.GetSpace)
 """Ask for nothing that was done here."""
 _Naming = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
@@ -119,7 +120,7 @@ class Completing:
         return answer
 
     def _require_no_loss(self, operation: wire.Operation, losses: int) -> None:
-        """Raises InputOutput where it may destroy something, and steps were lost since there were so many losses."""
+        """Raises InputOutput where it may destroy something, and a step was lost since `losses` was counted."""
         if self._steps.losses != losses and _may_destroy(operation):
             raise InputOutput("something that was done before is lost, and may have been a copy of this")
 
@@ -133,8 +134,8 @@ class Completing:
         return has_waited or bool(unknown)
 
     async def _list_beside(self, operation: wire.ReadDirectory, ask: Call) -> wire.Result | None:
-        """Entries with which the steps that are still to be told have nothing to do: these are not waited for. None
-        where that is not so."""
+        """List a directory without waiting for the untold steps. None where they touch it or one of its entries: then
+        it is to be listed behind them."""
         mark = self._steps.mark() - len(self._steps)
         if not self._steps or self._given.has_names(operation.ino) or self._steps.have_touched(operation.ino, mark):
             return None
@@ -200,7 +201,8 @@ class Completing:
                     await self._steps.changes_told()
 
     async def _until_given(self, directories: Sequence[InodeId], limit_s: float | None) -> bool:
-        """Or refused, those of them that are being asked for; False without any. Raises Unavailable."""
+        """Wait until those that are being asked for are given or refused. Whether there were any. Raises
+        Unavailable."""
         if asking := [task for ino in directories if (task := self._directories.asking.get(ino)) is not None]:
             async with _within(limit_s):
                 await asyncio.wait(asking)
@@ -331,7 +333,7 @@ class Completing:
         return self._given.is_unknown(parent, name) and self._directories.is_quiet(parent)
 
     def learn(self, parent: InodeId, name: bytes, attr: Attr) -> None:
-        """What it `lacks` is known from a listing, and nobody has changed it since."""
+        """Take a name that it `lacks` from a listing. Nobody may have changed the name since."""
         self._given.find_out(parent, name, attr)
         self._directories.keep_small()
 

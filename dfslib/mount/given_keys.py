@@ -249,7 +249,7 @@ class GivenKeys:
         return done.attr
 
     def lost_name(self, ino: InodeId) -> None:
-        """By `run`. Others' files are known for the sake of their names: nothing else would ever drop them."""
+        """`run` has taken a name from it. Others' files are known for their names alone: nothing else drops them."""
         if ino not in self._own:
             self._attrs.pop(ino, None)
 

@@ -27,11 +27,11 @@ class Grants:
         self._datanodes = datanodes
         self._uploads = asyncio.Semaphore(_UPLOADS)
         self._waiting = 0
-        """Batches, for their turn."""
+        """How many batches wait for their turn."""
         self._ready: deque[wire.Grant] = deque()
-        """For those; never more than they are."""
+        """Grants for those batches, at most one each."""
         self._coming = 0
-        """Asked for them, and not answered yet."""
+        """How many more were asked for, and are not answered yet."""
         self._abandoning: set[asyncio.Task[None]] = set()
 
     @contextlib.asynccontextmanager

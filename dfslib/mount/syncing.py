@@ -18,6 +18,7 @@ from dfslib.wire import session as wire
 _UNSYNCED_MAX: Final = 1 << 16
 """Files, some 100 bytes each. Behind so many the oldest are asked about: datanodes have synced them long ago."""
 _AT_A_TIME: Final = 32
+"""Files that are asked about together: programs' requests are not to wait behind thousands."""
 
 
 class Syncing:

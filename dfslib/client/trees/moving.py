@@ -43,7 +43,7 @@ def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
 
 
 def copy_within(namenode: HttpNameNode, a: Side, b: Side, options: TransferOptions) -> None:
-    """The beginning of a move from or to an export: B gets what A has, with modes and times. Raises OSError where it
+    """The beginning of a move from or to an export: B gets what A has, with modes and times. Raises OSError where B
     lies in A."""
     check_not_inside(os.fsencode(a.top), os.fsencode(b.top))
     outcome = compare(a, b, _reading(options, options.on_error))

@@ -167,7 +167,7 @@ class Places:
             place.cached = place.shown = 0
 
     def enter(self, parent: ExportedInode, name: bytes, attr: Attr, until_s: float) -> Attr:
-        """What an exporter says of a name, with the number that it has here. `until_s`: see Place."""
+        """What an exporter says of a name, with the number that it has here. `until_s`: see ExportedInode."""
         ino = self._number(parent.root, attr)
         place = self._places.get(ino)
         if place is None:

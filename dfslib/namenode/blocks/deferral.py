@@ -189,7 +189,7 @@ class Deferral:
 
     @property
     def size_bytes(self) -> int:
-        """That datanodes are still to take, at most."""
+        """A bound on the bytes that datanodes are still to take."""
         return self._bytes
 
     @property

@@ -108,7 +108,7 @@ class BlockWriter:
         return max(0, free[-required] - owed_bytes) if len(free) >= required else None
 
     def stored(self, ref: BlockRef) -> None:
-        """Its datanodes have that much less room than they have told."""
+        """Count a new block against the room of its datanodes, until their next heartbeats."""
         for node in ref.nodes:
             if (datanode := self._registry.get(node)) is not None:
                 datanode.taken += ref.size

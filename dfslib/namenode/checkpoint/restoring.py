@@ -32,7 +32,7 @@ _BATCH: Final = 20_000
 """Keys in one transaction: some 50 ms of the writer's time, and few fsyncs for millions of keys."""
 _INODES_SKIPPED: Final = 16_000_000
 """Numbers that may have been given out after the copy was made; they are not used a second time. Each mount takes 4,096
-when it connects."""
+with the first directory that it is given on a connection."""
 _KEPT: Final = OWN_KEYS | {keys.RESTORING}
 """Keys of the store itself: neither cleared nor taken over from a copy."""
 HOLD_S: Final = 24 * 3600.0

@@ -83,6 +83,6 @@ class Copies:
         )
         self.chores: Final = (
             Chore(self.feed.run_once, _EVENTS_EVERY_S, "events"),
-            Chore(self.keeper.safe_mode.run_once, COUNT_EVERY_S, "hold"),
+            Chore(self.keeper.safe_mode.run_once, COUNT_EVERY_S, "safe mode"),
             Chore(self.shipper.run_once, settings["DFS_CHECKPOINT_EVERY"], "checkpoint"),
         )

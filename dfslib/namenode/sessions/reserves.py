@@ -10,6 +10,7 @@ from dfslib.namenode.sessions.session import Session
 _RESERVE_MAX: Final = 4 << 30
 """So mounts are told nothing new while there is plenty of room."""
 _AT_WORK_S: Final = 3.0
+"""A mount that has asked nothing for so long is idle: what it wrote was sent within a second."""
 
 
 def reserve(room: int | None, sessions: Iterable[Session], now_s: float) -> int | None:

@@ -182,7 +182,7 @@ class Sessions:
         self.tell_nodes()
 
     def tell_nodes(self) -> Nodes:
-        """Tell all where datanodes or the reserve are others than they know. What a mount that comes now is to know."""
+        """Tell all mounts if the datanodes or the reserve have changed. Returns both, for a mount that comes now."""
         told = Nodes(self.nodes(), reserve(self._room(), self._sessions.values(), self._monotonic()))
         if told != self._told:
             self._told = told

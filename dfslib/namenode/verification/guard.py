@@ -103,7 +103,7 @@ class Guard:
         self.remnant: Remnant | None = None
         """Set where there is no store, and has been one."""
         self._checks = 0
-        """Whole ones that run."""
+        """How many whole checks run."""
         self._first_check: asyncio.Timeout | None = None
         """Ends the first check of an open store, while that runs."""
         self._checkpoint_ended = asyncio.Event()
