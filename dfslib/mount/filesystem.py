@@ -147,7 +147,7 @@ class Notifier(Protocol):
         ...
 
     def knows(self, ino: InodeId) -> bool:
-        """Whether the kernel knows the inode: it was given it, and has not forgotten it."""
+        """Whether the kernel knows the inode: it is the top directory, or was given and is not forgotten."""
         ...
 
 

@@ -98,7 +98,7 @@ class KernelNotifier:
         return True
 
     def knows(self, ino: InodeId) -> bool:
-        return ino in self._known
+        return ino == ROOT or ino in self._known
 
     def close(self) -> None:
         """What is queued is dropped; one that is being written ends with the mount."""
