@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from dfslib.errors import Unavailable
 from dfslib.mount.budget import Budget
-from dfslib.mount.filesystem import Handle
+from dfslib.mount.filesystem import KERNEL_PID, Buffer, Caller, Handle
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
@@ -28,16 +28,27 @@ class Reserve:
         """The namenode has said so, and knew of all that is committed. None: it does not know the room."""
         self._left_bytes = math.inf if share is None else share - self._budget.used_bytes
 
-    def covers(self, size: int) -> bool:
+    async def write(
+        self, caller: Caller, handle: Handle, offset: int, data: Buffer, *, append: bool, kill_privileges: bool
+    ) -> int:
+        """As `OpenFiles.write`; beyond the share it raises NoSpace, too, and what else the bytes are lost by. The
+        kernel's own writes, of mapped pages, wait for nothing."""
+        may_wait = caller.pid != KERNEL_PID
+        if may_wait and not self._covers(len(data)):
+            await self._settle()
+        size = await self._files.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        is_covered = self._covers(size)
+        self._left_bytes -= size
+        if may_wait and not is_covered:
+            with suppress(Unavailable):  # it is written on, as all is in an outage
+                await self._files.flush(handle)
+        return size
+
+    def _covers(self, size: int) -> bool:
         """Whether there is room for so many bytes more, or nobody could tell."""
         return size <= self._left_bytes or not self._session.connected
 
-    def take(self, size: int) -> bool:
-        """So many bytes were written. Whether it `covers` them."""
-        self._left_bytes -= size
-        return self.covers(0)
-
-    async def settle(self) -> None:
+    async def _settle(self) -> None:
         """Store all that was taken, and ask for a new share. Else a write beyond the share could take the room of those
         before it, or be lost in one batch with them."""
         await self._files.flush_all()  # whoever has lost something is told by its handle
@@ -45,8 +56,3 @@ class Reserve:
             answer = await self._session.call(wire.GetSpace())
             assert isinstance(answer, wire.SpaceAnswer)
             self.renew(answer.reserve)
-
-    async def do_without(self, handle: Handle) -> None:
-        """Return when what was written through the handle is stored. Raises NoSpace, and what else it is lost by."""
-        with suppress(Unavailable):  # it is written on, as all is in an outage
-            await self._files.flush(handle)

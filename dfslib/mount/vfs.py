@@ -26,7 +26,6 @@ from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.directories import OpenDirectories
 from dfslib.mount.file import File
 from dfslib.mount.filesystem import (
-    KERNEL_PID,
     AttrUpdate,
     Buffer,
     Caller,
@@ -458,13 +457,7 @@ class VFS:
         kill_privileges: bool = False,
     ) -> int:
         self._changes += 1
-        may_wait = caller.pid != KERNEL_PID
-        if may_wait and not self._reserve.covers(len(data)):
-            await self._reserve.settle()
-        size = await self._files.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
-        if not self._reserve.take(size) and may_wait:
-            await self._reserve.do_without(handle)
-        return size
+        return await self._reserve.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
         holder = Holder(self._files.get(handle).file.ino, owner, flock=False)
