@@ -27,7 +27,7 @@ from dfslib.model import InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.version import VERSION
-from dfslib.wire.exporters import ExporterRequest, FolderBody, Relay
+from dfslib.wire.exporters import ExporterAnswer, ExporterRequest, FolderBody, Relay
 from dfslib.wire.features import Role, named
 from dfslib.wire.paths import encode_path
 
@@ -70,6 +70,8 @@ class Registration:
         self._reason = ""
         """Why the namenode is waited for; told once."""
         self._pause_s = 0.0
+        self._held: asyncio.Future[ExporterAnswer] | None = None
+        """The last offer. Its connection ends after the good-bye: before that, it would mean that this one is lost."""
         self.is_offered = False
         """Whether the namenode knows of it."""
 
@@ -90,18 +92,23 @@ class Registration:
 
     async def leave(self) -> None:
         """Nobody is sent here any more."""
-        if self.is_offered:
-            try:
+        try:
+            if self.is_offered:
                 await self._namenode.offer(await self._request(leaving=True))
-            except DfsError as error:
-                log.info(event("left without the namenode's knowledge", reason=error))
+        except DfsError as error:
+            log.info(event("left without the namenode's knowledge", reason=error))
+        finally:
+            if self._held is not None:
+                self._held.cancel()
+                await asyncio.gather(self._held, return_exceptions=True)
 
     async def _offer(self) -> bool:
         """Whether the namenode has asked for lines."""
         for export in self._exports:
             if await asyncio.to_thread(export.folder.look_again):
                 self._folder_changed()
-        answer = await self._namenode.offer(await self._request())
+        self._held = asyncio.ensure_future(self._namenode.offer(await self._request()))
+        answer = await asyncio.shield(self._held)
         if (answer.cluster_id, answer.epoch, answer.level) != self._bound_to:
             await asyncio.to_thread(self._identity.bind, answer.cluster_id, answer.epoch, answer.level)
         for export, ino in zip(self._exports, answer.inodes, strict=True):

@@ -134,6 +134,16 @@ def test_exports_are_found_again_after_a_restore(make_cluster: MakeCluster) -> N
     exporter.stop()
 
 
+def test_an_exporter_that_is_stopped_is_not_taken_for_lost(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(0)
+    exporter = Exporter(cluster, "/x")
+    exporter.start()
+    assert exporter.stop() == 0
+    logged = cluster.namenode.log.read_text()
+    assert "exporter leaves" in logged
+    assert "exporter lost" not in logged
+
+
 def test_an_exporter_that_is_starting_does_not_say_that_a_file_is_missing(make_cluster: MakeCluster) -> None:
     """It listens before the namenode has told it the numbers of its folders, and passes outlive a process."""
     cluster = make_cluster(0)
