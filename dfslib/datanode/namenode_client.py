@@ -13,6 +13,7 @@ from typing import Final, NamedTuple, TypeVar
 
 import aiohttp
 import msgspec
+from yarl import URL
 from msgspec.structs import replace
 
 from dfslib.datanode.trust import Signed, Trust
@@ -210,9 +211,10 @@ class NamenodeClient:
         elif _is_signed(path) and not self._trust.lacks_key:
             headers[routes.HEADER_SIGNATURE] = "?"
         url = self.url
+        address = URL(url + path, encoded=True)  # as it was signed: aiohttp would decode some characters of a query
         try:
             async with self._session.request(
-                method, url + path, data=data or None, headers=headers, timeout=timeout
+                method, address, data=data or None, headers=headers, timeout=timeout
             ) as response:
                 if wrong := wrong_server(response.status, response.headers, Role.NAMENODE):
                     self._leave(url)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from tests.cluster.plain_http import Answer
 from tests.simulation.scenario import scenario
@@ -29,8 +29,9 @@ async def move(scene: Scene, path: str, to: str) -> None:
 
 @scenario()
 async def test_a_reader_gets_what_his_path_has_or_had(scene: Scene) -> None:
-    address = await sent_to(scene, "/replaced")
-    await scene.write("/replaced", NEW)
+    odd = "/" + quote("replaced ?#&+=;%2F\n[ä]")
+    address = await sent_to(scene, odd)
+    await scene.write(odd, NEW)
     assert (await arrive(scene, address)).body == NEW
     address = await sent_to(scene, "/moved")
     await move(scene, "/moved", "/elsewhere")
