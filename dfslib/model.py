@@ -22,7 +22,7 @@ NodeId = NewType("NodeId", str)
 """A datanode's UUID, 32 hexadecimal digits; lies on its volume and moves with it."""
 
 ROOT: Final = InodeId(1)
-FIRST_INODE: Final = 1 << 62
+FIRST_EXPORT_INODE: Final = 1 << 62
 """Of exports. Inodes of the tree itself are below it."""
 
 BLOCK_SIZE: Final = 64 << 20

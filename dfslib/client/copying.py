@@ -17,7 +17,7 @@ from dfslib.client.parallel import Tally, run_all
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.client.transfers import TransferOptions
-from dfslib.model import FIRST_INODE
+from dfslib.model import FIRST_EXPORT_INODE
 
 
 def copy_file(
@@ -35,7 +35,7 @@ def copy_file(
     until it has all of it, and nobody could tell that from one that hangs, or hold it to a rate.
     """
     info = info or operations.attributes(source)
-    is_exported = info.is_file and info.ino >= FIRST_INODE
+    is_exported = info.is_file and info.ino >= FIRST_EXPORT_INODE
     if not is_exported or info.size <= PIECE_BYTES:
         try:
             made = operations.copy(source, destination)

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple, TypeVar
 
 import aiohttp
 import msgspec
-from yarl import URL
 from msgspec.structs import replace
+from yarl import URL
 
 from dfslib.datanode.trust import Signed, Trust
 from dfslib.errors import InvalidArgument, NoSuchAddress, Unavailable, Unproven

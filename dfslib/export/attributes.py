@@ -9,7 +9,7 @@ import time
 from hashlib import blake2b
 from typing import Final
 
-from dfslib.model import FIRST_INODE, TYPE_BITS, Attr, FileType, InodeId
+from dfslib.model import FIRST_EXPORT_INODE, TYPE_BITS, Attr, FileType, InodeId
 
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
 _SECTOR: Final = 512
@@ -56,7 +56,7 @@ def _number(found: os.stat_result, export: InodeId, device: int) -> InodeId:
     clients go by them to see whether two paths lead to one file. Subvolumes of Btrfs have the same numbers each, and
     other devices."""
     volume = 0 if found.st_dev == device else found.st_dev * _VOLUMES_APART
-    return InodeId(FIRST_INODE | (found.st_ino + export * _APART + volume) % FIRST_INODE)
+    return InodeId(FIRST_EXPORT_INODE | (found.st_ino + export * _APART + volume) % FIRST_EXPORT_INODE)
 
 
 def attr_of(found: os.stat_result, export: InodeId, device: int, target: bytes = b"") -> Attr:

@@ -20,7 +20,7 @@ from dfslib.wire.exporters import CALL_S
 log = logging.getLogger("dfs.export")
 
 
-class Lines:
+class Calls:
     """To be closed before the session is."""
 
     def __init__(self, session: PeerSession, protocol: Callable[[], asyncio.Protocol]) -> None:

@@ -23,7 +23,7 @@ from dfslib.datanode.trust import Trust
 from dfslib.export.app import make_app
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
-from dfslib.export.lines import Lines
+from dfslib.export.lines import Calls
 from dfslib.export.locks import Clients
 from dfslib.export.once import Once
 from dfslib.export.reading import Reading
@@ -195,7 +195,7 @@ class ExportNode:
             stack.callback(watches.close)
             session = await stack.enter_async_context(open_peer_session(tls=self._tls))
             namenode = NamenodeClient(session, settings.namenode_urls, trust)
-            lines = Lines(session, self._protocol)
+            lines = Calls(session, self._protocol)
             stack.push_async_callback(lines.close)
             self._registration = Registration(
                 namenode,

@@ -56,7 +56,7 @@ class Registration:
         relay: Relay,
         call: Callable[[str, str], None],
     ) -> None:
-        """`folder_changed`: one of them is another directory now. `call`: see Lines."""
+        """`folder_changed`: one of them is another directory now. `call`: see Calls."""
         self._namenode = namenode
         self._identity = identity
         self._exports = exports

@@ -27,7 +27,7 @@ from dfslib.errors import (
     NotSupported,
     Stale,
 )
-from dfslib.model import FIRST_INODE, Attr, Entry, FileType, InodeId
+from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.locks import ExporterLocks
@@ -67,7 +67,7 @@ R = TypeVar("R", bound=wire.Result)
 
 
 class ExportedFiles:
-    """Inodes and handles are from `FIRST_INODE` on."""
+    """Inodes and handles are from `FIRST_EXPORT_INODE` on."""
 
     def __init__(
         self,
@@ -538,18 +538,18 @@ class ExportedFiles:
 
         directory = OpenDirectory(ino, fetch, lambda: self._changes)
         await directory.begin()
-        return Opened(Handle(FIRST_INODE | self._directories.add(directory)))
+        return Opened(Handle(FIRST_EXPORT_INODE | self._directories.add(directory)))
 
     async def readdir(
         self, handle: Handle, cookie: int, own: Callable[[InodeId], Awaitable[Attr]]
     ) -> list[DirectoryEntry]:
         """`own` gives the attributes of a directory."""
-        directory = self._directories.get(Handle(handle ^ FIRST_INODE))
+        directory = self._directories.get(Handle(handle ^ FIRST_EXPORT_INODE))
         attr = await own(directory.ino) if cookie < 2 else Attr(directory.ino, FileType.DIRECTORY, 0o755)
         return await directory.read(cookie, attr)
 
     def releasedir(self, handle: Handle) -> None:
-        self._directories.remove(Handle(handle ^ FIRST_INODE))
+        self._directories.remove(Handle(handle ^ FIRST_EXPORT_INODE))
 
     async def statfs(self, place: ExportedInode) -> Space:
         found = await self._ask(place, wire.GetSpace(), wire.Space)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from dfslib.errors import BadHandle, LockLost
-from dfslib.model import FIRST_INODE
+from dfslib.model import FIRST_EXPORT_INODE
 from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.exports.reading import Reading
 from dfslib.mount.filesystem import Handle
@@ -64,7 +64,7 @@ class OpenFiles:
         """`is_locked`: now, by a program of this mount."""
         self._is_locked = is_locked
         self._monotonic_s = monotonic_s
-        self._numbers = itertools.count(FIRST_INODE)
+        self._numbers = itertools.count(FIRST_EXPORT_INODE)
         self._files: dict[Handle, OpenFile] = {}
         self._lockers: dict[OpenFile, ExportedInode] = {}
         """Those through which a lock was had, each with its directory of then."""

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import Stale
-from dfslib.model import FIRST_INODE, Attr, InodeId
+from dfslib.model import FIRST_EXPORT_INODE, Attr, InodeId
 
 _KNOWN_MIN: Final = 1 << 14
 _LATEST: Final = 1 << 12
@@ -23,7 +23,7 @@ _LATEST: Final = 1 << 12
 
 def is_exported(number: int) -> bool:
     """Whether it is an inode, or a handle, of an export; but for the directory that the tree has for it."""
-    return number >= FIRST_INODE
+    return number >= FIRST_EXPORT_INODE
 
 
 class ExportedInode:
@@ -186,7 +186,7 @@ class Places:
         digest = blake2b(
             b"%d %d %d %b" % (root, attr.ino, attr.type, attr.target), digest_size=8, key=self._key
         ).digest()
-        return InodeId(FIRST_INODE | int.from_bytes(digest, "big") >> 2)
+        return InodeId(FIRST_EXPORT_INODE | int.from_bytes(digest, "big") >> 2)
 
     def _drop_unknown(self) -> None:
         """Of a directory that is listed the kernel takes only some into its memory; the last ones it may be given in a

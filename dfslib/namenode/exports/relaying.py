@@ -15,7 +15,7 @@ from aiohttp import web
 from yarl import URL
 
 from dfslib.errors import AccessDenied, ExporterAway, from_code
-from dfslib.model import FIRST_INODE, InodeId
+from dfslib.model import FIRST_EXPORT_INODE, InodeId
 from dfslib.namenode.exports.asking import READING, ExportedFiles, Way, answering
 from dfslib.namenode.membership.trust import Trust
 from dfslib.security import passes
@@ -102,7 +102,7 @@ class RelayRoutes:
         name (Trust.headers). Raises AccessDenied unless the pass is for one of `whats` and the exporter is relayed;
         ExporterAway."""
         ino, shown = request.match_info["ino"], request.query.get(routes.PASS, "")
-        is_number = ino.isascii() and ino.isdigit() and len(ino) < len(str(FIRST_INODE))
+        is_number = ino.isascii() and ino.isdigit() and len(ino) < len(str(FIRST_EXPORT_INODE))
         place = self._exported.place(InodeId(int(ino))) if is_number else None
         if place is None or not any(self._trust.has_given(place.exporter, what, shown) for what in whats):
             raise AccessDenied("this needs a pass for it, which expires: ask for the file by its path")
