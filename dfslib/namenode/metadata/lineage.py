@@ -15,9 +15,10 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Writes
+from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Lineage, Run
 from dfslib.runtime.logs import event
 
@@ -143,6 +144,7 @@ class Recorder:
         self._run = run
         self._wall_ns = wall_ns
         self._record = record
+        self._off_by = b""
 
     @classmethod
     def load(
@@ -181,9 +183,11 @@ class Recorder:
         records[LINEAGE] = _encode(after.head)
         return Step(after, records)
 
-    def repeat(self, number: int, writes: Writes, before: Writes) -> Step:
-        """As `step`, of a commit that another engine has made on the same history: `writes` has the records, too.
-        Raises InputOutput where it was another history, or what it wrote has changed since."""
+    def repeat(self, txn: ReadTxn, writes: Writes, before: Writes) -> Step:
+        """As `step`, of a commit that another engine has made on the same history: `writes` has the records, too,
+        and `txn` has `writes`. Raises InputOutput where it was another history, or what it wrote has changed since;
+        DamagedMetadata where this store is damaged."""
+        number = txn.number
         records = {key: value for key in (RUNS, LINEAGE) if (value := writes.get(key)) is not None}
         if LINEAGE not in records:
             raise InputOutput(f"commit {number} does not tell what it goes on from")
@@ -191,12 +195,26 @@ class Recorder:
         written = {key: value for key, value in writes.items() if key not in OWN_KEYS}
         after = _after(self.history, told.run, number, written, before, told.time_ns)
         runs = decode_runs(records[RUNS]) if RUNS in records else self.history.runs
-        if after != (told, runs):
+        if (replace(after.head, digest=told.digest), after.runs) != (told, runs):
             raise InputOutput(
                 f"commit {number} does not go on from what is here: this is commit {self.history.head.number} of "
                 "another past, or one of them has changed since it was written"
             )
+        if told.digest != after.head.digest:
+            self._require_whole(txn, after.head, told)
+            records[LINEAGE] = _encode(after.head)
         return Step(after, records)
+
+    def _require_whole(self, txn: ReadTxn, ours: Lineage, theirs: Lineage) -> None:
+        """The same writes have replaced other values there than here: one of the two stores is damaged. Where it is the
+        other one, this one goes on with its own digest; else one leader's bad disk would end all who follow, for good.
+        That leader's further digests are off by as much. Raises DamagedMetadata."""
+        off_by = _digest_of(_number_of(theirs.digest) - _number_of(ours.digest))
+        if off_by != self._off_by:
+            if scan_digest(txn) != ours.digest:
+                raise DamagedMetadata("its keys and values are not what its commits made them")
+            log.critical(event("a commit was made on a damaged store", commit=ours.number, action="this one is right"))
+            self._off_by = off_by
 
     def adopted(self, step: Step) -> None:
         """The commit is durable."""

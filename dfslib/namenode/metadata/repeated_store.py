@@ -16,13 +16,13 @@ from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import LOCKS, FixedCommit
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, place_of, place_of_unknown
-from dfslib.namenode.metadata.lineage import OWN_KEYS, Recorder
+from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.runtime.durable_files import sync_file
 
 T = TypeVar("T")
 
-_DAMAGE: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
+_DAMAGE: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError, DamagedMetadata)
 
 
 class RepeatedStore:
@@ -58,7 +58,7 @@ class RepeatedStore:
 
     def repeat(self, number: int, writes: Writes) -> None:
         """Make the next commit, which has that number. Raises InputOutput where it does not go on from what is here, or
-        the disk fails, DamagedMetadata where LMDB finds pages that are none: then nothing can be repeated any more;
+        the disk fails, DamagedMetadata where this store turns out to be damaged: then nothing can be repeated any more;
         Unavailable where this is closed."""
         with self._turn:
             self._require_open()
@@ -73,7 +73,9 @@ class RepeatedStore:
                         old = txn.pop(key) if value is None else txn.replace(key, value)
                         if key not in OWN_KEYS:
                             before[key] = old
-                    step = self._recorder.repeat(number, writes, before)
+                    step = self._recorder.repeat(LmdbTxn(txn), writes, before)
+                    if step.records[LINEAGE] != writes[LINEAGE]:
+                        txn.put(LINEAGE, step.records[LINEAGE])
             except _DAMAGE as error:
                 self._has_failed = True
                 self._failure = f"the metadata is damaged: {error}"

@@ -15,13 +15,14 @@ from dfslib.namenode.group.commits import decode_writes, encode_writes
 from dfslib.namenode.group.port import Commit
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.metadata import lineage
-from dfslib.namenode.metadata.engine import KEY_MAX, Txn, Writes
+from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn, Writes
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.marker import Marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX
+from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import CHANCE, CLOCK
 
 KEYS = [b"%d" % number for number in range(50)]
@@ -155,6 +156,41 @@ def test_a_store_of_another_past_is_not_gone_on_with(leader: Leader, folder: Pat
         asyncio.run(replica.apply(other.commits))
     replica.close()
     assert state_in(folder) == state_of(leader.engine)
+
+
+def rot(folder: Path) -> None:
+    rotten = (folder / DATA).read_bytes().replace(b"as written", b"as rotten!")
+    with (folder / DATA).open("r+b") as file:
+        file.write(rotten)
+
+
+def test_commits_of_a_leader_whose_store_is_damaged_end_nobody_who_follows(leader: Leader, folder: Path) -> None:
+    """They are in the log for good, and what it says that all keys add up to is wrong from then on."""
+    asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"as written")))
+    leader.engine.close()
+    rot(leader.folder)
+    leader.open()
+    asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"anew")))
+    leader.work(3)
+    for commits in (leader.commits[:-2], leader.commits):  # it starts again in between
+        replica = replica_of(folder)
+        asyncio.run(replica.apply(commits))
+        replica.close()
+    assert not list(folder.glob(f"{PREFIX}*"))
+    assert state_in(folder)[0].chain == leader.engine.history.head.chain
+    verdict = check_store(folder, at_rest=True)
+    assert (verdict.damage, verdict.is_summed) == ("", True)
+
+
+def test_a_store_that_a_commit_shows_to_be_damaged_is_set_aside(leader: Leader, folder: Path) -> None:
+    asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"as written")))
+    replica = replica_of(folder)
+    asyncio.run(replica.apply(leader.commits))
+    rot(folder)
+    asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"anew")))
+    with pytest.raises(DamagedMetadata):
+        asyncio.run(replica.apply(leader.commits))
+    assert len(list(folder.glob(f"{PREFIX}*"))) == 1
 
 
 def test_a_snapshot_is_gone_on_from(leader: Leader, folder: Path, tmp_path: Path) -> None:
