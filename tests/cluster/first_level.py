@@ -27,11 +27,12 @@ MOUNT: Final = """
 import asyncio, sys
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, FileType
-from dfslib.mount.session import Session
 from dfslib.wire import session as wire
 try:
+    from dfslib.mount.session import SessionClient
     from dfslib.runtime.system import CHANCE, LEASE_CLOCK
-except ImportError:  # the build before takes its own
+except ImportError:  # the build before has another name for it, and takes its own
+    from dfslib.mount.session import Session as SessionClient
     given = ()
 else:
     given = (CHANCE, LEASE_CLOCK.monotonic_s)
@@ -43,7 +44,7 @@ class Listener:
     async def recover(self, call, *, lost): pass
 
 async def main(url, name):
-    session = Session(url, name, Listener(), 60.0, *given)
+    session = SessionClient(url, name, Listener(), 60.0, *given)
     await session.start()
     print("mounted", flush=True)
     while line := await asyncio.to_thread(sys.stdin.readline):

@@ -19,7 +19,7 @@ from dfslib.wire.api import ENDPOINTS, PEERS_ALONE, Endpoint, Who
 from tests.cluster.plain_http import Answer, call
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 
-OPEN = {Who.OPEN, Who.NODE}
+OPEN = {Who.OPEN, Who.NODE, Who.PASS}
 OTHERS = b"what the other one has"
 
 

@@ -323,6 +323,7 @@ def test_what_was_closed_waits_for_a_namenode_that_cannot_write(error: type[DfsE
             ino = await make(one, directory, b"file", b"kept")
             await until(lambda: refused > 1)
             assert one._session.at_once(wire.GetAttr(directory)) is None
+        await one._completing.told()  # a refusal that is on its way would be an fsync's answer
         await one._completing.told(ino)
         assert namenode.content(ino) == b"kept"
 

@@ -281,7 +281,7 @@ def test_who_has_parted_is_refused_once_it_is_open_until_a_person_says_so(tmp_pa
         await namenode.keeper.open_by_force()
         await namenode.keeper.open_by_force()
         assert namenode.epoch == EPOCH + 1
-        assert namenode.engine.read(records.last_inode) == inode + 1_000_000
+        assert namenode.engine.read(records.last_inode) == inode + 16_000_000
         assert namenode.keeper.safe_mode.held
         assert (namenode.state, namenode.keeper.detail) == (State.OPEN, "")
         assert namenode.keeper.agrees(position)
