@@ -67,7 +67,13 @@ class Disk:
     def look(self, fd: int) -> list[Seen]:
         """What fsync(2) is to make durable."""
         path, status = f"/proc/self/fd/{fd}", os.fstat(fd)
-        return [Seen(status.st_ino, _names_in(path) if stat.S_ISDIR(status.st_mode) else _read(path))]
+        if not stat.S_ISDIR(status.st_mode):
+            return [Seen(status.st_ino, _read(path))]
+        with os.scandir(path) as entries:
+            for entry in entries:
+                if entry.is_dir():  # it stays one where it is removed, and comes back without power
+                    self._names.setdefault(entry.inode(), {})
+        return [Seen(status.st_ino, _names_in(path))]
 
     def look_at_all(self) -> list[Seen]:
         """What syncfs(2) is to make durable."""

@@ -85,3 +85,16 @@ def test_what_has_rotted_is_known_until_it_is_gone(tmp_path: Path) -> None:
     for path in rotten[1:]:
         path.write_bytes(b"whole")
     assert disk.rotten() == []
+
+
+def test_a_directory_that_was_removed_comes_back_as_one(tmp_path: Path) -> None:
+    """Only its name was ever synced."""
+    found = set()
+    for seed in range(10):
+        disk = Disk(tmp_path / f"now{seed}", random.Random(seed))
+        (disk.folder / "directory").mkdir(parents=True)
+        sync(disk, disk.folder)
+        (disk.folder / "directory").rmdir()
+        disk.lose_power(tmp_path / f"next{seed}")
+        found |= {path.is_dir() for path in disk.folder.iterdir()}
+    assert found == {True}
