@@ -310,3 +310,22 @@ def test_a_replica_of_redis_has_all(tmp_path: Path) -> None:
     finally:
         primary.stop()
         replica.stop()
+
+
+def test_who_asks_the_database_can_be_cancelled_at_any_step(server: DatabaseServer) -> None:
+    """Else a lease is renewed for ever, and the namenode waits for that to end."""
+
+    async def run() -> None:
+        database = server.connect()
+        await database.check()
+        for steps in range(40):
+            await database.beat(1)  # on a connection that is made
+            asking = asyncio.create_task(database.beat(1))
+            for _ in range(steps):
+                await asyncio.sleep(0)
+            if asking.cancel():
+                await asyncio.wait([asking])
+                assert asking.cancelled(), f"after {steps} steps"
+        await database.close()
+
+    asyncio.run(run())
