@@ -14,8 +14,10 @@ export PYTHONSAFEPATH := 1
 # Tests start thousands of processes, each of which would compile DFS anew.
 unexport PYTHONDONTWRITEBYTECODE
 MODULE := $(BIN)/python dfslib/runtime/checkout.py# as python -m, for what lies here
-# A test that hangs for 15 minutes fails, with what it was doing; a new worker goes on with the others.
-PARALLEL := -n $(WORKERS) --dist loadgroup --no-loadscope-reorder -o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true
+# A test that hangs for 15 minutes ends the run, with its name and what it was doing. Nobody takes the place of its
+# worker: pytest-xdist 3.8 would give the new one tests that are done, and wait for them for ever.
+PARALLEL := -n $(WORKERS) --dist loadgroup --no-loadscope-reorder --max-worker-restart 0 \
+	-o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true
 RUNTIME := $(VENV)/.runtime-installed
 DEV := $(VENV)/.dev-installed
 PACKER := build/python# what make dist works with, and nobody else
