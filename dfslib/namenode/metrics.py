@@ -11,8 +11,8 @@ from prometheus_client.registry import Collector
 from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS
 from dfslib.namenode.checkpoint.shipper import Shipper
 from dfslib.namenode.group.metrics import GroupCollector
-from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.namenode.sessions.metrics import DelegationsCollector
+from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
+from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import ClusterBody, DfBody, MetadataBody
 
@@ -25,13 +25,14 @@ class Metrics:
         metadata: Callable[[], MetadataBody],
         shipper: Shipper,
         group: Callable[[], GroupBody],
-        delegations: Delegations,
+        sessions: Sessions,
     ) -> None:
         self._registry = CollectorRegistry()
         self._registry.register(GroupCollector(group, leads=True))
         self._registry.register(_ClusterCollector(cluster, df))
         self._registry.register(_CopiesCollector(metadata, shipper))
-        self._registry.register(DelegationsCollector(delegations))
+        self._registry.register(DelegationsCollector(sessions.delegations))
+        self._registry.register(MountsCollector(sessions))
         requests = Counter("dfs_namenode_requests", "Requests answered", ["method", "status"], registry=self._registry)
         self._labelled = requests.labels
         self._counters: dict[tuple[str, int], Counter] = {}

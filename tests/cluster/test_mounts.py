@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from prometheus_client.parser import text_string_to_metric_families
 from selenium import webdriver
 
 from dfslib.client.mounts import MountInfo
@@ -62,6 +63,35 @@ def test_each_mount_is_listed_with_what_it_has_to_itself(cluster: Cluster) -> No
             assert (known.directories, known.recalls, known.fences) == (0, 1, 1)
             await b.close()
             await b.connect()
+
+    asyncio.run(run())
+
+
+def scraped(cluster: Cluster) -> dict[tuple[str, ...], dict[str, float]]:
+    """What is said of mounts, by name and id."""
+    found: dict[tuple[str, ...], dict[str, float]] = {}
+    for family in text_string_to_metric_families(call(cluster.url, "GET", "/metrics").body.decode()):
+        for sample in family.samples if family.name.startswith("dfs_mount") else ():
+            labels = (sample.labels["mount"], sample.labels["id"]) if sample.labels else ()
+            found.setdefault(labels, {})[sample.name.removeprefix("dfs_mount_")] = sample.value
+    return found
+
+
+def test_each_mount_has_metrics_whatever_it_calls_itself(cluster: Cluster) -> None:
+    name = 'é\\"} 1\ndfs_mounts 7\r\x1b'
+
+    async def run() -> None:
+        async with mounted(cluster, name) as a, mounted(cluster, name) as b:
+            await a(wire.GetAttr(await own_directory(b, b"recalled")))  # which the other one does not give back
+            await b.close()
+            await b.connect()
+            await own_directory(a, b"kept")
+            await a(wire.Follow([], lost=2))
+            found = await asyncio.to_thread(scraped, cluster)
+            assert [values for labels, values in found.items() if labels[:1] == ('é\\"} 1?dfs_mounts 7??',)] == [
+                {"connected": 1, "delegations": 1, "recalls_total": 0, "fences_total": 0, "untold": 0, "lost": 2},
+                {"connected": 1, "delegations": 0, "recalls_total": 1, "fences_total": 1, "untold": 0, "lost": 0},
+            ]
 
     asyncio.run(run())
 

@@ -99,7 +99,7 @@ class Running:
         )
         upgrade = Upgrade(engine, keeper.cluster, registry, files.sessions, repair.held_back, given.tasks, monotonic_s)
         self.metrics: Final = Metrics(
-            status.cluster, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions.delegations
+            status.cluster, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions
         )
         activity = Activity(registry, lambda: self.metrics.requests)
         backups = BackupRoutes(copies.backups, keeper, status, given.tasks, settings["DFS_BODY_TIMEOUT"])

@@ -7,11 +7,15 @@ from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire.mounts import MountBody, MountsBody
 
 
+def in_order(sessions: Sessions) -> list[Session]:
+    """Those that have lost something come first, then those that are connected."""
+    return sorted(sessions.all(), key=lambda one: (not one.lost, one.connection is None, one.name))
+
+
 def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
-    """Those that have lost something come first, then those that are connected; no more than `limit`, if there is one.
-    Raises as `Sessions.load`."""
+    """`in_order`; no more than `limit`, if there is one. Raises as `Sessions.load`."""
     sessions.load()  # those of before a restart of the namenode count, too
-    found = sorted(sessions.all(), key=lambda one: (not one.lost, one.connection is None, one.name))
+    found = in_order(sessions)
     directories = sessions.delegations.counts()
 
     def body(session: Session) -> MountBody:
