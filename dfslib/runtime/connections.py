@@ -10,11 +10,13 @@ import asyncio
 import logging
 import resource
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, cast
 
 from aiohttp import web
 
+from dfslib.errors import Unavailable
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.server")
@@ -43,6 +45,8 @@ class Connections:
         self._idle: OrderedDict[asyncio.Transport, None] = OrderedDict()
         """Those without a request under way, as far as the framework knows, the one heard of last at the end."""
         self.busy: set[asyncio.Transport] = set()
+        self._others = 0
+        """Descriptors that count as connections."""
         self._told_s = -_TELL_EVERY_S
 
     @classmethod
@@ -50,7 +54,7 @@ class Connections:
         return cls(count - min(_RESERVE, count // 2))
 
     def __len__(self) -> int:
-        return len(self._idle) + len(self.busy)
+        return len(self._idle) + len(self.busy) + self._others
 
     def front(self, inner: asyncio.Protocol) -> asyncio.Protocol:
         """What stands before a connection's protocol."""
@@ -79,15 +83,32 @@ class Connections:
         return under_way
 
     def opened(self, transport: asyncio.Transport) -> None:
-        if len(self) >= self.most:
+        if self._make_room(1):
+            self._idle[transport] = None
+        else:
+            transport.abort()
+
+    @contextmanager
+    def counting(self, count: int) -> Iterator[None]:
+        """Inside, a request has so many descriptors beside its connection's. Raises Unavailable without room."""
+        if not self._make_room(count):
+            raise Unavailable("the server has too many connections")
+        self._others += count
+        try:
+            yield
+        finally:
+            self._others -= count
+
+    def _make_room(self, count: int) -> bool:
+        """Whether there is room for so many more, once those without a request have given way."""
+        while len(self) + count > self.most:
             given_up = next(iter(self._idle), None)
             self._tell()
             if given_up is None:
-                transport.abort()
-                return
+                return False
             self.closed(given_up)
             given_up.abort()
-        self._idle[transport] = None
+        return True
 
     def _tell(self) -> None:
         now_s = asyncio.get_running_loop().time()
@@ -102,6 +123,10 @@ class Connections:
     def closed(self, transport: asyncio.Transport) -> None:
         self._idle.pop(transport, None)
         self.busy.discard(transport)
+
+
+CONNECTIONS: Final = web.AppKey("connections", Connections)
+"""Of the server that runs an application."""
 
 
 class _Counted(asyncio.Protocol):

@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final, Protocol
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument
-from dfslib.runtime.connections import Connections, descriptors
+from dfslib.runtime.connections import CONNECTIONS, Connections, descriptors
 from dfslib.runtime.hangup import Rereads, read_again_at_hangup
 from dfslib.runtime.logs import event
 from dfslib.runtime.server_certificates import servers_alone
@@ -265,6 +265,7 @@ async def serve_in_loop(
         if tls is not None and tls.files.mutual and hasattr(node, "role"):
             app.middlewares.insert(0, servers_alone(node.role))
         app.middlewares.insert(0, connections.middleware)
+        app[CONNECTIONS] = connections
         return _Runner(
             app,
             lambda inner: connections.front(own(inner) if own else inner),

@@ -27,7 +27,7 @@ from dfslib.wire.messages import Amount, Port, check_urls
 _EXPORTS_MAX = 100
 LINES_MAX: Final = 256
 """Of one exporter at a time: a mount has one for each export that it uses, and so has each request under way.
-Further ones wait for their turn."""
+Further ones wait for their turn, and one client has half of them at most."""
 CALL_S: Final = 5.0
 """For so long a ticket is good: some ways over the network, and a greeting of TLS."""
 

@@ -17,6 +17,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from typing import Any
 from urllib.parse import urljoin, urlsplit
 
 import aiohttp
@@ -236,21 +237,59 @@ def test_two_behind_nat_may_name_the_same_address(cluster: Cluster, dfs: HttpNam
     assert {one.path for one in dfs.status().exports if not one.relayed} == {"/near"}
 
 
-def test_one_too_many_waits_for_a_line(cluster: Cluster, exporter: Exporter) -> None:
+async def address_for_mounts(cluster: Cluster, name: bytes) -> str:
+    mount = Client(cluster.url)
+    await mount.connect()
+    found = await mount(session.GetExport((await mount.attributes(session.Lookup(ROOT, name))).attr.ino))
+    await mount.close()
+    assert isinstance(found, session.Exporter)
+    return found.url
+
+
+def client_at(address: str, cluster: Cluster) -> aiohttp.ClientSession:
+    return aiohttp.ClientSession(cluster.url, connector=aiohttp.TCPConnector(limit=0, local_addr=(address, 0)))
+
+
+def test_who_has_his_share_of_the_lines_waits_and_others_do_not(cluster: Cluster, exporter: Exporter) -> None:
     async def crowd() -> None:
-        mount = Client(cluster.url)
-        await mount.connect()
-        found = await mount(session.GetExport((await mount.attributes(session.Lookup(ROOT, b"nat"))).attr.ino))
-        await mount.close()
-        assert isinstance(found, session.Exporter)
-        async with aiohttp.ClientSession(cluster.url, connector=aiohttp.TCPConnector(limit=0)) as http:
-            sockets = await asyncio.gather(*(http.ws_connect(found.url) for _ in range(LINES_MAX)))
-            last = asyncio.ensure_future(http.ws_connect(found.url))
-            assert not (await asyncio.wait([last], timeout=0.2))[0]
-            await sockets.pop().close()
-            await asyncio.gather(*(socket.close() for socket in (await last, *sockets)))
+        url = await address_for_mounts(cluster, b"nat")
+        async with client_at("127.0.0.5", cluster) as greedy, client_at("127.0.0.6", cluster) as other:
+            sockets = await asyncio.gather(*(greedy.ws_connect(url) for _ in range(LINES_MAX // 2)))
+            asked: list[Any] = [greedy.ws_connect(url), greedy.get("/fs/nat/a/long"), greedy.put("/fs/nat/u", data="x")]
+            more = list(map(asyncio.ensure_future, asked))
+            assert not (await asyncio.wait(more, timeout=0.2))[0]
+            async with other.ws_connect(url), other.get("/fs/nat/a/long") as answer:
+                assert await answer.read() == LONG
+            assert not any(one.done() for one in more)
+            await asyncio.gather(*(socket.close() for socket in sockets))
+            for one in more:
+                async with await one:
+                    pass
 
     asyncio.run(crowd())
+
+
+def test_lines_do_not_take_the_descriptors_that_the_namenode_needs(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(0)
+    cluster.namenode.stop()
+    cluster.namenode.command_prefix = ["prlimit", "--nofile=200"]  # 100 for connections
+    cluster.namenode.start()
+    exporter = Exporter(cluster, "/x", DFS_EXPORT_RELAY="always")
+    exporter.start()
+
+    async def crowd() -> int:
+        url = await address_for_mounts(cluster, b"x")
+        sockets: list[aiohttp.ClientWebSocketResponse[bool]] = []
+        async with client_at("127.0.0.1", cluster) as http:
+            with suppress(aiohttp.ClientError):
+                while len(sockets) < LINES_MAX:
+                    sockets.append(await http.ws_connect(url))
+            await asyncio.gather(*(socket.close() for socket in sockets))
+        return len(sockets)
+
+    assert 0 < asyncio.run(crowd()) <= 100 // 4, "the client's connection, the exporter's, and a pair of sockets"
+    wait_until(lambda: call(cluster.url, "GET", "/fs/x").status == 200, "it is relayed as before")
+    exporter.stop()
 
 
 @pytest.mark.parametrize("how", ["killed", "silent"])

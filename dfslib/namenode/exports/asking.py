@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from typing import Final, NamedTuple, TypeVar
 
 import aiohttp
@@ -13,6 +13,7 @@ from yarl import URL
 from dfslib.errors import DfsError, ExporterAway, InvalidArgument, Stale
 from dfslib.model import Attr, Entry, InodeId, NodeId
 from dfslib.namenode.exports.exporters import Exporter, Exporters
+from dfslib.namenode.exports.shares import TURN_S, Shares
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.exports import find_export
@@ -27,7 +28,7 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=2)
 """A disk that has to spin up takes some seconds."""
-READING: Final = aiohttp.ClientTimeout(connect=10, sock_connect=2, sock_read=60)
+READING: Final = aiohttp.ClientTimeout(connect=TURN_S, sock_connect=2, sock_read=60)
 """`connect`: until a line is free, where it is relayed."""
 
 
@@ -67,6 +68,7 @@ class ExportedFiles:
         self._engine = engine
         self._session = session
         self._lines = lines
+        self._shares = Shares()
         self._exporters = exporters
         self._trust = trust
         self._monotonic = monotonic
@@ -123,14 +125,15 @@ class ExportedFiles:
         Stale, also while they are read."""
         way = self.way(place)
         address = self._trust.exported(place.exporter, place.export, place.path, who.numbers)
-        with answering():
-            url = URL(way.url + address, encoded=True)
-            response = await way.session.get(url, headers={"If-Match": etag}, timeout=READING)
-        async with response:
-            if response.status != 200:
-                with answering():
-                    raise decode_error(await short_answer(response, wire.FRAME_MAX), response.status)
-            yield _pieces(response)
+        async with self.turn(way, who.token):
+            with answering():
+                url = URL(way.url + address, encoded=True)
+                response = await way.session.get(url, headers={"If-Match": etag}, timeout=READING)
+            async with response:
+                if response.status != 200:
+                    with answering():
+                        raise decode_error(await short_answer(response, wire.FRAME_MAX), response.status)
+                yield _pieces(response)
 
     async def change(self, place: Elsewhere, asked: wire.Change, who: Principal, request: str) -> Attr | None:
         """What it comes to there. `request`: its name, by which it is done once. Raises ReadOnly, too."""
@@ -154,6 +157,11 @@ class ExportedFiles:
         """Raises ExporterAway."""
         exporter = self._require(place)
         return Way(self._lines if exporter.relayed else self._session, exporter.url, bool(exporter.relayed))
+
+    def turn(self, way: Way, client: str) -> AbstractAsyncContextManager[None]:
+        """Around whatever a client can keep a connection for. Raises ExporterAway where it is a line, and he has his
+        share of these for too long."""
+        return self._shares.line(way.url, client) if way.is_line else nullcontext()
 
     def _require(self, place: Elsewhere) -> Exporter:
         return self._exporters.require(place.exporter, self._monotonic())

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final, NamedTuple
@@ -17,8 +17,9 @@ import aiohttp
 from aiohttp import web
 from aiohttp.client_proto import ResponseHandler
 
-from dfslib.errors import ExporterAway, InvalidArgument, Unproven
+from dfslib.errors import ExporterAway, InvalidArgument, Unavailable, Unproven
 from dfslib.model import NodeId
+from dfslib.runtime.connections import CONNECTIONS
 from dfslib.security.keys import mac
 from dfslib.transfer.peer_session import Credentials, open_peer_session
 from dfslib.transfer.websockets import PIECE_MAX, carry_stream
@@ -39,11 +40,10 @@ class _Party:
 
 
 class _Call(NamedTuple):
-    """Somebody waits for a line, and speaks at the other end of `near` when it is `answered`."""
+    """Somebody waits for a line, and is `answered` the socket at which he speaks."""
 
     party: _Party
-    near: socket.socket
-    answered: asyncio.Future[None]
+    answered: asyncio.Future[socket.socket]
 
 
 class Lines:
@@ -81,22 +81,28 @@ class Lines:
         return untold
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
-        """The handler of an exporter's call; returns when the line ends. Raises Unproven, InvalidArgument."""
+        """The handler of an exporter's call; returns when the line ends. Raises Unproven, InvalidArgument,
+        Unavailable."""
         ticket, transport = request.query.get(routes.PASS, ""), request.transport
         far = web.WebSocketResponse(max_msg_size=PIECE_MAX, compress=False)
         if ticket not in self._calls or self._calls[ticket].answered.done():
             raise Unproven("this is for exporters that the namenode has asked to call, at once")
         if transport is None or not far.can_prepare(request).ok:
             raise InvalidArgument("a line is a WebSocket")
-        party, near, answered = self._calls.pop(ticket)
-        answered.set_result(None)
-        party.lines.add(transport)
-        try:
-            with near:
-                await far.prepare(request)
-                await carry_stream(far, near)
-        finally:
-            party.lines.discard(transport)
+        party, answered = self._calls.pop(ticket)
+        with ExitStack() as stack:
+            try:
+                stack.enter_context(request.app[CONNECTIONS].counting(2))
+            except Unavailable:
+                answered.set_exception(ExporterAway("the namenode has too many connections to relay one more"))
+                raise
+            near, asking = socket.socketpair()
+            stack.enter_context(near)
+            answered.set_result(asking)
+            party.lines.add(transport)
+            stack.callback(party.lines.discard, transport)
+            await far.prepare(request)
+            await carry_stream(far, near)
         return far
 
     async def run_once(self) -> None:
@@ -122,34 +128,32 @@ class Lines:
             line.abort()
 
     async def _connect(self, url: str) -> socket.socket:
-        """Raises ExporterAway, OSError."""
+        """Raises ExporterAway."""
         party = self._parties.get(url)
         if party is None:
             raise ExporterAway("the machine that has these files is away")
-        near, asking = socket.socketpair()
+        answered: asyncio.Future[socket.socket] = asyncio.get_running_loop().create_future()
         try:
-            await self._call(_Call(party, near, asyncio.get_running_loop().create_future()))
+            return await self._call(_Call(party, answered))
         except BaseException:
-            asking.close()
+            if answered.done() and not answered.cancelled() and answered.exception() is None:  # in the same moment
+                answered.result().close()
             raise
-        return asking
 
-    async def _call(self, call: _Call) -> None:
-        """`call.near` is closed, or belongs to `answer` afterwards."""
+    async def _call(self, call: _Call) -> socket.socket:
         party, ticket = call.party, self._chance.randbytes(_SECRET_BYTES).hex()
         self._calls[ticket] = call
         party.untold.append(ticket)
         party.is_wanted.set()
         try:
             async with asyncio.timeout(CALL_S):
-                await call.answered
+                return await call.answered
         except TimeoutError:
             raise ExporterAway("the machine that has these files does not call back: its log may tell why") from None
         finally:
             with suppress(ValueError):  # it was told
                 party.untold.remove(ticket)
-            if self._calls.pop(ticket, None) is not None:
-                call.near.close()
+            self._calls.pop(ticket, None)
 
 
 class _Connector(aiohttp.BaseConnector):

@@ -16,6 +16,7 @@ from yarl import URL
 
 from dfslib.errors import AccessDenied, ExporterAway, from_code
 from dfslib.model import FIRST_EXPORT_INODE, InodeId
+from dfslib.namenode.access.admission import payer_of
 from dfslib.namenode.exports.asking import READING, ExportedFiles, Way, answering
 from dfslib.namenode.membership.trust import Trust
 from dfslib.security import passes
@@ -50,6 +51,10 @@ class RelayRoutes:
         """A mount's WebSocket. Its pings go from end to end, so each side notices by itself that the other has gone."""
         ino, user = request.match_info["ino"], parse_query(request.rel_url.raw_query_string).get(routes.USER, b"")
         way, shown = self._admit(request, passes.of_export(ino, user, writes=True), passes.of_export(ino, user))
+        async with self._exported.turn(way, payer_of(request)):
+            return await self._carry_conversation(request, way, shown)
+
+    async def _carry_conversation(self, request: web.Request, way: Way, shown: dict[str, str]) -> web.StreamResponse:
         with answering():
             try:
                 async with asyncio.timeout(_HANDSHAKE_S):
@@ -76,16 +81,23 @@ class RelayRoutes:
         query = parse_query(request.rel_url.raw_query_string)
         what = passes.of_exported(request.match_info["ino"], path, query.get(routes.USER, b""))
         way, shown = self._admit(request, what)
-        asked = {name: request.headers[name] for name in _ASKED if name in request.headers}
+        name = path.rstrip(b"/").rpartition(b"/")[2]
+        if routes.ARCHIVE in query:
+            name = (name or b"files") + b".tar"
+        to_be_saved = routes.DOWNLOAD in query or routes.ARCHIVE in query
+        async with self._exported.turn(way, payer_of(request)):
+            return await self._carry_file(request, way, shown, name, to_be_saved=to_be_saved)
+
+    async def _carry_file(
+        self, request: web.Request, way: Way, shown: dict[str, str], name: bytes, *, to_be_saved: bool
+    ) -> web.StreamResponse:
+        asked = {one: request.headers[one] for one in _ASKED if one in request.headers}
         with answering():
             answer = await way.session.request(
                 request.method, _there(way, request), headers=asked | shown, timeout=READING, read_bufsize=_BUFFER_BYTES
             )
         async with answer:
-            name = path.rstrip(b"/").rpartition(b"/")[2]
-            if routes.ARCHIVE in query:
-                name = (name or b"files") + b".tar"
-            headers = _headers(answer, name, to_be_saved=routes.DOWNLOAD in query or routes.ARCHIVE in query)
+            headers = _headers(answer, name, to_be_saved=to_be_saved)
             response = web.StreamResponse(status=answer.status, headers=headers)
             await response.prepare(request)
             try:

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from dfslib.errors import Exists, Exported, InvalidArgument, NotFound
 from dfslib.model import FILE_SIZE_MAX, FileType, InodeId
-from dfslib.namenode.access.admission import who_asks
+from dfslib.namenode.access.admission import payer_of, who_asks
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
 from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
@@ -126,7 +126,8 @@ class ExportedChanges:
         headers = {name: request.headers[name] for name in _CONDITIONS if name in request.headers}
         if request.content_length is not None:
             headers["Content-Length"] = str(request.content_length)
-        return await self._exported.put(place, who_asks(request), self._body(request), headers, "&".join(query))
+        async with self._exported.turn(self._exported.way(place), payer_of(request)):
+            return await self._exported.put(place, who_asks(request), self._body(request), headers, "&".join(query))
 
     async def _append(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         await self._exported.attr(place, who_asks(request), follow=True)  # it has to be there

@@ -9,6 +9,7 @@ import pytest
 import uvloop
 from aiohttp import ClientSession, web
 
+from dfslib.errors import Unavailable
 from dfslib.runtime.connections import Connections
 from dfslib.runtime.serving import _Runner
 from tests.deadline import DEADLINE_S
@@ -63,3 +64,13 @@ def test_some_descriptors_are_left_for_files_and_for_others() -> None:
     for count in (64, 1024, 1 << 16):
         made = Connections.for_descriptors(count)
         assert count // 2 <= made.most < count
+
+
+def test_other_descriptors_count_while_a_request_has_them() -> None:
+    async def test() -> None:
+        connections = Connections(3)
+        with connections.counting(2), pytest.raises(Unavailable), connections.counting(2):
+            pass
+        assert len(connections) == 0
+
+    asyncio.run(test())
