@@ -12,8 +12,8 @@ from dfslib.model import InodeId
 from dfslib.mount.completing import Completing
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.session import SessionClient
+from dfslib.mount.writer import sync_blocks
 from dfslib.runtime.tasks import Tasks
-from dfslib.wire import session as wire
 
 _UNSYNCED_MAX: Final = 1 << 16
 """Files, some 100 bytes each. Behind so many the oldest are asked about: datanodes have synced them long ago."""
@@ -22,7 +22,7 @@ _AT_A_TIME: Final = 32
 
 
 class Syncing:
-    """`timeout_s`: how long a program waits for each answer."""
+    """`timeout_s`: how long a program waits for a cluster that is away."""
 
     def __init__(
         self, session: SessionClient, files: OpenFiles, completing: Completing, tasks: Tasks, timeout_s: float
@@ -84,7 +84,7 @@ class Syncing:
         commit = self._unsynced.get(ino)
         try:
             with suppress(NotFound):
-                await self._session.call(wire.Sync(ino))
+                await sync_blocks(self._session, ino, self._timeout_s)
         except DfsError as error:
             if error.retryable:
                 raise

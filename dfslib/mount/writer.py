@@ -23,7 +23,7 @@ from itertools import dropwhile
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, FileTooLarge, InputOutput, Unavailable
-from dfslib.model import FILE_SIZE_MAX, Extent
+from dfslib.model import FILE_SIZE_MAX, Extent, InodeId
 from dfslib.mount.batch import Batch
 from dfslib.mount.budget import Budget
 from dfslib.mount.datanodes import Datanodes
@@ -48,6 +48,16 @@ _AHEAD: Final = 2
 """Batches on their way; behind so many, the current one is filled to the full."""
 _SYNC_PATIENCE: Final = 4
 """Time limits that the datanodes may take to sync all that they have in memory."""
+
+
+async def sync_blocks(session: SessionClient, ino: InodeId, timeout_s: float) -> None:
+    """Return when what is committed of a file is on the datanodes' disks. These may take longer than `timeout_s`, for
+    which a namenode may be away. Raises Unavailable, and what the namenode answers."""
+    try:
+        async with asyncio.timeout(_SYNC_PATIENCE * timeout_s):
+            await session.call(wire.Sync(ino), patient=True)
+    except TimeoutError:
+        raise Unavailable("the datanodes' disks do not answer") from None
 
 
 class Outlets(NamedTuple):
@@ -238,12 +248,7 @@ class Writer:
     async def _sync(self) -> None:
         """Raises Unavailable."""
         begun = self.file.begin_sync()
-        try:
-            # disks may take longer than a namenode may be away
-            async with asyncio.timeout(_SYNC_PATIENCE * self._out.timeout_s):
-                await self._out.session.call(wire.Sync(self.file.ino), patient=True)
-        except TimeoutError:
-            raise Unavailable("the datanodes' disks do not answer") from None
+        await sync_blocks(self._out.session, self.file.ino, self._out.timeout_s)
         self.file.synced(begun)
 
     async def close(self) -> None:

@@ -6,9 +6,9 @@ import os
 
 import pytest
 
-from dfslib.errors import InputOutput, NoSpace
+from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.model import ROOT
-from dfslib.mount import syncing, untold_steps
+from dfslib.mount import syncing, untold_steps, writer
 from dfslib.mount.fuse_protocol import Op
 from dfslib.mount.fuse_requests import KernelRequest, Owners, Requests
 from dfslib.mount.vfs import VFS
@@ -46,6 +46,23 @@ def test_files_that_are_open_and_those_that_are_closed_come_to_disks(monkeypatch
         assert asked["Sync"] == 1
 
     with_mounts(1, run, completes=True)
+
+
+def test_disks_are_waited_for_as_by_fsync_and_nothing_is_lost_where_they_are_late(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def run(namenode: InProcess, one: VFS) -> None:
+        await copy(one, b"closed")
+        asked = counted(one)
+        with monkeypatch.context() as patch, pytest.raises(Unavailable, match="disks do not answer"):
+            patch.setattr(writer, "_SYNC_PATIENCE", 0)
+            await syncfs(one)
+        with monkeypatch.context() as patch:
+            patch.setattr(one._session, "_timeout_s", 0)  # any disk takes longer than the namenode may be away
+            await syncfs(one)
+        assert asked["Sync"] == 2
+
+    with_mounts(1, run)
 
 
 def test_a_loss_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
