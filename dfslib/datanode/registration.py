@@ -28,9 +28,10 @@ from dfslib.errors import DfsError, Fenced, ForeignVolume, UnknownNode
 from dfslib.model import BlockId
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.tasks import HeldRequest
 from dfslib.version import VERSION
 from dfslib.wire.features import Role, named
-from dfslib.wire.messages import CopyOrder, HeartbeatAnswer, HeartbeatRequest, JoinRequest, ReportRequest
+from dfslib.wire.messages import CopyOrder, HeartbeatRequest, JoinRequest, ReportRequest
 
 log = logging.getLogger("dfs.registration")
 
@@ -93,9 +94,7 @@ class Registration:
         self._told_of: dict[str, tuple[str, bool]] = {}
         """Why the namenode is waited for, by its URL: as the log has it, and whether it takes long."""
         self._waits_since_s: float | None = None
-        self._held: asyncio.Future[HeartbeatAnswer] | None = None
-        """The last heartbeat, which the namenode answers when it has something to say. Its connection ends after the
-        good-bye: before that, it would mean that this datanode is lost."""
+        self._held = HeldRequest()
         self._report_wanted = False
         self._to_delete: list[int] = []
         """Ordered, and not done yet: only as long as the namenode has not been told that they are here after all."""
@@ -137,9 +136,7 @@ class Registration:
             log.info(event("left without the namenode's knowledge", reason=error))
             return
         finally:
-            if self._held is not None:
-                self._held.cancel()
-                await asyncio.gather(self._held, return_exceptions=True)
+            await self._held.close()
         await asyncio.sleep(_ON_THE_WAY_S)
 
     def report_soon(self) -> None:
@@ -204,8 +201,7 @@ class Registration:
         if len(losses) > _LOSSES_MAX:
             await self._report()
             losses = self._losses.untold()
-        self._held = asyncio.ensure_future(self._namenode.heartbeat(self._heartbeat(outcomes, losses)))
-        answer = await asyncio.shield(self._held)
+        answer = await self._held.answer(self._namenode.heartbeat(self._heartbeat(outcomes, losses)))
         if answer.level > self._volume.level:
             await self._in_thread(self._volume.bind, self._volume.cluster_id, self._volume.epoch, answer.level)
             log.info(event("the cluster's level has risen", level=answer.level))

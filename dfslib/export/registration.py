@@ -26,8 +26,9 @@ from dfslib.export.services import Export
 from dfslib.model import InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.tasks import HeldRequest
 from dfslib.version import VERSION
-from dfslib.wire.exporters import ExporterAnswer, ExporterRequest, FolderBody, Relay
+from dfslib.wire.exporters import ExporterRequest, FolderBody, Relay
 from dfslib.wire.features import Role, named
 from dfslib.wire.paths import encode_path
 
@@ -70,8 +71,7 @@ class Registration:
         self._reason = ""
         """Why the namenode is waited for; told once."""
         self._pause_s = 0.0
-        self._held: asyncio.Future[ExporterAnswer] | None = None
-        """The last offer. Its connection ends after the good-bye: before that, it would mean that this one is lost."""
+        self._held = HeldRequest()
         self.is_offered = False
         """Whether the namenode knows of it."""
 
@@ -98,17 +98,14 @@ class Registration:
         except DfsError as error:
             log.info(event("left without the namenode's knowledge", reason=error))
         finally:
-            if self._held is not None:
-                self._held.cancel()
-                await asyncio.gather(self._held, return_exceptions=True)
+            await self._held.close()
 
     async def _offer(self) -> bool:
         """Whether the namenode has asked for lines."""
         for export in self._exports:
             if await asyncio.to_thread(export.folder.look_again):
                 self._folder_changed()
-        self._held = asyncio.ensure_future(self._namenode.offer(await self._request()))
-        answer = await asyncio.shield(self._held)
+        answer = await self._held.answer(self._namenode.offer(await self._request()))
         if (answer.cluster_id, answer.epoch, answer.level) != self._bound_to:
             await asyncio.to_thread(self._identity.bind, answer.cluster_id, answer.epoch, answer.level)
         for export, ino in zip(self._exports, answer.inodes, strict=True):

@@ -41,6 +41,25 @@ class Tasks:
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
+class HeldRequest:
+    """A node's request that the namenode holds until it has something to say. The end of its connection tells that the
+    node is lost, so the request outlives the cancellation of who waits for it, until the node has said good-bye."""
+
+    def __init__(self) -> None:
+        self._last: asyncio.Task[Any] | None = None
+
+    async def answer(self, request: Coroutine[Any, Any, T]) -> T:
+        """One at a time. Raises what the request does."""
+        self._last = last = asyncio.create_task(request)
+        return await asyncio.shield(last)
+
+    async def close(self) -> None:
+        """End the one that is under way."""
+        if self._last is not None:
+            self._last.cancel()
+            await asyncio.gather(self._last, return_exceptions=True)
+
+
 async def run_forever(run_once: Callable[[], Awaitable[object]], interval_s: float, what: str) -> None:
     """Call `run_once` every `interval_s` seconds; a round that fails is logged and the next one tried. What they go on
     failing with is told once."""
