@@ -49,8 +49,8 @@ def _folders(value: str) -> tuple[Path, ...]:
     return tuple(_path(line) for line in value.split("\n"))
 
 
-def _tree_paths(value: str) -> tuple[tuple[str, bool], ...]:
-    """Each with whether others may change what is there."""
+def parse_tree_paths(value: str) -> tuple[tuple[str, bool], ...]:
+    """Of exports, one a line, each with whether others may change what is there. Raises ValueError."""
     found = []
     for line in value.split("\n"):
         path = line.removesuffix(":rw").removesuffix(":ro").rstrip("/")
@@ -426,7 +426,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "folder whose files others are to see; several, one a line", required=True,
     ),
     Setting(
-        "DFS_EXPORT_PATH", _tree_paths, None, ("exporter",),
+        "DFS_EXPORT_PATH", parse_tree_paths, None, ("exporter",),
         "where it is to be in the tree, such as `/machines/alice/photos`, with `:rw` behind it where others may "
         "change the files; of several folders, one a line each",
         required=True,

@@ -33,14 +33,14 @@ def full_url(text: str) -> str:
     return ("http://" if _PLACE.fullmatch(text) else "") + text.rstrip("/") + "/"
 
 
-def full_urls(text: str) -> tuple[str, ...]:
-    """The same of one namenode or several, with commas between them. A host alone has the port that all have."""
-    return tuple(_namenode_url(part.strip()) for part in text.split(","))
+def full_urls(text: str, port: int = DEFAULT_PORT) -> tuple[str, ...]:
+    """The same of one namenode or several, with commas between them. A host alone has `port`."""
+    return tuple(_namenode_url(part.strip(), port) for part in text.split(","))
 
 
-def _namenode_url(text: str) -> str:
+def _namenode_url(text: str, port: int) -> str:
     is_host = (_HOST.fullmatch(text) and not text.isdigit()) or _IPV6.fullmatch(text)
-    return server_url(text, DEFAULT_PORT) if is_host else full_url(text)
+    return server_url(text, port) if is_host else full_url(text)
 
 
 def check_url(url: str) -> None:

@@ -8,13 +8,16 @@ import os
 import re
 import socket
 from collections.abc import Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dfslib.cli.arguments import nonempty
+from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.servers import HERE, add_server_options, is_here, serve
+from dfslib.config import parse_tree_paths
+from dfslib.server_urls import full_urls
 
 PORT: Final = 8190
 _PORTS: Final = 100
@@ -29,8 +32,10 @@ class Folder(NamedTuple):
     path: str
 
 
-def _word(text: str) -> Folder | str:
-    """A folder with its path, or else a host."""
+def _word(text: str) -> Folder | str | int:
+    """A folder with its path, a port, or else a host."""
+    if text.isdigit():
+        return whole_number(1, 65535)(text)
     return folder_of(text) if "=" in text else nonempty(text)
 
 
@@ -42,6 +47,12 @@ def folder_of(text: str) -> Folder:
     if (mode := _MODE.search(found["path"])) and mode[0] not in (":ro", ":rw"):
         raise argparse.ArgumentTypeError(f"{text!r} would be a name with {mode[0]!r} in it: write :ro or :rw")
     folder = Path(found["folder"])
+    if "\n" in f"{folder.absolute()}{found['path']}":
+        raise argparse.ArgumentTypeError(f"{text!r}: neither the folder nor its path can have a newline in it")
+    try:
+        parse_tree_paths(found["path"])
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"{found['path']!r} {error}") from None
     if not folder.is_dir():
         raise argparse.ArgumentTypeError(f"{folder}: there is no such directory")
     return Folder(str(folder.absolute()), found["path"])
@@ -54,7 +65,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         type=_word,
         nargs="+",
         help="a folder of this machine, and where it is to be in the tree; behind the last one the namenode's "
-        "HOST[:PORT]",
+        "HOST [PORT], as for dfs mount",
     )
     add_server_options(parser, PORT, "exporter's key, by which the namenode knows it again")
     parser.add_argument(
@@ -76,14 +87,20 @@ def variables_of(folders: Sequence[Folder]) -> dict[str, str]:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    folders = [word for word in args.words if isinstance(word, Folder)]
-    hosts = [word for word in args.words if isinstance(word, str)]
-    if not folders or len(hosts) > 1 or (hosts and args.words[-1] != hosts[0]):
-        invocation.complain("what is to be where? dfs export FOLDER=/path... [HOST[:PORT]]")
-        raise SystemExit(2)
-    namenode = hosts[0] if hosts else os.environ.get("DFS_NAMENODE_URL") or invocation.url
+    folders = list(takewhile(lambda word: isinstance(word, Folder), args.words))
+    namenode: str
+    match args.words[len(folders) :]:
+        case [] if folders:
+            namenode = os.environ.get("DFS_NAMENODE_URL") or invocation.url
+        case [str(hosts)] if folders:
+            namenode = hosts
+        case [str(hosts), int(their_port)] if folders:
+            namenode = ",".join(full_urls(hosts, their_port))
+        case _:
+            invocation.complain("what is to be where? dfs export FOLDER=/path... [HOST [PORT]]")
+            raise SystemExit(2)
     options = {
-        **{name: ("", value) for name, value in variables_of(folders).items()},
+        **{name: ("FOLDER=/path", value) for name, value in variables_of(folders).items()},
         "DFS_EXPORT_STATE": ("--data-dir", args.data_dir),
         "DFS_NAMENODE_URL": ("HOST", namenode),
         "DFS_PUBLIC_URL": ("--public-url", args.public_url),
@@ -129,6 +146,7 @@ def _claim(port: int) -> bool:
 COMMAND = Command(
     examples="""\
   dfs export ./photos=/machines/alice/photos 10.0.0.1
+  dfs export ./photos=/machines/alice/photos 10.0.0.1 8280
   dfs export ~/music=/music /srv/films=/films:rw --port 9000
 
 Everybody who uses the tree sees the files, and reads them where they are: nothing is copied. Others change them only

@@ -19,7 +19,6 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.export")
 
 _OFFERED_S: Final = 15.0
-_POLL_S: Final = 0.05
 _STOP_S: Final = 5.0
 _GREETINGS: Final = 1000
 """Of one address in a second, where HTTPS is spoken."""
@@ -85,9 +84,4 @@ class Exporting:
         tls = None if files.certificate is None else ServerTls(files, _GREETINGS)
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         host, port = settings["DFS_HOST"], settings["DFS_PORT"]
-        serving = asyncio.create_task(serve_in_loop(node, host, port, _STOP_S, tls=tls, stop=self._stop))
-        while not node.is_offered and not serving.done():
-            await asyncio.wait([serving], timeout=_POLL_S)
-        if not serving.done():
-            self._is_there.set()
-        await serving
+        await serve_in_loop(node, host, port, _STOP_S, self._is_there.set, tls, self._stop)

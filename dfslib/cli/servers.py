@@ -69,9 +69,7 @@ def serve(
         load_for("server", env)
         load_for(role, env)
     except ConfigError as error:
-        name = re.match(r"\w*", str(error))
-        option = options.get(name[0] if name else "", ("", None))[0]
-        invocation.complain(f"{option}: {error}" if option else str(error))
+        invocation.complain(_as_typed(str(error), options))
         raise SystemExit(2) from error
     url = server_url(env["DFS_HOST"], env["DFS_PORT"], "https" if env.get("DFS_TLS_CERT") else "http")
 
@@ -83,3 +81,12 @@ def serve(
     status = run(env, "dfs", tell)
     if status:
         raise SystemExit(status)
+
+
+def _as_typed(complaint: str, options: Mapping[str, tuple[str, str | None]]) -> str:
+    """A ConfigError, which begins with a variable. Who has given its option need not know of that."""
+    name = re.split(r"\W", complaint, maxsplit=1)[0]
+    if name not in options:
+        return complaint
+    option, value = options[name]
+    return f"{option}: {complaint if value is None else complaint.removeprefix(f'{name}=')}"

@@ -107,14 +107,14 @@ def _check(folders: Sequence[Offered], state: Path) -> None:
     paths = [one.path for one in folders]
     for root, path, _ in folders:
         if root == Path("/"):
-            raise ConfigError("DFS_EXPORT_ROOT=/ would show this machine's keys and devices: name a folder")
+            raise ConfigError("an export of / would show this machine's keys and devices: name a folder")
         if state.is_relative_to(root):
             raise ConfigError(
                 f"{state} holds this exporter's key, and lies in what is exported: "
                 "name another place with --data-dir or DFS_EXPORT_STATE"
             )
         if any(other == path or other.startswith(path + b"/") for other in paths if other is not path):
-            raise ConfigError(f"DFS_EXPORT_PATH: {os.fsdecode(path)} cannot have another export in it")
+            raise ConfigError(f"{os.fsdecode(path)} cannot have another export in it")
 
 
 class ExportNode:
@@ -156,7 +156,12 @@ class ExportNode:
     @property
     def is_offered(self) -> bool:
         """Whether others see the folders."""
-        return self._registration is not None and self._registration.is_offered
+        return self._registration is not None and self._registration.offered.is_set()
+
+    async def until_ready(self) -> None:
+        """Return when others see the folders."""
+        assert self._registration is not None
+        await self._registration.offered.wait()
 
     async def run_while_serving(self) -> None:
         """Keep the namenode informed. Raises DfsError where a folder cannot have its place in the tree."""

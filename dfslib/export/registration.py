@@ -72,8 +72,8 @@ class Registration:
         """Why the namenode is waited for; told once."""
         self._pause_s = 0.0
         self._held = HeldRequest()
-        self.is_offered = False
-        """Whether the namenode knows of it."""
+        self.offered: Final = asyncio.Event()
+        """Set once the namenode knows of it."""
 
     async def run(self) -> None:
         """Never returns. Raises what keeps the folders from having their places in the tree at the start."""
@@ -82,7 +82,7 @@ class Registration:
             try:
                 is_wanted = await self._offer()
             except DfsError as error:
-                if isinstance(error, _FINAL) and not self.is_offered:
+                if isinstance(error, _FINAL) and not self.offered.is_set():
                     raise
                 await self._wait(str(error))
                 continue
@@ -93,7 +93,7 @@ class Registration:
     async def leave(self) -> None:
         """Nobody is sent here any more."""
         try:
-            if self.is_offered:
+            if self.offered.is_set():
                 await self._namenode.offer(await self._request(leaving=True))
         except DfsError as error:
             log.info(event("left without the namenode's knowledge", reason=error))
@@ -110,8 +110,8 @@ class Registration:
             await asyncio.to_thread(self._identity.bind, answer.cluster_id, answer.epoch, answer.level)
         for export, ino in zip(self._exports, answer.inodes, strict=True):
             export.folder.ino = InodeId(ino)
-        if not self.is_offered:
-            self.is_offered = True
+        if not self.offered.is_set():
+            self.offered.set()
             for export in self._exports:
                 log.info(event("exported", path=os.fsdecode(export.path), url=answer.url, inode=export.folder.ino))
         self._tell_way(answer.relayed)

@@ -73,6 +73,10 @@ class Node(Protocol):
         has it begin anew, with the same arguments and variables."""
         ...
 
+    async def until_ready(self) -> None:
+        """Return when it is of use, where that takes more than a socket that accepts."""
+        ...
+
     async def successor(self) -> web.Application:
         """Return, once, the application that takes the place of the first one: connections that are made from then on
         are its. What it raises ends the process, as with `run_while_serving`."""
@@ -115,9 +119,9 @@ def serve(
     on_serving: Callable[[], None] = lambda: None,
     tls: ServerTls | None = None,
 ) -> None:
-    """Serve until SIGTERM or SIGINT; `on_serving` is called when the socket accepts. `tls`: None for plain HTTP. Raises
-    OSError where the address cannot be had, DfsError where the node cannot start, StartAgain where the process is to
-    begin anew."""
+    """Serve until SIGTERM or SIGINT; `on_serving` is called when the socket accepts, and the node is ready. `tls`: None
+    for plain HTTP. Raises OSError where the address cannot be had, DfsError where the node cannot start, StartAgain
+    where the process is to begin anew."""
     tune_malloc()
     sys.setswitchinterval(_SWITCH_S)
     factory = None
@@ -237,12 +241,12 @@ async def serve_in_loop(
     host: str,
     port: int,
     stop_timeout_s: float,
-    on_started: Callable[[], None] = lambda: None,
+    on_serving: Callable[[], None] = lambda: None,
     tls: ServerTls | None = None,
     stop: asyncio.Event | None = None,
 ) -> None:
-    """As `serve`, within the event loop that runs. `on_started` is called once the socket accepts. `stop`: it serves
-    until that is set, and signals are for others."""
+    """As `serve`, within the event loop that runs. `stop`: it serves until that is set, and signals are for
+    others."""
     is_alone = stop is None
     if stop is None:
         stop = asyncio.Event()
@@ -293,15 +297,22 @@ async def serve_in_loop(
             raise
         runner.next = following
 
+    async def tell_when_ready() -> None:
+        await node.until_ready()
+        on_serving()
+
     try:
         await runner.setup()
         if tls is None:
             await web.TCPSite(runner, host, port, backlog=_BACKLOG).start()
         else:
             await TlsSite(runner, host, port, tls.context, _BACKLOG, tls.most).start()
-        on_started()
-        log.info(event("serving", node=type(node).__name__, host=host, port=port, tls=tls is not None))
         work = [node.run_while_serving] if hasattr(node, "run_while_serving") else []
+        if hasattr(node, "until_ready"):
+            work.append(tell_when_ready)
+        else:
+            on_serving()
+        log.info(event("serving", node=type(node).__name__, host=host, port=port, tls=tls is not None))
         await _run_until(stop, [*work, succeed] if hasattr(node, "successor") else work)
         log.info(event("stopping", node=type(node).__name__))
         if hasattr(node, "before_stop"):

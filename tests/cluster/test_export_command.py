@@ -13,7 +13,7 @@ import pytest
 
 from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import call
-from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports, wait_until
+from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports
 from tests.deadline import DEADLINE_S
 
 DFS = [sys.executable, str(ROOT / "dfs.py")]
@@ -48,7 +48,15 @@ def said(cluster: Cluster, *arguments: str) -> str:
 def exported(cluster: Cluster, folder: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     (port,) = free_ports(1)
     process = subprocess.Popen(
-        [*DFS, "export", f"{folder}={TOP}", f"{folder / '2024'}=/more:ro", f"--port={port}", cluster.url],
+        [
+            *DFS,
+            "export",
+            f"{folder}={TOP}",
+            f"{folder / '2024'}=/more:ro",
+            "127.0.0.1",
+            str(cluster.namenode.port),
+            f"--port={port}",
+        ],
         env={**os.environ, "XDG_STATE_HOME": str(tmp_path_factory.mktemp("state"))},
         text=True,
         stdout=subprocess.PIPE,
@@ -56,7 +64,7 @@ def exported(cluster: Cluster, folder: Path, tmp_path_factory: pytest.TempPathFa
     )
     assert process.stdout is not None
     assert process.stdout.readline() == f"the exporter serves at http://127.0.0.1:{port}/, until Ctrl-C\n"
-    wait_until(lambda: call(f"http://127.0.0.1:{port}", "GET", "/healthz").status == 200, "it is offered")
+    assert call(f"http://127.0.0.1:{port}", "GET", "/healthz").status == 200, "it is offered"
     yield cluster
     process.send_signal(signal.SIGINT)
     out, err = process.communicate(timeout=DEADLINE_S)
@@ -206,9 +214,23 @@ def test_a_file_is_not_moved_onto_itself(make_cluster: MakeCluster, command: str
     assert (done.returncode, "the same file" in done.stderr) == (1, True), done
 
 
-@pytest.mark.parametrize("word", ["nowhere=/x", "/tmp=x", "host", "/tmp=/x:RW", "/tmp=/x,rw"])
-def test_what_makes_no_sense_is_refused(cluster: Cluster, word: str) -> None:
-    assert run(cluster, "export", word).returncode == 2
+@pytest.mark.parametrize(
+    "words",
+    [
+        *("nowhere=/x", "/tmp=x", "/tmp=/x:RW", "/tmp=/x,rw", "/tmp=/", "/tmp=/a/../b", "/tmp=/a\n/b"),
+        *("/=/x", "/tmp=/a /tmp=/a/b", "/tmp=/x --public-url=nowhere"),
+        *("host", "/tmp=/x 8180", "/tmp=/x host 0", "/tmp=/x host other", "/tmp=/x ho/st"),
+    ],
+)
+def test_what_makes_no_sense_is_refused_in_the_words_that_were_typed(cluster: Cluster, words: str) -> None:
+    refused = run(cluster, "export", *words.split(" "))
+    assert (refused.returncode, "DFS_" in refused.stderr) == (2, False), refused
+
+
+def test_who_is_refused_its_path_does_not_say_that_it_serves(cluster: Cluster, folder: Path, tmp_path: Path) -> None:
+    assert call(cluster.url, "PUT", "/fs/taken", b"").status == 201
+    refused = run(cluster, "export", f"{folder}=/taken", "--data-dir", str(tmp_path))
+    assert (refused.returncode, refused.stdout) == (1, ""), refused
 
 
 def test_neither_the_whole_machine_nor_the_key_is_exported(cluster: Cluster, tmp_path: Path) -> None:

@@ -84,7 +84,7 @@ def test_a_server_that_can_tell_nobody_serves(tmp_path: Path) -> None:
         ("namenode open --data-dir n", "--url"),
         ("namenode opn", "'opn'"),
         ("datanode --data-dir d", "--namenode: DFS_NAMENODE_URL"),
-        ("datanode --data-dir d --namenode [::1", "--namenode: DFS_NAMENODE_URL"),
+        ("datanode --data-dir d --namenode [::1", "--namenode: '[::1' must be a URL"),
         ("datanode --namenode localhost:1", "--data-dir: DFS_FS_ROOT"),
     ],
 )
