@@ -80,6 +80,14 @@ def shared(cluster: Cluster) -> Iterator[Path]:
     exporter.stop()
 
 
+@pytest.fixture(scope="module")
+def away(cluster: Cluster) -> None:
+    """The exporter of /away has gone."""
+    exporter = Exporter(cluster, "/away", "away")
+    exporter.start()
+    exporter.stop()
+
+
 def test_commands_need_to_know_nothing(exported: Cluster, folder: Path, tmp_path: Path) -> None:
     assert said(exported, "find", TOP, "--name", "one.txt") == f"{TOP}/2024/one.txt\n"
     assert said(exported, "ls", f"{TOP}/2024").split() == ["link", "one.txt", "two.txt"]
@@ -110,6 +118,12 @@ def test_what_is_adopted_is_in_the_cluster(exported: Cluster, folder: Path) -> N
     assert said(exported, "cat", "/photos/2024/one.txt") == "other\n"
     said(exported, "adopt", f"{TOP}/2024/one.txt", "/photos/")
     assert said(exported, "cat", "/photos/one.txt") == "other\n"
+
+
+@pytest.mark.parametrize("command", ["adopt /away /copy", "sync dfs:/away dfs:/copy"])
+def test_no_empty_copy_is_made_of_an_export_that_is_away(cluster: Cluster, away: None, command: str) -> None:
+    failed = run(cluster, *command.split())
+    assert (failed.returncode, call(cluster.url, "HEAD", "/fs/copy").status) == (1, 404), failed
 
 
 KILLED = """

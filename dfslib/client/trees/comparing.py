@@ -63,13 +63,15 @@ class Options:
 class Outcome:
     """`differences` in the order of a walk, directories before what is in them. `equal` are A's files without one.
     `directories`: those of A, with their attributes; `holding`: those with something in them that was not selected.
-    `shared`: files that are one and the same on both sides, which exports and mounts make possible."""
+    `shared`: files that are one and the same on both sides, which exports and mounts make possible. `unread`: paths
+    at which something could not be read, such as the names in a directory."""
 
     differences: list[Difference] = field(default_factory=list)
     equal: dict[str, Status] = field(default_factory=dict)
     directories: dict[str, Status] = field(default_factory=dict)
     holding: set[str] = field(default_factory=set)
     shared: list[str] = field(default_factory=list)
+    unread: set[str] = field(default_factory=set)
 
 
 def compare(a: Side, b: Side, options: Options) -> Outcome:
@@ -105,6 +107,7 @@ class _Comparison:
                 if is_directory:
                     pending += self._below(path, a, b)
             except OSError as error:
+                self._outcome.unread.add(path)
                 self._options.on_error(error)
         reads = (functools.partial(self._read, difference) for difference in self._unsure)
         run_all(reads, self._options.jobs, self._tally)

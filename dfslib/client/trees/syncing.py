@@ -46,7 +46,7 @@ def plan(outcome: Outcome, *, delete: bool) -> Plan:
     """The directory of which that is being said; no path has a NUL."""
     for difference in outcome.differences:
         path, kind = difference.path, difference.kind
-        if path.startswith(refused):
+        if path.startswith(refused) or path in outcome.unread:  # an empty directory would pass for its copy
             continue
         if difference.a is not None and not _is_common(difference.a):
             made.refused.append(difference)
