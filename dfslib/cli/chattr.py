@@ -11,7 +11,7 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
 from dfslib.cli.subtree import subtree
 
-_ATTRIBUTE: Final = "trusted.dfs.immutable"
+IMMUTABLE: Final = "trusted.dfs.immutable"
 """In which form the namenode shows and takes it."""
 
 
@@ -40,10 +40,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _change(invocation: Invocation, path: str, change: str) -> None:
     if change == "+i":
-        invocation.namenode.setxattr(path, _ATTRIBUTE, b"")
+        invocation.namenode.setxattr(path, IMMUTABLE, b"")
         return
     try:
-        invocation.namenode.removexattr(path, _ATTRIBUTE)
+        invocation.namenode.removexattr(path, IMMUTABLE)
     except OSError as error:
         if error.errno != errno.ENODATA:  # it was none
             raise
@@ -56,7 +56,7 @@ COMMAND = Command(
 
 Nobody writes, renames, links or removes an immutable file, nor changes its mode, owner or times, until it is none any
 more. Mounts of a host with a datanode have the kernel read such files itself. While there are immutable files, rm -r
-removes no directory with more than 10,000 names below it in one step.""",
+removes no directory with more than 10,000 names below it in one step. dfs lsattr shows which files are immutable.""",
     configure=_configure,
     run=_run,
     rewrite=_rewrite,

@@ -77,6 +77,7 @@ COMMANDS: Final = (
     Listed("rmdir", "remove empty directories"),
     Listed("xattr", "show, set and remove extended attributes"),
     Listed("chattr", "make files immutable, or ordinary ones again"),
+    Listed("lsattr", "show which files are immutable"),
     Listed("setrep", "set how many copies files have"),
     Listed("completion", "have the shell complete commands, options and paths"),
     Listed("profile", "keep names for namenodes, for --profile", "keep_profiles"),

@@ -300,3 +300,14 @@ def test_an_interrupted_get_leaves_nothing(cluster: Cluster, dfs: Dfs, tmp_path:
         assert process.stderr is not None
         assert (status, process.stderr.read()) == (130, b"dfs: interrupted\n")
     assert list((tmp_path / "out").iterdir()) == []
+
+
+def test_lsattr_shows_what_chattr_has_done(cluster: Cluster, dfs: Dfs) -> None:
+    for name in ("fixed", "free", "sub/fixed"):
+        assert call(cluster.url, "PUT", f"/fs/marks/{name}?parents=true", b"").status == 201
+    assert dfs("chattr", "+i", "/marks/fixed", "/marks/sub/fixed").returncode == 0
+    assert dfs("lsattr", "/marks").stdout == b"i /marks/fixed\n- /marks/free\n"
+    assert dfs("lsattr", "-R", "/marks").stdout.endswith(b"\ni /marks/sub/fixed\n")
+    assert dfs("chattr", "-R", "-i", "/marks").returncode == 0
+    shown = dfs("lsattr", "/marks/none", "/marks/fixed")
+    assert (shown.returncode, shown.stdout) == (1, b"- /marks/fixed\n")

@@ -1,0 +1,39 @@
+"""`dfs lsattr`."""
+
+from __future__ import annotations
+
+import argparse
+
+from dfslib.cli.chattr import IMMUTABLE
+from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation
+from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.subtree import ANY_DEPTH, subtree
+
+
+def _configure(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "paths", metavar="PATH", type=remote_path, nargs="+", help="a file, or a directory for the files in it"
+    )
+    parser.add_argument("-R", "--recursive", action="store_true", help="also those in directories below")
+
+
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    for path in existing(invocation, args.paths):
+        with invocation.reporting():
+            for found in subtree(invocation, path, deepest=ANY_DEPTH if args.recursive else 1):
+                if found.info.is_file:
+                    with invocation.reporting():
+                        mark = "i" if IMMUTABLE in invocation.namenode.listxattr(found.path) else "-"
+                        invocation.line(f"{mark} {invocation.name(found.path)}")
+
+
+COMMAND = Command(
+    examples="""\
+  dfs lsattr /models/large.bin
+  dfs lsattr -R /models | grep ^i
+
+Each file has a line, which begins with i where dfs chattr has made it immutable, and else with -.""",
+    configure=_configure,
+    run=_run,
+)
