@@ -82,7 +82,8 @@ class Here(NamedTuple):
 
 class FanOutResult(NamedTuple):
     """What became of one block. `failures` names each datanode that did not store it, and why; `slow` those
-    among them that nothing else was wrong with."""
+    among them that nothing else was wrong with; `left_behind` those of these that were dropped only since enough others
+    were ahead."""
 
     block: BlockId
     size: int
@@ -90,6 +91,7 @@ class FanOutResult(NamedTuple):
     stored: tuple[NodeId, ...]
     failures: dict[NodeId, DfsError]
     slow: tuple[NodeId, ...]
+    left_behind: tuple[NodeId, ...] = ()
 
 
 async def fan_out(client: BlockClient, delivery: Delivery, data: bytes) -> FanOutResult:
@@ -116,6 +118,7 @@ class FanOut:
         """Of what was sent so far."""
         self._patience = delivery.patience
         self._stalled: list[NodeId] = []
+        self._left_behind: list[NodeId] = []
         self._began_s = asyncio.get_running_loop().time()
         self._held_up_s = dict.fromkeys((target.node for target in delivery.targets), 0.0)
         """How long enough others have waited for each datanode."""
@@ -169,6 +172,7 @@ class FanOut:
             if sum(other.is_ahead for other in self._queues.values()) >= self._patience.enough:
                 self._held_up_s[node] += now_s - seen_s
                 if self._held_up_s[node] > max(_LEAST_GRACE_S, self._took_s(node)):
+                    self._left_behind.append(node)
                     return False
             if now_s - began_s >= self._patience.stall_timeout_s or self._patience.is_gone(node):
                 return False
@@ -185,7 +189,7 @@ class FanOut:
             queue.close()
         began_s = self._began_s + max(self._held_up_s.values(), default=0.0)
         result = await _gather(self.block, self.size, self.crc32c, self._tasks, self._patience, began_s)
-        return result._replace(slow=(*result.slow, *self._stalled))
+        return result._replace(slow=(*result.slow, *self._stalled), left_behind=tuple(self._left_behind))
 
     async def abort(self) -> None:
         """Break off; the datanodes keep nothing of a body that was cut."""

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import http.client
 import random
 import threading
+from contextlib import closing
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import MakeCluster, wait_until
@@ -85,8 +88,12 @@ def test_a_cluster_of_one_datanode(make_cluster: MakeCluster) -> None:
     assert call(cluster.url, "HEAD", "/fs/single").status == 200
 
 
+PATIENT = dict.fromkeys(("DFS_SUSPECT_AFTER", "DFS_STALL_TIMEOUT"), str(DEADLINE_S)) | {"DFS_DEAD_AFTER": "3600"}
+"""No datanode is given up since the machine is busy. One that is killed is missed at once all the same."""
+
+
 def test_a_datanode_dies_during_uploads(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, **PATIENT)
     data = random.Random(3).randbytes(1 << 20) * 100
     answers: list[int] = []
 
@@ -104,6 +111,21 @@ def test_a_datanode_dies_during_uploads(make_cluster: MakeCluster) -> None:
     assert answers == [201] * 3
     for number in range(3):
         assert read_file(cluster.url, f"/fs/up{number}").body == data
+
+
+def test_a_datanode_that_was_left_behind_takes_the_place_of_one_that_dies(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, **PATIENT)
+    slow, victim, _ = cluster.datanodes
+    data = random.Random(4).randbytes(1 << 20) * 48  # one block, of which no queue or socket has room for all
+    with closing(http.client.HTTPConnection(urlsplit(cluster.url).netloc, timeout=DEADLINE_S)) as connection:
+        slow.pause()
+        connection.request("PUT", "/fs/up", data, {"Content-Length": str(len(data) + 1)})
+        wait_until(lambda: "dropped from the write" in cluster.namenode.log.read_text(), "the others go on alone")
+        slow.resume()
+        victim.kill()
+        connection.send(b"!")
+        assert connection.getresponse().status == 201
+    assert read_file(cluster.url, "/fs/up").body == data + b"!"
 
 
 def test_a_second_start_finds_yesterdays_files(make_cluster: MakeCluster) -> None:

@@ -237,9 +237,10 @@ class BlockWriter:
         send: Callable[[Sequence[Recipient]], Awaitable[FanOutResult]],
     ) -> FanOutResult:
         """Where too few datanodes have taken a block, `send` it to others, as long as there are any; they are added to
-        the `targets`."""
+        the `targets`. One that was left behind is among them once more: who was ahead of it may have failed since."""
+        tried = {target.node for target in targets}.difference(result.left_behind)
         while (missing := self.required(copies) - len(result.stored)) > 0:
-            now, tried = self._monotonic(), {target.node for target in targets}
+            now = self._monotonic()
             others = [node for node in self._registry.alive(now) if self._registry.is_writable(node, now)]
             others = [node for node in others if node.id not in tried]
             if len(others) < missing:
@@ -247,13 +248,15 @@ class BlockWriter:
             quick = [node for node in others if not self._registry.is_slow(node, now)]
             chosen = quick if len(quick) >= missing else others
             some = self._take([Candidate(node.id, node.host, node.free) for node in chosen], result.block, missing)
-            targets += some
+            tried.update(target.node for target in some)
+            targets += [one for one in some if one.node not in result.left_behind]
             more = await send(some)
             if (more.size, more.crc32c) != (result.size, result.crc32c):
                 break
             result = result._replace(
                 stored=(*result.stored, *more.stored),
-                failures=result.failures | more.failures,
+                failures={node: why for node, why in result.failures.items() if node not in more.stored}
+                | more.failures,
                 slow=(*result.slow, *more.slow),
             )
         return result
