@@ -289,7 +289,10 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "DFS_LOG_FORMAT", _one_of({"text": "text", "json": "json"}), "text", ("server",),
         "`text`, or `json`: an object a line",
     ),
-    Setting("DFS_STOP_TIMEOUT", _seconds, "30", ("server",), "seconds that running requests have at SIGTERM"),
+    Setting(
+        "DFS_STOP_TIMEOUT", _seconds, "30", ("server", "namenode"),
+        "seconds that running requests have at SIGTERM, and before a namenode has another one lead",
+    ),
     Setting(
         "DFS_ALLOWED_HOSTS", _hosts, None, ("namenode", "datanode", "exporter"),
         "names by which browsers reach the server where it cannot know them, such as a proxy's; separated by commas",

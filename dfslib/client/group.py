@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfslib.client.operations import query
 from dfslib.client.results import NamenodeInfo, namenodes_of_body
-from dfslib.client.transport import HttpRequest, Transport
+from dfslib.client.transport import CHANGE_ANSWER_S, HttpRequest, Transport
 from dfslib.wire import routes
 from dfslib.wire.group import GroupBody
 
@@ -35,5 +35,8 @@ def _change(
 ) -> list[NamenodeInfo]:
     """Each may be asked twice. Who has led before does not know how it stands behind it: so that is asked anew."""
     target = f"{path}?{query(namenode=namenode)}"
-    transport.send(HttpRequest("POST", target, filename=namenode, own_words=True, done_codes=done_codes))
+    answer_s = max(transport.timeout_s, CHANGE_ANSWER_S)  # who leads finishes its uploads first
+    transport.send(
+        HttpRequest("POST", target, filename=namenode, own_words=True, done_codes=done_codes, answer_timeout_s=answer_s)
+    )
     return namenodes(transport)

@@ -41,13 +41,20 @@ _REASON_MAX = 200
 """Of what the framework says about a malformed request: it repeats parts of that."""
 _MOMENT_S: Final = 0.1
 """For requests to end that are told to; the framework takes 0 for no limit."""
+_LAST_S: Final = 2.0
+"""For short requests, where `before_stop` has taken all the time."""
 _DISCARD_S = 30.0
 """What a refused request still sends is read for so long, and dropped: a client that sends all before it reads would
 find its connection reset, and never see the answer (RFC 9112, 9.6)."""
 
 
 class StartAgain(Exception):
-    """Raised by `run_while_serving`: the process is to stop, without waiting for what runs, and then to begin anew."""
+    """Raised by `run_while_serving`: the process is to stop, and then to begin anew. Requests that run are not waited
+    for, since what they would answer is not true any more, unless it `is_in_order`: then it stops as at SIGTERM."""
+
+    def __init__(self, reason: str, *, is_in_order: bool = False) -> None:
+        super().__init__(reason)
+        self.is_in_order = is_in_order
 
 
 class Node(Protocol):
@@ -92,7 +99,8 @@ class Node(Protocol):
         ...
 
     async def before_stop(self) -> None:
-        """Called at SIGTERM while the socket still accepts: tell others to go elsewhere."""
+        """Called at SIGTERM while the socket still accepts: tell others to go elsewhere. What it takes is a part of
+        the time to stop."""
         ...
 
     def rereads(self) -> Rereads:
@@ -221,11 +229,11 @@ class _Runner(web.AppRunner):
         assert server is not None
         return self._front(_Connection(server, self._headers, **self._options))
 
-    def hurry(self) -> None:
-        """Requests that run are not waited for: what they would answer is not true any more."""
-        self._shutdown_timeout = _MOMENT_S
+    def hurry(self, within_s: float) -> None:
+        """Requests that run are waited for no longer than that."""
+        self._shutdown_timeout = min(self._shutdown_timeout, within_s)
         if self.next is not None:
-            self.next.hurry()
+            self.next.hurry(within_s)
 
     async def cleanup(self) -> None:
         """The application that came last ends first, once there are no new connections."""
@@ -316,9 +324,12 @@ async def serve_in_loop(
         await _run_until(stop, [*work, succeed] if hasattr(node, "successor") else work)
         log.info(event("stopping", node=type(node).__name__))
         if hasattr(node, "before_stop"):
+            end_s = asyncio.get_running_loop().time() + stop_timeout_s
             await node.before_stop()
-    except StartAgain:
-        runner.hurry()
+            runner.hurry(max(end_s - asyncio.get_running_loop().time(), _LAST_S))
+    except StartAgain as again:
+        if not again.is_in_order:
+            runner.hurry(_MOMENT_S)
         try:
             await runner.cleanup()
         except Exception as error:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.group import Group
+from tests.cluster.group import Group, is_leading
 from tests.cluster.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 
@@ -19,7 +20,7 @@ LARGE = bytes(range(256)) * 4096
 
 @pytest.fixture
 def group(tmp_path: Path) -> Iterator[Group]:
-    made = Group(tmp_path, datanodes=2)
+    made = Group(tmp_path, datanodes=2, DFS_STOP_TIMEOUT=str(DEADLINE_S))
     try:
         made.start()
         yield made
@@ -61,6 +62,30 @@ def test_what_was_acknowledged_survives_each_leader(group: Group) -> None:
     for server in group.namenodes:
         with group.client(server) as dfs:
             assert {f"/{entry.name}": dfs.cat(f"/{entry.name}") for entry in dfs.ls("/")} == written
+
+
+def test_a_leader_that_is_stopped_finishes_uploads_that_cannot_be_sent_again(group: Group) -> None:
+    group.wait_ready()
+    leader, follower = group.leader(), group.follower()
+    with contextlib.ExitStack() as stack:
+        uploads = {}
+        for server in (leader, follower):
+            command = ["curl", "-sSf", "-m", str(DEADLINE_S), "-T", "-", f"{server.url}/fs/{server.name}"]
+            curl = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE))
+            assert curl.stdin is not None
+            uploads[curl] = curl.stdin
+            curl.stdin.write(LARGE * 32)  # more than pipes and sockets hold: so the leader has begun
+        assert leader.process is not None
+        leader.process.send_signal(signal.SIGTERM)
+        wait_until(lambda: "stopping" in leader.log.read_text(), "it has heard the signal")
+        with group.client(follower) as dfs:
+            dfs.tee("/meanwhile", b"short")
+            assert is_leading(leader)
+            for pipe in uploads.values():
+                pipe.close()
+            assert [curl.wait() for curl in uploads] == [0, 0]
+            assert leader.process.wait(DEADLINE_S) == 0
+            assert all(dfs.cat(f"/{server.name}") == LARGE * 32 for server in (leader, follower))
 
 
 def test_an_emptied_member_is_a_stranger(group: Group) -> None:

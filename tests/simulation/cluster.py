@@ -148,10 +148,11 @@ class Server:
 
     async def _run(self) -> None:
         environment = {name: value.replace("FOLDER", str(self.folder)) for name, value in self._settings.items()}
+        stop_s = float(environment.setdefault("DFS_STOP_TIMEOUT", str(_STOP_S)))
         node = self._class.from_env(
             {"DFS_HOST": self.process.ip, "DFS_PORT": str(PORT), "DFS_LOCAL_SOCKET": "off", **environment}
         )
-        await serve_in_loop(node, self.process.ip, PORT, _STOP_S)
+        await serve_in_loop(node, self.process.ip, PORT, stop_s)
 
     def _left(self, process: Process, task: asyncio.Task[None]) -> None:
         """It has ended by itself, or as it was told to."""

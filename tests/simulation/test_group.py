@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from asyncio import sleep
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from itertools import pairwise
 
 from dfslib.namenode.group.raft.timing import ALONE_S, LEASE_S
@@ -57,3 +57,98 @@ async def test_a_leader_that_is_stopped_is_followed_without_an_error_or_a_long_w
     scene.world.later(0.1, leader.terminate)
     waits = await asyncio.gather(*map(longest_wait, others))
     assert max(waits) < 0.15, waits
+
+
+PIECE = bytes(range(256)) * 128
+
+
+async def upload(scene: Scene, path: str, server: Server, seconds: int, after_s: float = 0.0) -> None:
+    """A stream, which cannot be sent again."""
+
+    async def body() -> AsyncIterator[bytes]:
+        for _ in range(seconds):
+            yield PIECE
+            await sleep(1)
+
+    await sleep(after_s)
+    answer = await scene.call("PUT", f"/fs{path}", body(), server=server)
+    assert answer.status == 201, (path, answer)
+
+
+async def leave_under_uploads(scene: Scene, leader: Server, other: Server, leaving: Awaitable[object]) -> None:
+    """Uploads of before and of meanwhile, at the leader and relayed, all succeed; short writes never wait for long."""
+    scene.world.network.delay_s = 1e-5
+    clock = scene.world.loop.time
+    lasting = {"old-straight": (leader, 14, 0), "old-relayed": (other, 13, 0)}
+    lasting |= {"new-straight": (leader, 18, 2), "new-relayed": (other, 18, 2)}
+    uploads = asyncio.gather(*(upload(scene, f"/{name}", *how) for name, how in lasting.items()))
+
+    async def write_short_ones() -> None:
+        end_s = clock() + 16
+        while (began_s := clock()) < end_s:
+            answer = await scene.call("PUT", "/fs/short", b"content", server=other)
+            assert answer.status in (200, 201), answer
+            assert clock() - began_s < 0.3
+            await sleep(0.25)
+
+    async def leave() -> None:
+        await sleep(1)
+        await leaving
+
+    await asyncio.gather(uploads, write_short_ones(), leave())
+    for name, (_, seconds, _) in lasting.items():
+        assert (await scene.call("GET", f"/fs/{name}", server=other)).body == PIECE * seconds
+
+
+@scenario(namenodes=3, DFS_STOP_TIMEOUT="30")
+async def test_a_leader_that_is_stopped_finishes_its_uploads(scene: Scene) -> None:
+    leader, other, _ = await members(scene)
+    await leave_under_uploads(scene, leader, other, scene.stop(leader))
+
+
+@scenario(namenodes=3, DFS_STOP_TIMEOUT="30")
+async def test_a_leader_that_hands_over_finishes_its_uploads(scene: Scene) -> None:
+    leader, other, third = await members(scene)
+
+    async def transfer() -> None:
+        number = scene.cluster.namenodes.index(third) + 1
+        answer = await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}", server=other)
+        assert answer.status == 204, answer
+
+    await leave_under_uploads(scene, leader, other, transfer())
+    assert (await members(scene))[0] is third
+
+
+@scenario(namenodes=3, DFS_STOP_TIMEOUT="30")
+async def test_a_leader_that_is_removed_finishes_its_uploads(scene: Scene) -> None:
+    leader, other, _ = await members(scene)
+    uploading = asyncio.create_task(upload(scene, "/file", other, 5))
+    await sleep(1)
+    number = scene.cluster.namenodes.index(leader) + 1
+    assert (await scene.call("POST", f"/cluster/namenodes/remove?namenode={number}", server=other)).status == 204
+    await uploading
+    scene.kill(leader)
+
+
+@scenario(namenodes=3, DFS_STOP_TIMEOUT="30")
+async def test_a_leader_whose_successor_is_gone_serves_the_uploads_that_have_waited(scene: Scene) -> None:
+    leader, other, third = await members(scene)
+    uploads = asyncio.gather(upload(scene, "/old", leader, 5), upload(scene, "/new", other, 5, after_s=2))
+    await sleep(1)
+    scene.kill(third)
+    number = scene.cluster.namenodes.index(third) + 1
+    assert (await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}", server=leader)).status == 503
+    await uploads
+
+
+@scenario(namenodes=3, DFS_STOP_TIMEOUT="10")
+async def test_an_endless_upload_holds_a_leader_for_the_time_to_stop_and_no_longer(scene: Scene) -> None:
+    leader, other, _ = await members(scene)
+    endless = asyncio.create_task(upload(scene, "/endless", leader, 1000))
+    await sleep(1)
+    began_s = scene.world.loop.time()
+    await scene.stop(leader)
+    assert 10 <= scene.world.loop.time() - began_s < 15
+    endless.cancel()
+    await asyncio.gather(endless, return_exceptions=True)
+    await upload(scene, "/next", other, 1)

@@ -11,6 +11,7 @@ from dfslib.config import ConfigError
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.namenode.group.database import Database
 from dfslib.namenode.group.database_log import DatabaseLog
+from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.runtime.own_address import Addresses, advertised_url
 from dfslib.runtime.system import CHANCE, LEASE_CLOCK
@@ -77,7 +78,7 @@ class ByDatabase:
     def handlers(self) -> Mapping[str, Handler]:
         return {}
 
-    async def join(self, replica: StoreReplica) -> DatabaseLog:
+    async def join(self, replica: StoreReplica, handover: Handover) -> DatabaseLog:
         await replica.open()
         log = DatabaseLog(
             self._database,

@@ -12,6 +12,7 @@ from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
+from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.parting import Parting, require_wanted
 from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.group.raft.log import begin
@@ -79,7 +80,7 @@ class ByRaft:
     def handlers(self) -> Mapping[str, Handler]:
         return self._handlers
 
-    async def join(self, replica: StoreReplica) -> RaftLog:
+    async def join(self, replica: StoreReplica, handover: Handover) -> RaftLog:
         await self._forming.run()
         await replica.open()
         own = Peer(self._own.id, self._own.url, self._directory.id)
@@ -94,7 +95,7 @@ class ByRaft:
             CHANCE,
             self._tls.for_aiohttp,
         )
-        self.members = RaftMembers(self.log, self._forming, self._directory, self._scheme)
+        self.members = RaftMembers(self.log, self._forming, self._directory, handover, self._scheme)
         self._handlers.update(self._parting.handlers())
         self._handlers.update({route.path: route.handler for route in self.log.routes()})
         return self.log

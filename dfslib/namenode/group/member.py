@@ -26,6 +26,7 @@ from dfslib.namenode.access.admission import name_of
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.arrivals import within_lease
+from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.metrics import text_of_follower
 from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
@@ -51,10 +52,16 @@ log = logging.getLogger("dfs.group")
 
 _OF_MEMBERS: Final = "/group/"
 """What they ask one another; most of it is handled once there is a log."""
-_LAST_CHANGES_S: Final = 0.3
-"""What takes longer fails, and is to be sent again."""
-_HELD: Final = frozenset({routes.CLUSTER_HEARTBEAT, routes.CLUSTER_EXPORT})
-"""These wait a second for something to say, and there is always one: no client is to wait for them."""
+_HELD: Final = frozenset(
+    {
+        routes.CLUSTER_HEARTBEAT,
+        routes.CLUSTER_EXPORT,
+        routes.CLUSTER_NAMENODES_TRANSFER,
+        routes.CLUSTER_NAMENODES_REMOVE,
+    }
+)
+"""No handover waits for these: there is always one that waits a second for something to say, and the last two ask for
+the handover."""
 
 
 class Leader(Protocol):
@@ -89,9 +96,9 @@ class Group(Protocol):
         """Of what the members ask of one another, by its path; there are more once it has joined."""
         ...
 
-    async def join(self, replica: StoreReplica) -> SharedLog:
-        """Wait until there is a log in which the directory takes part, and open the replica. Raises DfsError,
-        OSError."""
+    async def join(self, replica: StoreReplica, handover: Handover) -> SharedLog:
+        """Wait until there is a log in which the directory takes part, and open the replica. `handover`: for
+        operators who have another one lead. Raises DfsError, OSError."""
         ...
 
     async def run(self) -> None:
@@ -129,11 +136,7 @@ class GroupMember:
         names = HostNames(settings["DFS_ALLOWED_HOSTS"] or ())
         self._in_front = telling_refusals(CLOCK.monotonic_s, name_of), errors_as_json, guard(names, Origins(()))
         """Of what is for members, and for operators while nobody leads."""
-        self._is_leaving = False
-        self._changes = 0
-        """Requests that may change something, and that this one answers itself."""
-        self._has_changed = asyncio.Event()
-        """They are answered."""
+        self._handover = Handover(settings["DFS_STOP_TIMEOUT"])
         self._taking_part: asyncio.Task[None] | None = None
         """Ends after the namenode that commits to the log."""
 
@@ -165,9 +168,10 @@ class GroupMember:
     async def run_while_serving(self) -> None:
         """Raises StartAgain where another namenode may lead in the place of this one, or has to give it the metadata
         anew; InputOutput, OSError."""
-        shared = await self._group.join(self._replica)
+        shared = await self._group.join(self._replica, self._handover)
         self._taking_part = asyncio.create_task(shared.run(), name="group")
         self._taking_part.add_done_callback(lambda _: self._relay.hears_no_more())
+        self._taking_part.add_done_callback(lambda _: self._handover.hurry())
         self._log.set_result(shared)
         self._unled = self._answers_unled()
         beside = {asyncio.create_task(self._group.run()), asyncio.create_task(self._run_leader())}
@@ -178,7 +182,8 @@ class GroupMember:
                 for task in sorted(done, key=lambda task: task is not self._taking_part):
                     await task
         except (Deposed, DamagedMetadata) as error:  # what was damaged is set aside, and the others have it
-            raise StartAgain(str(error)) from error
+            is_in_order = isinstance(error, Deposed) and self._handover.is_leaving
+            raise StartAgain(str(error), is_in_order=is_in_order) from error
         finally:
             for task in beside:
                 task.cancel()
@@ -209,16 +214,12 @@ class GroupMember:
         return app
 
     async def before_stop(self) -> None:
-        """Another one leads before this one ends: what comes from now on is for that one, and what is under way is done
-        first, if it can be at once."""
+        """Another one leads before this one ends."""
         if self._log.done():
-            members = self._group.members.standing().namenodes
-            self._is_leaving = any(one.role == "follower" for one in members)
-            if self._is_leaving and self._changes:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_LAST_CHANGES_S):
-                        await self._has_changed.wait()
-            await self._log.result().resign()
+            async with self._handover.leaving():
+                members = self._group.members.standing().namenodes
+                self._handover.is_leaving = any(one.role == "follower" for one in members)  # else nobody is waited for
+                await self._log.result().resign()
         if self._leader is None:  # else the connections of other members would be waited for
             await self._take_no_part()
 
@@ -286,24 +287,17 @@ class GroupMember:
         async def first(request: web.Request, handler: Handler) -> web.StreamResponse:
             if request.path in self._group.handlers:
                 return await self._answer(request)
-            if (self._is_leaving or not self._log.result().may_answer) and request.path != routes.HEALTHZ:
+            await self._handover.admit(request)
+            if (self._handover.is_leaving or not self._log.result().may_answer) and request.path != routes.HEALTHZ:
                 return await errors_as_json(request, self._relay.handle)
             # Sessions and streams of events go on asking, and so need the lease each time.
             with within_lease() if request.path.startswith(routes.FS) else contextlib.nullcontext():
                 if request.method in routes.SAFE_METHODS or request.path in _HELD:
                     return await handler(request)
-                return await self._change(request, handler)
+                with self._handover.change():
+                    return await handler(request)
 
         return first
-
-    async def _change(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        self._changes += 1
-        try:
-            return await handler(request)
-        finally:
-            self._changes -= 1
-            if self._is_leaving and not self._changes:
-                self._has_changed.set()
 
     def _leader_url(self) -> str | None:
         return self._log.result().leader_url if self._log.done() else None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Sequence
 from typing import Final
@@ -11,6 +12,7 @@ from dfslib.config import PEERS_MAX
 from dfslib.errors import DfsError, InvalidArgument, NotFound, Unavailable
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
+from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.port import Deposed
 from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.group.raft.members import Peer, Standing
@@ -29,12 +31,15 @@ _AGAIN_S: Final = 0.5
 
 
 class RaftMembers:
-    def __init__(self, shared: RaftLog, forming: Forming, directory: Directory, scheme: str) -> None:
+    def __init__(
+        self, shared: RaftLog, forming: Forming, directory: Directory, handover: Handover, scheme: str
+    ) -> None:
         """`scheme`: of all their URLs."""
         self._scheme = scheme
         self._log = shared
         self._forming = forming
         self._directory = directory
+        self._handover = handover
         self._is_alone = asyncio.Event()
 
     def standing(self) -> GroupBody:
@@ -68,11 +73,18 @@ class RaftMembers:
     async def remove(self, id: int) -> None:
         if id not in {one.id for one in self._log.peers}:
             raise NotFound(f"the group has no namenode {id}")
-        await self._log.remove(id)
+        async with self._leaving_if(id, "leader"):
+            await self._log.remove(id)
         log.info(event("namenode removed", id=id))
 
     async def transfer(self, id: int) -> None:
-        await self._log.transfer(id)
+        async with self._leaving_if(id, "follower"):
+            await self._log.transfer(id)
+
+    def _leaving_if(self, id: int, role: str) -> contextlib.AbstractAsyncContextManager[None]:
+        """Around what has another one lead where this member has that role."""
+        is_leaving = any((one.id, one.role) == (id, role) for one in self._log.standing())
+        return self._handover.leaving() if is_leaving else contextlib.nullcontext()
 
     async def who_is_away(self) -> str:
         away = await self._away()

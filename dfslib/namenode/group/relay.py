@@ -135,7 +135,7 @@ class Relay:
         if routes.HEADER_RELAYED in request.headers:
             return _nobody_leads("this namenode was taken for the one that leads, and does not")
         loop = asyncio.get_running_loop()
-        began_s = loop.time()
+        began_s = math.inf
         while True:
             url = self._leader_url()
             reason = "no namenode of the group leads"
@@ -146,6 +146,7 @@ class Relay:
                     return await self._relay(request, url)
                 except _NotYet as error:
                     reason = f"the namenode that leads, {url}, does not answer: {error}"
+            began_s = min(began_s, loop.time())  # not before: a leader holds an upload until it has handed over
             if loop.time() >= min(began_s + PATIENCE_S, self._ends_s):
                 return _nobody_leads(f"{reason}; ask again in a moment")
             least_s, most_s = _AGAIN_S
@@ -167,7 +168,7 @@ class Relay:
                 )
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             reason = why_no_answer(error)
-            is_asked = not isinstance(error, aiohttp.ClientConnectorError)
+            is_asked = not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
             if (body is not None and body.is_begun) or (is_asked and request.method not in routes.SAFE_METHODS):
                 log.info(event("leader ended while it was asked", method=request.method, url=url, reason=reason))
                 return web.Response(

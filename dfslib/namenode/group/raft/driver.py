@@ -92,7 +92,7 @@ class RaftLog:
         self._is_deposed = False
         self._is_resigning = False
         self._successor: Peer | None = None
-        """To whom this one has resigned: it may not hear any more that he leads."""
+        """To whom this one has handed over: it may not hear any more that he leads."""
         self._known: tuple[Members, tuple[Stage, int, str]] | None = None
         """What was told of it last."""
 
@@ -163,9 +163,7 @@ class RaftLog:
             return
         ready = [name for name in self._core.log.voters if leading.has_caught_up(name)]
         if ready:
-            name = max(ready, key=lambda name: leading.others[name].match)
-            self._successor = self._connections.peer_named(name)
-            await self._hand_over(name)
+            await self._hand_over(max(ready, key=lambda name: leading.others[name].match))
 
     # ------------------------------------------------------------------------------------------------- members
 
@@ -222,6 +220,7 @@ class RaftLog:
         if self._leading is not None and self._leading.has_caught_up(member.name):
             await self._hand_over(member.name)
         if self._leading is not None:
+            self._successor = None
             raise Unavailable(f"namenode {id} is not ready to lead: it lacks entries, or does not answer")
 
     async def _change(self, changed: Callable[[Members], Members]) -> None:
@@ -250,6 +249,7 @@ class RaftLog:
 
     async def _hand_over(self, name: str) -> None:
         """Return when another one leads, or this one goes on."""
+        self._successor = self._connections.peer_named(name)
         self._require_leading().hand_over_to(name, self._clock())
         self._turn()
         while self._leading is not None and not self._leading.takes_entries:
