@@ -174,7 +174,7 @@ class GroupMember:
         self._taking_part.add_done_callback(lambda _: self._handover.hurry())
         self._log.set_result(shared)
         self._unled = self._answers_unled()
-        beside = {asyncio.create_task(self._group.run()), asyncio.create_task(self._run_leader())}
+        beside = {asyncio.create_task(work()) for work in (self._group.run, self._run_leader, self._check_replica)}
         running = {self._taking_part, *beside}
         try:
             while running:
@@ -194,6 +194,10 @@ class GroupMember:
         root = open_root(self._folder, secret, CHANCE)
         clients = Clients(self._replica, root, CLOCK.wall_ns, demanded=demanded, has_secret=secret is not None)
         return Unled(self._settings, self._group.members, self._replica, self._leader_url, clients, CLOCK)
+
+    async def _check_replica(self) -> None:
+        while True:
+            await self._replica.check_when_doubted()
 
     async def _run_leader(self) -> None:
         await self._leads.wait()

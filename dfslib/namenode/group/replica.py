@@ -34,6 +34,8 @@ log = logging.getLogger("dfs.group")
 T = TypeVar("T")
 ReadCommits = Callable[[int], Awaitable[Sequence[Commit]]]
 _INCOMING: Final = "incoming"
+_CHECK_AGAIN_S: Final = 60.0
+"""What a check has lacked, such as memory, does not come back at once."""
 
 
 class StoreReplica:
@@ -46,6 +48,10 @@ class StoreReplica:
         self._incoming = folder / _INCOMING
         self._store = RepeatedStore(folder, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
         self._checker = Checker(folder, self._store.forget_dead_readers)
+        self._is_doubted = asyncio.Event()
+        self._installed = 0
+        """Counts the stores that have taken the place of the one before."""
+        self._damage = ""
 
     async def open(self) -> None:
         """Open the store, or begin it; one that is damaged is set aside, since others have all of it. Raises
@@ -80,12 +86,34 @@ class StoreReplica:
         return self._store.read(fn)
 
     async def apply(self, commits: Sequence[Commit]) -> None:
+        doubts = self._store.doubts
         try:
+            if self._damage:
+                raise DamagedMetadata(self._damage)
             await asyncio.to_thread(_repeat, self._store, commits)
         except DamagedMetadata as error:  # at the next start, nobody might find it in a large store
             self._store.close()
             await self._set_aside(str(error))
             raise
+        if self._store.doubts > doubts:
+            self._is_doubted.set()
+
+    async def check_when_doubted(self) -> None:
+        """Wait until a commit has shown that the store may be damaged, and have all of it checked. That takes minutes
+        with millions of files, in which commits go on; once it is found damaged, the next one sets it aside."""
+        await self._is_doubted.wait()
+        self._is_doubted.clear()
+        installed = self._installed
+        try:
+            damage = (await self._checker.check()).damage
+        except CheckFailed as error:
+            log.warning(event("the metadata could not be checked", reason=error, again_in_s=_CHECK_AGAIN_S))
+            await asyncio.sleep(_CHECK_AGAIN_S)
+            self._is_doubted.set()
+            return
+        log.warning(event("the metadata was checked", damage=damage or "none"))
+        if damage and installed == self._installed:
+            self._damage = damage
 
     async def write_snapshot(self, path: Path) -> int:
         try:
@@ -112,6 +140,7 @@ class StoreReplica:
                 self._require_same_cluster(verdict.cluster_id)
             await self._go_on(read)
             await asyncio.to_thread(self._store.replace, self._incoming)
+            self._installed, self._damage = self._installed + 1, ""
         finally:
             await self._clear_incoming()
 

@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn, Writes
+from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Lineage, Run
 from dfslib.runtime.logs import event
 
@@ -35,8 +35,6 @@ RUNS_MAX: Final = 1000
 """Starts that are remembered: 30 KB, written once a start."""
 _DIGESTS: Final = 1 << 8 * HASH_BYTES
 _NUMBER_BYTES: Final = 8
-_SCAN_STEP: Final = 10_000
-"""Keys between two rests of a scan: some 20 ms."""
 
 
 class Step(NamedTuple):
@@ -99,7 +97,7 @@ class Digest:
 
     def add_records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """As `change`, of keys that were not there: for scans."""
-        self._total += sum([_number_of(_hash(key, value)) for key, value in records if key not in OWN_KEYS])
+        self._total += sum(_number_of(_hash(key, value)) for key, value in records if key not in OWN_KEYS)
 
     def add(self, other: bytes) -> None:
         """What other keys add up to."""
@@ -110,14 +108,11 @@ class Digest:
         return _digest_of(self._total)
 
 
-def scan_digest(txn: ReadTxn, rest: Callable[[], object] = lambda: None) -> bytes:
+def scan_digest(txn: ReadTxn) -> bytes:
     """What all keys of a store add up to: equal to `lineage_of(txn).digest` unless something has damaged it. Two
-    seconds for a million keys. `rest` is called every some 20 ms; what it raises ends the scan."""
+    seconds for a million keys."""
     digest = Digest()
-    for count, (key, value) in enumerate(txn.scan(b"", b"\xff" * KEY_MAX), 1):
-        digest.change(key, None, value)
-        if count % _SCAN_STEP == 0:
-            rest()
+    digest.add_records(txn.scan(b"", b"\xff" * KEY_MAX))
     return digest.value
 
 
@@ -145,6 +140,8 @@ class Recorder:
         self._wall_ns = wall_ns
         self._record = record
         self._off_by = b""
+        self.doubts = 0
+        """How often `repeat` has found that either this store or the other engine's is damaged."""
 
     @classmethod
     def load(
@@ -185,8 +182,7 @@ class Recorder:
 
     def repeat(self, txn: ReadTxn, writes: Writes, before: Writes) -> Step:
         """As `step`, of a commit that another engine has made on the same history: `writes` has the records, too,
-        and `txn` has `writes`. Raises InputOutput where it was another history, or what it wrote has changed since;
-        DamagedMetadata where this store is damaged."""
+        and `txn` has `writes`. Raises InputOutput where it was another history, or what it wrote has changed since."""
         number = txn.number
         records = {key: value for key in (RUNS, LINEAGE) if (value := writes.get(key)) is not None}
         if LINEAGE not in records:
@@ -201,20 +197,19 @@ class Recorder:
                 "another past, or one of them has changed since it was written"
             )
         if told.digest != after.head.digest:
-            self._require_whole(txn, after.head, told)
+            self._doubt(after.head, told)
             records[LINEAGE] = _encode(after.head)
         return Step(after, records)
 
-    def _require_whole(self, txn: ReadTxn, ours: Lineage, theirs: Lineage) -> None:
-        """The same writes have replaced other values there than here: one of the two stores is damaged. Where it is the
-        other one, this one goes on with its own digest; else one leader's bad disk would end all who follow, for good.
-        That leader's further digests are off by as much. Raises DamagedMetadata."""
+    def _doubt(self, ours: Lineage, theirs: Lineage) -> None:
+        """The same writes have replaced other values there than here: one of the two stores is damaged. This one goes
+        on with its own digest, so a scan of any later commit tells whether it is the one; else one leader's bad disk
+        would end all who follow, for good. That leader's further digests are off by as much."""
         off_by = _digest_of(_number_of(theirs.digest) - _number_of(ours.digest))
         if off_by != self._off_by:
-            if scan_digest(txn) != ours.digest:
-                raise DamagedMetadata("its keys and values are not what its commits made them")
-            log.critical(event("a commit was made on a damaged store", commit=ours.number, action="this one is right"))
+            log.critical(event("this store or its leader's is damaged", commit=ours.number, action="checking this one"))
             self._off_by = off_by
+            self.doubts += 1
 
     def adopted(self, step: Step) -> None:
         """The commit is durable."""

@@ -52,6 +52,11 @@ class RepeatedStore:
         return self._recorder.history
 
     @property
+    def doubts(self) -> int:
+        """Grows when a commit shows that this store may be damaged: then all of it is to be checked."""
+        return self._recorder.doubts
+
+    @property
     def fixed(self) -> int:
         """The last commit that no power cut takes back."""
         return self.history.head.number - 1 if self._fixed is None else self._fixed.number

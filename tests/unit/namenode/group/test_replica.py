@@ -175,6 +175,8 @@ def test_commits_of_a_leader_whose_store_is_damaged_end_nobody_who_follows(leade
     for commits in (leader.commits[:-2], leader.commits):  # it starts again in between
         replica = replica_of(folder)
         asyncio.run(replica.apply(commits))
+        asyncio.run(replica.check_when_doubted())
+        asyncio.run(replica.apply(commits))
         replica.close()
     assert not list(folder.glob(f"{PREFIX}*"))
     assert state_in(folder)[0].chain == leader.engine.history.head.chain
@@ -188,6 +190,10 @@ def test_a_store_that_a_commit_shows_to_be_damaged_is_set_aside(leader: Leader, 
     asyncio.run(replica.apply(leader.commits))
     rot(folder)
     asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"anew")))
+    asyncio.run(replica.apply(leader.commits))  # nobody waits for all keys to be added up
+    leader.work(3)
+    asyncio.run(replica.apply(leader.commits))
+    asyncio.run(replica.check_when_doubted())
     with pytest.raises(DamagedMetadata):
         asyncio.run(replica.apply(leader.commits))
     assert len(list(folder.glob(f"{PREFIX}*"))) == 1
