@@ -6,15 +6,13 @@ tests/simulation/test_clocks.py.
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import MakeCluster
+from tests.faults.wall_clock import LIBRARY as FAKETIME
 
-FAKETIME = next(iter(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")), None)
 HOUR_S = 3600
 
 pytestmark = pytest.mark.skipif(FAKETIME is None, reason="needs Debian's package libfaketime")

@@ -1,5 +1,5 @@
-"""One trial of a group of namenodes: clients work while the namenodes are killed, paused, cut off and filled; then all
-is mended, and everything is looked at.
+"""One trial of a group of namenodes: clients work while the namenodes are killed, paused and cut off, their disks are
+filled or fail, and their clocks jump; then all is mended, and everything is looked at.
 
 Reads go to any member, also to one that wrongly believes to lead: what it answers has to be the newest.
 """
@@ -27,6 +27,8 @@ from tests.faults.network import AVAILABLE as NETWORKS
 from tests.faults.network import Network, Ways
 from tests.faults.small_disk import AVAILABLE as DISKS
 from tests.faults.small_disk import SmallDisk
+from tests.faults.wall_clock import AVAILABLE as CLOCKS
+from tests.faults.wall_clock import WallClock
 
 CLIENTS: Final = 4
 _OPERATIONS_MIN: Final = 20
@@ -56,10 +58,11 @@ class AnyMember:
 
 
 class Means(NamedTuple):
-    """What only root can do."""
+    """What not every machine and user can do."""
 
     network: Network | None
     disks: Sequence[SmallDisk]
+    clocks: Sequence[WallClock]
 
 
 class Stage:
@@ -164,6 +167,37 @@ def fill(stage: Stage) -> None:
         disk.free()
 
 
+def fail_disk(stage: Stage) -> None:
+    """Under a namenode that runs on."""
+    _fail_disks(stage, "fail the disk of", stage.one(), 8)
+
+
+def cut_power(stage: Stage) -> None:
+    """All lose what they have not synced."""
+    _fail_disks(stage, "cut the power of", stage.group.namenodes, 0)
+
+
+def _fail_disks(stage: Stage, what: str, servers: Sequence[Server], longest_s: float) -> None:
+    disks = [disk for disk in stage.means.disks if disk.server in servers]
+    stage.say(what, servers)
+    for disk in disks:
+        disk.fail()
+    stage.wait(longest_s)
+    for server in servers:
+        server.kill()
+    for disk in disks:
+        disk.mend()
+
+
+def jump(stage: Stage) -> None:
+    """The wall clock stays so during the harms that follow."""
+    (server,) = stage.one()
+    offset_s = stage.random.choice((-3600, -30, 0, 30, 3600))
+    stage.say(f"set to {offset_s:+d} s the clock of", [server])
+    next(clock for clock in stage.means.clocks if clock.server is server).set(offset_s)
+    stage.wait(4)
+
+
 def hand_over(stage: Stage) -> None:
     server = stage.random.choice(stage.group.namenodes)
     stage.say("hand over to", [server])
@@ -173,13 +207,19 @@ def hand_over(stage: Stage) -> None:
 def harms(means: Means) -> list[Harm]:
     """All that are possible here."""
     found: list[Harm] = [kill, kill, kill_most, kill_all, terminate, pause, pause, hand_over]
-    return found + [cut_off, make_deaf, make_dumb] * bool(means.network) + [fill] * bool(means.disks)
+    found += [cut_off, make_deaf, make_dumb] * bool(means.network)
+    found += [fill, fail_disk, cut_power] * bool(means.disks)
+    return found + [jump, jump] * bool(means.clocks)
 
 
 def run_trial(group: Group, seed: int, seconds: float, means: Means) -> None:
     """For so many seconds, and until enough was written and read. Raises Violation, and AssertionError where the group
     does not heal."""
-    print(f"seed {seed}", flush=True)
+    lacking = [name for name, there in means._asdict().items() if not there]
+    print(
+        f"seed {seed}" + (f"; left out, since it cannot be done here: {', '.join(lacking)}" if lacking else ""),
+        flush=True,
+    )
     stage = Stage(group, means, seed)
     clients = [
         Client(number, AnyMember(group, random.Random(f"{seed}-reads-{number}")), seed) for number in range(CLIENTS)
@@ -227,7 +267,7 @@ def _break(stage: Stage, seconds: float, enough: Callable[[], bool], stop: threa
 
 def _heal(group: Group) -> None:
     for server in group.namenodes:
-        if not server.running():  # its disk was full
+        if not server.running():  # its disk was full, or has failed
             server.start()
     wait_until(lambda: _is_whole(group), "all namenodes take part again", _HEAL_S)
 
@@ -277,7 +317,7 @@ def _check(group: Group, clients: Sequence[Client]) -> None:
 
 @contextmanager
 def breakable_group(folder: Path) -> Iterator[tuple[Group, Means]]:
-    """Three namenodes, each with a network and a disk that can be broken where root is at work, and two datanodes."""
+    """Three namenodes, each with a network, a disk and a clock of its own where that can be, and two datanodes."""
     group = Group(folder, datanodes=2, DFS_INSECURE="true", DFS_GARBAGE_DELAY="2")
     with ExitStack() as stack:
         network, disks = None, []
@@ -288,10 +328,11 @@ def breakable_group(folder: Path) -> Iterator[tuple[Group, Means]]:
         for server in group.namenodes if DISKS else ():
             disks.append(SmallDisk(server, folder))
             stack.callback(disks[-1].close)
+        clocks = [WallClock(server, folder) for server in group.namenodes if CLOCKS]
         stack.callback(group.stop)
         try:
             group.start()
-            yield group, Means(network, disks)
+            yield group, Means(network, disks, clocks)
         except BaseException:
             print(group.logs()[-40_000:])
             raise

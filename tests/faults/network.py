@@ -83,7 +83,8 @@ class Network:
         _run("ip", "-n", name, "link", "set", "eth0", "up")
         _run("ip", "-n", name, "link", "set", "lo", "up")
         server.env["DFS_HOST"] = address
-        server.command_prefix = ["ip", "netns", "exec", name]
+        # `ip netns exec` would give it a copy of all mounts, and keep the disks of others from being unmounted.
+        server.command_prefix = ["nsenter", f"--net={_NAMESPACES / name}"]
 
     def _plug(self, port: str) -> None:
         _run("ip", "-n", self._switch, "link", "set", port, "master", "bridge", "up")

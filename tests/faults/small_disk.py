@@ -1,16 +1,20 @@
-"""A small disk of a server's own: an ext4 file system in a file, which can be filled without harm. Needs root."""
+"""A small disk of a server's own: an ext4 file system in a file, which can be filled or fail. Needs root."""
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
+import struct
 import subprocess
 from pathlib import Path
 
-from tests.cluster.real_cluster import Server
+from tests.cluster.real_cluster import Server, wait_until
 
 AVAILABLE = os.geteuid() == 0 and shutil.which("mkfs.ext4") is not None
 _SIZE_BYTES = 1 << 30
+_SHUTDOWN, _WITHOUT_FLUSH = 0x8004587D, 2
+"""EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH (linux/ext4.h)."""
 
 
 class SmallDisk:
@@ -20,11 +24,11 @@ class SmallDisk:
         self.server = server
         self._mount = folder / f"disk-of-{server.name}"
         self._mount.mkdir()
-        image = folder / f"disk-of-{server.name}.img"
+        self._image = image = folder / f"disk-of-{server.name}.img"
         with image.open("wb") as file:
             file.truncate(_SIZE_BYTES)
         subprocess.run(["mkfs.ext4", "-q", "-F", str(image)], check=True)
-        subprocess.run(["mount", "-o", "loop", str(image), str(self._mount)], check=True)
+        self._attach()
         variable = "DFS_FS_ROOT" if "DFS_FS_ROOT" in server.env else "DFS_DB_PATH"
         server.env[variable] = str(self._mount / "folder")
         self._ballast = self._mount / "ballast"
@@ -37,6 +41,23 @@ class SmallDisk:
 
     def free(self) -> None:
         self._ballast.unlink(missing_ok=True)
+
+    def fail(self) -> None:
+        """From now on all that is asked of it fails with EIO, and what was not synced is lost."""
+        folder = os.open(self._mount, os.O_RDONLY)
+        try:
+            fcntl.ioctl(folder, _SHUTDOWN, struct.pack("I", _WITHOUT_FLUSH))
+        finally:
+            os.close(folder)
+
+    def mend(self) -> None:
+        """Once the server has ended: it is mounted anew, when the processes that the server has begun are gone, too."""
+        umount = ["umount", str(self._mount)]
+        wait_until(lambda: subprocess.run(umount, capture_output=True).returncode == 0, "nobody uses the disk")
+        self._attach()
+
+    def _attach(self) -> None:
+        subprocess.run(["mount", "-o", "loop", str(self._image), str(self._mount)], check=True)
 
     def close(self) -> None:
         subprocess.run(["umount", str(self._mount)], check=False)
