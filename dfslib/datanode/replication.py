@@ -19,6 +19,7 @@ from dfslib.datanode.store.volume_sync import VolumeSync
 from dfslib.errors import ChecksumMismatch, DfsError, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.logs import event, traceback_of
+from dfslib.runtime.tasks import staying_cancelled
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.block_source import describe_block, read_block
 from dfslib.transfer.peer_session import PeerSession
@@ -90,7 +91,8 @@ class Replication:
             block = BlockId(order.block)
             try:
                 if not await self._in_thread(self._is_here, block):
-                    await self._copy(order)
+                    with staying_cancelled():
+                        await self._copy(order)
             except DfsError as error:
                 self._note(self._failed, block)
                 log.warning(event("copy failed", block=format_block(block), error=error))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from dfslib.errors import Unavailable
@@ -60,6 +61,21 @@ class HeldRequest:
             await asyncio.gather(self._last, return_exceptions=True)
 
 
+@contextlib.contextmanager
+def staying_cancelled() -> Iterator[None]:
+    """Raise CancelledError where the task was cancelled within, whatever became of that: else a loop that goes on
+    behind errors would be waited for for ever. An error in a `finally` takes a cancellation's place, and before Python
+    3.12 `asyncio.wait_for` drops one that comes as the wait ends (CPython issue 86296)."""
+    task = asyncio.current_task()
+    assert task is not None
+    cancelled = task.cancelling()
+    try:
+        yield
+    finally:
+        if task.cancelling() > cancelled:
+            raise asyncio.CancelledError
+
+
 async def run_forever(run_once: Callable[[], Awaitable[object]], interval_s: float, what: str) -> None:
     """Call `run_once` every `interval_s` seconds; a round that fails is logged and the next one tried. What they go on
     failing with is told once."""
@@ -67,7 +83,8 @@ async def run_forever(run_once: Callable[[], Awaitable[object]], interval_s: flo
     while True:
         await asyncio.sleep(interval_s)
         try:
-            await run_once()
+            with staying_cancelled():
+                await run_once()
         except Exception as error:
             if told != repr(error):
                 reason = event("background round failed", what=what, reason=repr(error), again_in_s=interval_s)

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -318,10 +319,13 @@ def test_who_asks_the_database_can_be_cancelled_at_any_step(server: DatabaseServ
     async def run() -> None:
         database = server.connect()
         await database.check()
-        for steps in range(40):
-            await database.beat(1)  # on a connection that is made
+        for steps in range(80):
+            await database.beat(1)
+            if steps % 2:  # while it connects
+                await database.close()
             asking = asyncio.create_task(database.beat(1))
-            for _ in range(steps):
+            for _ in range(steps // 2):
+                time.sleep(0.001)  # noqa: ASYNC251 - no step is made meanwhile, and the next one finds its answer
                 await asyncio.sleep(0)
             if asking.cancel():
                 await asyncio.wait([asking])

@@ -20,6 +20,7 @@ from dfslib.namenode.checkpoint.log_queue import LogQueue
 from dfslib.namenode.checkpoint.recent import Recent, Written, read_written
 from dfslib.namenode.membership.registry import Datanode
 from dfslib.runtime.logs import event
+from dfslib.runtime.tasks import staying_cancelled
 from dfslib.transfer.log_connection import LogConnection, open_log
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire.log import BATCH_BYTES, Append, Batch, Change, Keep
@@ -94,7 +95,8 @@ class SecondLog:
                     await asyncio.sleep(_LOOK_EVERY_S)
                     continue
                 try:
-                    await self._bring(node)
+                    with staying_cancelled():
+                        await self._bring(node)
                 except _NotWanted as reason:
                     log.info(event("datanode is not to follow the log any more", node=node.id, reason=reason))
                     self._without(node)

@@ -32,6 +32,7 @@ from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.durable_files import replace_file
 from dfslib.runtime.logs import event
+from dfslib.runtime.tasks import staying_cancelled
 
 log = logging.getLogger("dfs.group")
 T = TypeVar("T")
@@ -359,7 +360,8 @@ class DatabaseLog:
             if self._is_checkpoint_due(now_s - begun_s):
                 begun_s, self._bytes = now_s, 0
                 try:
-                    await self._renew_checkpoint()
+                    with staying_cancelled():
+                        await self._renew_checkpoint()
                 except (DfsError, OSError) as error:  # the log has all of it, only more than it needs
                     log.warning(event("no checkpoint is written", reason=error, next_attempt_s=_CHECKPOINT_EVERY_S))
             await asyncio.sleep(_RENEW_S)

@@ -21,6 +21,7 @@ from psycopg.conninfo import make_conninfo
 from dfslib.errors import InputOutput
 from dfslib.namenode.group.database import Away, Checkpoint, Seat
 from dfslib.namenode.group.port import Commit
+from dfslib.runtime.tasks import staying_cancelled
 
 _ANSWER_S: Final = 5.0
 """Longer than disks take for the largest commit, unless one hangs."""
@@ -172,11 +173,12 @@ class _Connection:
         async with self._turn:
             try:
                 async with asyncio.timeout(_ANSWER_S):
-                    if self._connection is None:
-                        self._connection = await AsyncConnection.connect(self._settings, autocommit=True)
-                        await self._connection.execute("SET synchronous_commit = on")
-                    cursor = await self._connection.execute(statement, arguments, binary=True)
-                    return await cursor.fetchall() if cursor.description is not None else []
+                    with staying_cancelled():  # psycopg 3.2 waits within asyncio.wait_for
+                        if self._connection is None:
+                            self._connection = await AsyncConnection.connect(self._settings, autocommit=True)
+                            await self._connection.execute("SET synchronous_commit = on")
+                        cursor = await self._connection.execute(statement, arguments, binary=True)
+                        return await cursor.fetchall() if cursor.description is not None else []
             except (ProgrammingError, DataError) as error:  # tables that are not ours, or that we may not have
                 raise InputOutput(f"PostgreSQL refuses this namenode: {error}") from error
             except (Error, OSError) as error:  # a TimeoutError is one

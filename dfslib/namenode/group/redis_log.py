@@ -10,7 +10,6 @@ What compares and writes is a script: Redis runs one at a time, and its append-o
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Awaitable
 from typing import Any, Final
@@ -25,6 +24,7 @@ from dfslib.errors import InputOutput
 from dfslib.namenode.group.database import Away, Checkpoint, Seat
 from dfslib.namenode.group.port import Commit
 from dfslib.runtime.logs import event
+from dfslib.runtime.tasks import staying_cancelled
 
 log = logging.getLogger("dfs.group")
 
@@ -212,20 +212,13 @@ class RedisDatabase:
 
 async def _asked(answer: Awaitable[Any]) -> Any:
     """Raises Away, InputOutput."""
-    task = asyncio.current_task()
-    assert task is not None
-    cancelled = task.cancelling()
     try:
-        return await answer
+        with staying_cancelled():  # redis-py sends within asyncio.wait_for
+            return await answer
     except (AuthenticationError, AuthorizationError, NoPermissionError) as error:
         raise InputOutput(f"Redis refuses this namenode: {error}") from error
     except (RedisError, OSError) as error:  # also while it loads its file, has no memory left, or was made a replica
         raise Away(str(error) or repr(error)) from error
-    finally:
-        # redis-py sends within asyncio.wait_for. Before Python 3.12, that drops a cancellation which comes as the send
-        # ends (CPython issue 86296), and a loop that renews a lease would never end.
-        if task.cancelling() > cancelled:
-            raise asyncio.CancelledError
 
 
 def _text(value: bytes | str) -> str:

@@ -47,3 +47,28 @@ def test_what_goes_on_failing_is_told_once(caplog: pytest.LogCaptureFixture) -> 
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(run_forever(run_once, 0, "work"))
     assert [record.exc_info is None for record in caplog.records] == [True, True, False]
+
+
+def test_a_round_that_fails_as_it_is_cancelled_is_the_last_one() -> None:
+    """As where a disk has failed, and a file is to be removed in the end."""
+
+    async def run() -> None:
+        rounds = asyncio.Queue[None]()
+        failures = [OSError("cannot be removed")]
+
+        async def run_once() -> None:
+            try:
+                rounds.put_nowait(None)
+                await asyncio.sleep(3600)
+            finally:
+                if failures:
+                    raise failures.pop()
+
+        task = asyncio.create_task(run_forever(run_once, 0, "work"))
+        await rounds.get()
+        task.cancel()
+        again = asyncio.create_task(rounds.get())
+        await asyncio.wait([task, again], return_when=asyncio.FIRST_COMPLETED)
+        assert task.cancelled()
+
+    asyncio.run(run())

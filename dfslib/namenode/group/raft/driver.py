@@ -35,7 +35,7 @@ from dfslib.namenode.group.raft.sockets import Identity
 from dfslib.namenode.group.raft.store import Store
 from dfslib.namenode.group.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
 from dfslib.runtime.logs import event
-from dfslib.runtime.tasks import Tasks
+from dfslib.runtime.tasks import Tasks, staying_cancelled
 
 log = logging.getLogger("dfs.group")
 
@@ -382,7 +382,8 @@ class RaftLog:
             leader = self._connections.peer_named(self._core.leader)
             if leader is not None:
                 try:
-                    await self._snapshots.take(session, leader, self._install)
+                    with staying_cancelled():
+                        await self._snapshots.take(session, leader, self._install)
                 except (DfsError, OSError) as error:
                     log.warning(event("no snapshot", leader=leader.id, reason=error, again_in_s=_FETCH_AGAIN_S))
                     await asyncio.sleep(_FETCH_AGAIN_S)
