@@ -71,9 +71,9 @@ class RaftMembers:
         return Peer(peer.id, peer.url, found.folder)
 
     async def remove(self, id: int) -> None:
-        if id not in {one.id for one in self._log.peers}:
-            raise NotFound(f"the group has no namenode {id}")
         async with self._leaving_if(id, "leader"):
+            if id not in {one.id for one in self._log.peers}:
+                raise NotFound(f"the group has no namenode {id}")
             await self._log.remove(id)
         log.info(event("namenode removed", id=id))
 

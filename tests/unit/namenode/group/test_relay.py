@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
@@ -11,6 +12,7 @@ import pytest
 from aiohttp import web
 
 from dfslib.namenode.group import relay as relay_module
+from dfslib.namenode.group import relay as relaying
 from dfslib.namenode.group.relay import Relay
 from dfslib.runtime.tls import ClientTls, TlsFiles
 from dfslib.transfer.http_errors import Handler, errors_as_json
@@ -140,5 +142,21 @@ def test_one_that_has_left_the_log_waits_for_no_leader(monkeypatch: pytest.Monke
         members.relay.hears_no_more()
         async with client.get(members.url) as answer:
             assert answer.status == 503
+
+    run(scenario)
+
+
+def test_what_has_never_reached_a_leader_is_asked_of_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its host is gone without a word: so is a socket whose queue is full."""
+    monkeypatch.setattr(relaying, "_LOOK_EVERY_S", DEADLINE_S)
+    monkeypatch.setattr(relaying, "_CONNECT_S", 0.2)
+
+    async def scenario(members: Members, client: aiohttp.ClientSession) -> None:
+        with socket.create_server(("127.0.0.1", 0), backlog=0) as gone, socket.create_connection(gone.getsockname()):
+            urls, following = [f"http://127.0.0.1:{gone.getsockname()[1]}"], await members.serve(_answer)
+            relay = Relay(lambda: urls.pop() if urls else following, lambda: b"key", ClientTls(TlsFiles()), DEADLINE_S)
+            async with client.post(await members.serve(relay.handle)) as answer:
+                await relay.close()
+                assert answer.status == 200
 
     run(scenario)
