@@ -54,6 +54,7 @@ _NOT_OURS: Final = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 """Headers that say what the client wants, and what it is: where it sends none, there is none."""
 _OF_SOCKET: Final = "sec-websocket-"
 _VIA: Final = "1.1 dfs"
+_STOPS: Final = "this namenode stops: ask another one"
 
 
 class _NotYet(Exception):
@@ -91,6 +92,7 @@ class Relay:
         self._asked: dict[_Asked, None] = {}
         self._sockets: dict[web.WebSocketResponse, None] = {}
         """Both in the order of their coming: that of a set differs between two runs of a simulated seed."""
+        self._is_stopping = False
         self._ends_s = math.inf
         """From then on nothing waits for a leader."""
         self._looking = asyncio.create_task(self._look_for_others(), name="relay")
@@ -106,7 +108,8 @@ class Relay:
         self._ends_s = asyncio.get_running_loop().time() + (_LAST_S if self._leader_url() is not None else 0)
 
     async def close_sockets(self) -> None:
-        """This namenode stops: mounts look for the next one."""
+        """This namenode stops: mounts look for the next one. Nothing would be read of a socket that is made later."""
+        self._is_stopping = True
         await asyncio.gather(*(socket.close() for socket in self._sockets), return_exceptions=True)
 
     async def _look_for_others(self) -> None:
@@ -201,6 +204,8 @@ class Relay:
     async def _relay_socket(self, request: web.Request, url: str) -> web.StreamResponse:
         """Signs of life go from end to end: else a mount took its leader's silence for a sign that nothing changes.
         Raises _NotYet."""
+        if self._is_stopping:
+            return _nobody_leads(_STOPS)
         try:
             async with self._while_leading(url):
                 theirs = await self._session.ws_connect(
@@ -216,6 +221,9 @@ class Relay:
                 # the leader's own words are in an answer that has no socket
                 return await self._relay(request, url)
             raise _NotYet(why_no_answer(error)) from error
+        if self._is_stopping:
+            await theirs.close()
+            return _nobody_leads(_STOPS)
         ours = web.WebSocketResponse(max_msg_size=FRAME_MAX, compress=False, autoclose=False, autoping=False)
         self._sockets[ours] = None
         try:

@@ -160,3 +160,21 @@ def test_what_has_never_reached_a_leader_is_asked_of_the_next_one(monkeypatch: p
                 assert answer.status == 200
 
     run(scenario)
+
+
+def test_a_socket_that_is_made_while_a_namenode_stops_is_refused() -> None:
+    """Nothing would be read of it, and a mount would wait there while the next leader gives its directories away."""
+
+    async def scenario(members: Members, client: aiohttp.ClientSession) -> None:
+        async def accept(request: web.Request) -> web.StreamResponse:
+            await members.relay.close_sockets()
+            theirs = web.WebSocketResponse()
+            await theirs.prepare(request)
+            await theirs.receive()
+            return theirs
+
+        members.leader = await members.serve(accept)
+        with pytest.raises(aiohttp.WSServerHandshakeError, match="503"):
+            await client.ws_connect(members.url)
+
+    run(scenario)
