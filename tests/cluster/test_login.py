@@ -74,9 +74,11 @@ def test_who_logs_in_goes_on_where_he_was(guarded: Guarded, tmp_path: Path) -> N
 
     # One that is revoked while somebody is at work: what he does is done when he has another one.
     page.find("#new-folder").click()
+    page.find("#answer").send_keys("later")
     shown = {"Authorization": f"Bearer {guarded.admin}"}
     assert call(page.url, "DELETE", f"{routes.TOKENS}?path=/notes", None, **shown).status == 200
-    page.find("#answer").send_keys("later" + Keys.ENTER)
+    # The page may have noticed already, and its question for a token then covers the button.
+    page.driver.execute_script("arguments[0].form.requestSubmit()", page.find("#answer"))
     enter(page, guarded.admin)
     page.wait_names(["later", "new.txt", "today.txt"])
 
