@@ -25,8 +25,9 @@ from msgspec.structs import replace
 from bench.load import Address, Connections, cpu_s, request, run
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.environment import DATA, MAP_BYTES, LmdbTxn
+from dfslib.namenode.metadata.environment import DATA, MAP_BYTES
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.namespace import keys, lookup, records
 from dfslib.namenode.namespace.records import Dentry, Totals, encode
 from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until
@@ -88,14 +89,15 @@ def fill(folder: Path, files: int) -> None:
     """As commits of the store's last run, so that nothing tells it from one that clients have filled."""
     with lmdb.open(str(folder), map_size=MAP_BYTES, sync=False) as env:
         with env.begin() as txn:
-            head, rest = decode_lineage(txn.get(LINEAGE) or b""), copies_of_seed(LmdbTxn(txn), files)
+            seeded = LmdbTxn(txn)
+            head, rest = decode_lineage(seeded.get(LINEAGE) or b""), copies_of_seed(seeded, files)
         digest = Digest(head.digest)
         while batch := list(itertools.islice(rest, _BATCH)):
             with env.begin(write=True) as txn:
-                cursor = txn.cursor()
+                store = LmdbTxn(txn)
                 for key, value in batch:
-                    digest.change(key, cursor.replace(key, value), value)
-                txn.put(LINEAGE, encode(replace(head, number=txn.id(), digest=digest.value)))
+                    digest.change(key, store.write(key, value), value)
+                store.write(LINEAGE, encode(replace(head, number=store.number, digest=digest.value)))
         env.sync(True)
 
 

@@ -5,7 +5,8 @@ A cluster has a level, a number that only grows. It says what may be written and
     level 1   the first format: whoever names no features knows this one
     level 2   mounts keep nothing that was written under a lost lock
     level 3   datanodes answer nobody without a pass, and obey nobody but their namenode
-    level 4   the present one: clients can be given tokens
+    level 4   clients can be given tokens
+    level 5   the present one: each value of the metadata has a checksum
 
 A new cluster begins at the newest level of its namenode. An existing one stays where it is, whatever builds run, until
 an operator says `dfs upgrade finalize`; until then nothing is written that the build before cannot read, and nothing
@@ -30,6 +31,7 @@ long as nothing of it is kept; what is kept, or relied on, has to wait for the l
 | `delegation`       | 4     | namenode, mount           | has directories that are one mount's alone for a time  |
 | `leaves`           | 4     | mount                     | gives back what it opens files by without asking       |
 | `immutable`        | 4     | namenode                  | has files that nobody changes |
+| `checked-values`   | 5     | namenode                  | checks each value of its store when it reads it |
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ from msgspec import Meta
 
 """Of this build, for people: programs go by features and levels."""
 OLDEST_LEVEL: Final = 1
-NEWEST_LEVEL: Final = 4
+NEWEST_LEVEL: Final = 5
 """The latest one that this build knows."""
 _COUNT_MAX: Final = 64
 """Features that a peer may name: some ten times those of today."""
@@ -76,10 +78,11 @@ EXPORTS: Final = Feature("exports", 4, frozenset({Role.NAMENODE}))
 DELEGATION: Final = Feature("delegation", 4, frozenset({Role.NAMENODE, Role.MOUNT}))
 LEAVES: Final = Feature("leaves", 4, frozenset({Role.MOUNT}))
 IMMUTABLE: Final = Feature("immutable", 4, frozenset({Role.NAMENODE}))
+CHECKED_VALUES: Final = Feature("checked-values", 5, frozenset({Role.NAMENODE}))
 
 FEATURES: Final = (
     LEVELS, LOCK_GENERATIONS, LOST_REQUESTS, NODE_KEYS, PASSES, TOKENS, STANDING, PROOFS, EXPORTS, DELEGATION,
-    LEAVES, IMMUTABLE,
+    LEAVES, IMMUTABLE, CHECKED_VALUES,
 )  # fmt: skip
 """All that this build knows. What is written here is in the table above."""
 

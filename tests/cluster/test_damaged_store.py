@@ -167,8 +167,8 @@ def zero_the_pages(data: bytearray) -> None:
     data[2 * PAGE :] = bytes(len(data) - 2 * PAGE)
 
 
-@pytest.mark.parametrize("harm", [change_names, zero_the_pages], ids=harm_name)
-def test_written_into_while_it_runs(make_cluster: MakeCluster, harm: Harm) -> None:
+@pytest.mark.parametrize(("harm", "by_the_disk"), [(change_names, True), (zero_the_pages, False)])
+def test_written_into_while_it_runs(make_cluster: MakeCluster, harm: Harm, by_the_disk: bool) -> None:
     """Nobody is told that a file is missing. Until all is restored the namenode is not there for now."""
     cluster = make_cluster(2, DFS_CHECKPOINT_EVERY="1")
     for path, data in FILES.items():
@@ -180,8 +180,11 @@ def test_written_into_while_it_runs(make_cluster: MakeCluster, harm: Harm) -> No
     wait_until(lambda: time.time() - store.stat().st_mtime > 2, "nothing is being committed")
     changed = bytearray(store.read_bytes())
     harm(changed)
+    before = store.stat()
     with store.open("r+b") as file:
         file.write(changed)
+    if by_the_disk:  # then only checksums tell
+        os.utime(store, ns=(before.st_atime_ns, before.st_mtime_ns))
     statuses = []
     while not aside(cluster):
         try:

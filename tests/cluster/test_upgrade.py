@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
+from dfslib.namenode.metadata.engine import CHECKSUMS
+from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.version import VERSION
 from dfslib.wire.features import NEWEST_LEVEL
 from tests.cluster.first_level import Mount, Written, cluster_of_folders, differences, load, unpack
@@ -229,6 +231,8 @@ def test_after_the_end_the_build_before_is_refused_and_changes_nothing(made: Clu
     made.wait_alive()
     wait_copied(made)
     made.namenode.stop()
+    with reading(made.folder / "namenode") as txn:
+        assert txn.get(CHECKSUMS) is not None
     assert ended(made.namenode, old) == (1, f"the metadata has format {NEWEST_LEVEL}, this version knows 1")
 
     copies = {path.name for path in made.folder.glob("data*/metadata/*")}

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import KEY_MAX, Txn
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.namespace import content, extents, holders, keys, records
 from dfslib.namenode.namespace.check import check
@@ -103,7 +103,7 @@ def test_the_store_is_sound_and_has_every_kind_of_key() -> None:
     assert {prefix_of(key) for key in GOOD} == {
         keys.INODES, keys.DENTRIES, keys.CHUNKS, keys.BLOCKS, keys.DEFERRED, keys.REFERENCES, keys.XATTRS, keys.GARBAGE,
         keys.SPARSE, keys.DETACHED, keys.ORPHANS, keys.REQUESTS, keys.REQUEST_TIMES, keys.HOLDINGS, keys.UNSETTLED,
-        keys.RECOPIED, keys.IMMUTABLES, b"sk",
+        keys.RECOPIED, keys.IMMUTABLES, b"sk", prefix_of(CHECKSUMS),
     }  # fmt: skip
 
 
@@ -112,7 +112,7 @@ def test_a_key_that_is_gone_is_missed(key: bytes) -> None:
     assert problems_after(lambda txn: txn.delete(key))
 
 
-@pytest.mark.parametrize("key", [key for key in GOOD if not key.startswith(b"sk")])
+@pytest.mark.parametrize("key", [key for key in GOOD if not key.startswith((b"sk", CHECKSUMS))])
 def test_a_key_too_many_is_found(key: bytes) -> None:
     assert renumbered(key) not in GOOD
     assert problems_after(lambda txn: txn.put(renumbered(key), GOOD[key]))

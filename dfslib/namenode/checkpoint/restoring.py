@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched
 from dfslib.namenode.checkpoint.format import Damaged, Header
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import KEY_MAX, MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
@@ -64,10 +64,12 @@ async def clear(engine: MetadataEngine) -> None:
 def _clear_some(txn: Txn) -> int:
     found: list[bytes] = []
     for key, _ in txn.scan(b"", b"\xff" * KEY_MAX):
-        if key not in _KEPT:
+        if key not in _KEPT and key != CHECKSUMS:
             found.append(bytes(key))
         if len(found) == _BATCH:
             break
+    if not found:  # last, since all that is left is written anew for it
+        txn.delete(CHECKSUMS)
     for key in found:
         txn.delete(key)
     return len(found)

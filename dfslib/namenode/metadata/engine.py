@@ -17,6 +17,11 @@ T = TypeVar("T")
 
 KEY_MAX: Final = 511
 """Bytes in a key: LMDB's bound."""
+CHECKSUMS: Final = b"#checksums"
+"""Who puts this key, with an empty value, has the store keep a checksum with each value (lmdb_txn.py). It comes before
+all others, so that a store which is filled from a copy has them from its first key on."""
+FORMAT: Final = b"skcluster"
+"""The key whose value has no checksum: each build reads in it whether it knows the store's format."""
 
 Writes = Mapping[bytes, bytes | None]
 """What a commit changed: new values by key, None for a key that was deleted."""

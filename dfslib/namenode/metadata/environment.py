@@ -1,10 +1,9 @@
-"""LMDB's environment of a folder: who has it, what it syncs, and its transactions as the engine gives them."""
+"""LMDB's environment of a folder: who has it, and what it syncs."""
 
 from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Iterator
 from enum import Enum
 from pathlib import Path
 from typing import Any, Final
@@ -31,29 +30,6 @@ class Syncs(Enum):
     FIXED = "all up to one of the last"
     """A log in the same folder has the others (fixed_commit.py): that saves both."""
     NONE = "none, nor the store"
-
-
-class LmdbTxn:
-    def __init__(self, txn: Any) -> None:
-        self._txn = txn
-        self.get = txn.get
-
-    @property
-    def number(self) -> int:
-        """LMDB counts its commits, those that change something, in the page that makes each of them valid."""
-        return int(self._txn.id())
-
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        cursor = self._txn.cursor()
-        try:
-            if not cursor.set_range(start):
-                return
-            for key, value in cursor:
-                if key >= end:
-                    return
-                yield key, value
-        finally:
-            cursor.close()
 
 
 def own_folder(path: Path) -> int:

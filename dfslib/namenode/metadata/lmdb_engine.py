@@ -38,11 +38,12 @@ from dfslib.namenode.metadata.engine import (
     Watch,
     Writes,
 )
-from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder
+from dfslib.namenode.metadata.environment import DATA, Syncs, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import FixedCommit
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import RUN_BYTES, Recorder, Step
 from dfslib.namenode.metadata.listeners import Listeners
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.undo import UndoLog, past_commit
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
 from dfslib.runtime.clocks import Clock
@@ -178,7 +179,7 @@ class LmdbEngine:
             if self._env is not None:
                 self._env.close()
             self._give_up_folder()
-            if isinstance(error, lmdb.Error) and not isinstance(error, _NO_DAMAGE):
+            if isinstance(error, lmdb.Error | DamagedMetadata) and not isinstance(error, _NO_DAMAGE):
                 self._on_damage(str(error))
                 raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
             raise
@@ -416,7 +417,7 @@ class LmdbEngine:
                             # A long value that this transaction has written keeps all of its pages when a shorter one
                             # is written over it: LMDB reads that, and its verifier takes it for damage.
                             txn.delete(key)
-                        old = txn.pop(key) if value is None else txn.replace(key, value)
+                        old = base.write(key, value)
                         before.setdefault(key, old)
                         changed |= value is not None or old is not None
                         size += len(key) + len(value or b"")
@@ -426,7 +427,8 @@ class LmdbEngine:
                 if changed:
                     step = self._recorder.step(number, written, before)
                     for key, record in step.records.items():
-                        txn.put(key, record)
+                        base.write(key, record)
+                    rewritten = base.finish()
                     transactions = [writes for _, writes in each]
                     upcoming = Upcoming(self.history.head, step.history.head, transactions, before)
                     self.undo.note(upcoming)
@@ -434,14 +436,14 @@ class LmdbEngine:
                     if self._agree is not None:
                         if size > _AGREED_BYTES:
                             raise InputOutput(f"a change of {size} bytes is more than a group's log takes at a time")
-                        self._require_room(len(written), size)
+                        self._require_room(len(written), size + rewritten)
                         may_be_agreed = True
                         self._agree(number, written | step.records)
         except Exception as error:
             failure = self._commit_failure(error, may_be_agreed=may_be_agreed)
             if not isinstance(failure, NoSpace):
                 if not may_be_agreed:  # else it has been told
-                    foreseen = isinstance(error, (lmdb.Error, OSError))
+                    foreseen = isinstance(error, (lmdb.Error, OSError, DamagedMetadata))
                     log.exception(event("metadata commit failed", reason=error), exc_info=not foreseen)
             elif not self._full:
                 log.error(event("metadata cannot be written", reason=failure, action="reading goes on"))  # noqa: TRY400

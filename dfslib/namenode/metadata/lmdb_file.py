@@ -16,7 +16,7 @@ from typing import Final
 import lmdb
 import lmdb.verify
 
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn
+from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn
 from dfslib.namenode.metadata.environment import DATA, MAP_BYTES
 from dfslib.namenode.metadata.undo import past_commit
 from dfslib.runtime.durable_files import sync_file
@@ -86,7 +86,7 @@ def reading(folder: Path, undo: int | None = None) -> Iterator[ReadTxn]:
     """The last commit of a store, while others may go on with it. Not in a process that has the store open (lmdb.open).
     `undo`: the file of `past_commit`.
 
-    Raises DamagedStore for what LMDB finds wrong, also while the snapshot is read. Where the file is cut off, or a
+    Raises DamagedStore for what is found wrong, also while the snapshot is read. Where the file is cut off, or a
     page leads nowhere, the process may end instead, by SIGBUS or SIGSEGV.
     """
     try:
@@ -98,6 +98,8 @@ def reading(folder: Path, undo: int | None = None) -> Iterator[ReadTxn]:
             env.close()
     except lmdb.Error as error:
         raise DamagedStore(f"LMDB cannot read it: {error}") from error
+    except DamagedMetadata as error:
+        raise DamagedStore(str(error)) from error
 
 
 def copy_pages(folder: Path, path: Path) -> None:

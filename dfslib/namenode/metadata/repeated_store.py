@@ -13,11 +13,12 @@ import lmdb
 
 from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
-from dfslib.namenode.metadata.environment import DATA, LmdbTxn, Syncs, open_durably, own_folder
+from dfslib.namenode.metadata.environment import DATA, Syncs, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import LOCKS, FixedCommit
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, place_of, place_of_unknown
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.runtime.durable_files import sync_file
 
 T = TypeVar("T")
@@ -70,17 +71,19 @@ class RepeatedStore:
             try:
                 if self._fixed is not None:
                     self._fixed.go_on(waits=True)
-                with self._env.begin(write=True) as txn:
-                    if txn.id() != number:
-                        raise InputOutput(f"commit {number} comes where commit {txn.id()} is missing")
+                with self._env.begin(write=True) as lmdb_txn:
+                    txn = LmdbTxn(lmdb_txn)
+                    if txn.number != number:
+                        raise InputOutput(f"commit {number} comes where commit {txn.number} is missing")
                     before: dict[bytes, bytes | None] = {}
                     for key, value in writes.items():
-                        old = txn.pop(key) if value is None else txn.replace(key, value)
+                        old = txn.write(key, value)
                         if key not in OWN_KEYS:
                             before[key] = old
-                    step = self._recorder.repeat(LmdbTxn(txn), writes, before)
+                    step = self._recorder.repeat(txn, writes, before)
                     if step.records[LINEAGE] != writes[LINEAGE]:
-                        txn.put(LINEAGE, step.records[LINEAGE])
+                        txn.write(LINEAGE, step.records[LINEAGE])
+                    txn.finish()
             except _DAMAGE as error:
                 self._has_failed = True
                 self._failure = f"the metadata is damaged: {error}"
@@ -102,7 +105,7 @@ class RepeatedStore:
             try:
                 with self._env.begin() as txn:
                     return fn(LmdbTxn(txn))
-            except lmdb.Error as error:
+            except (lmdb.Error, DamagedMetadata) as error:
                 raise InputOutput(f"the metadata cannot be read: {error}", str(self._path)) from error
 
     def replace(self, folder: Path) -> None:
@@ -151,7 +154,7 @@ class RepeatedStore:
                 self._fixed = FixedCommit(self._path / DATA, self._env)
             with self._env.begin() as txn:
                 self._recorder = Recorder.load(LmdbTxn(txn), b"", lambda: 0)
-        except lmdb.Error as error:
+        except (lmdb.Error, DamagedMetadata) as error:
             self._end()
             raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
         except BaseException:

@@ -26,8 +26,8 @@ import lmdb
 import msgspec
 
 from dfslib.namenode.metadata.engine import ReadTxn, Upcoming
-from dfslib.namenode.metadata.environment import LmdbTxn
 from dfslib.namenode.metadata.lineage import OWN_KEYS, lineage_of
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
 
@@ -108,7 +108,7 @@ def _tell(reason: object) -> None:
 @contextmanager
 def past_commit(env: Any, file: int | None) -> Iterator[ReadTxn]:
     """The last commit of an LMDB environment, whatever is committed later. `file`: of `UndoLog.kept`, in this process
-    or in another one; without it this is a plain snapshot. Reading raises lmdb.Error, OSError."""
+    or in another one; without it this is a plain snapshot. Reading raises as `LmdbTxn`, and OSError."""
     if file is None:
         with env.begin() as txn:
             yield LmdbTxn(txn)

@@ -12,7 +12,7 @@ from typing import Final
 from crc32c import crc32c
 
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, ROOT, Attr, BlockId, Extent, FileType, InodeId
-from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
+from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, prefix_end
 from dfslib.namenode.namespace import extents, keys, records
 from dfslib.namenode.namespace.deferred import find_deferred, scan_deferred
 from dfslib.namenode.namespace.exports import scan_exports
@@ -20,7 +20,7 @@ from dfslib.namenode.namespace.holders import find_index
 from dfslib.namenode.namespace.index_check import check_indexes
 from dfslib.namenode.namespace.problem import Problem
 from dfslib.namenode.namespace.records import BlockRecord, Totals
-from dfslib.wire.features import IMMUTABLE, NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.wire.features import CHECKED_VALUES, IMMUTABLE, NEWEST_LEVEL, OLDEST_LEVEL
 
 _PAGE_BITS: Final = 1 << 15
 _CHUNKS_KEPT: Final = 256
@@ -72,6 +72,8 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
         yield from check_indexes(txn, index)
     if not OLDEST_LEVEL <= (level := records.get_level(txn)) <= NEWEST_LEVEL:
         yield Problem(f"the cluster has level {level}, known are {OLDEST_LEVEL} to {NEWEST_LEVEL}")
+    elif level >= CHECKED_VALUES.level and txn.get(CHECKSUMS) is None:
+        yield Problem(f"the cluster has level {level}, and its values have no checksums")
 
 
 class _Names:

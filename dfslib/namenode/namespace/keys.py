@@ -4,6 +4,7 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 
 | key                     | value       | what always holds |
 |---|---|---|
+| `#checksums`            | (empty)     | there from level 5 on: the engine keeps one with each value |
 | `i` ino                 | Attr        | nlink = dentries that name it; for a directory 2 + its subdirectories |
 | `d` parent name         | Dentry      | the inode is there and has this type |
 | `e` ino chunk           | extents     | sorted, not overlapping, inside the chunk, never an empty list |
@@ -48,6 +49,7 @@ from hashlib import blake2b
 from typing import Final
 
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, NodeId
+from dfslib.namenode.metadata.engine import FORMAT
 
 _ID = struct.Struct(">cQ")
 _ID2 = struct.Struct(">cQQ")
@@ -60,7 +62,7 @@ MAX_ID: Final = (1 << 64) - 1
 OWNER_END: Final = _ID.size
 """Length of the part of an `e`, `x` or `r` key that `owner` reads."""
 
-CLUSTER: Final = b"skcluster"
+CLUSTER: Final = FORMAT
 TOTALS: Final = b"sktotals"
 LAST_INODE: Final = b"skinode"
 INDEX: Final = b"skindex"

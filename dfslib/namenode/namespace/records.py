@@ -8,9 +8,9 @@ import msgspec
 
 from dfslib.errors import Exported, NotADirectory, NotFound
 from dfslib.model import ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Txn, prefix_end
+from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
-from dfslib.wire.features import OLDEST_LEVEL
+from dfslib.wire.features import CHECKED_VALUES, OLDEST_LEVEL
 
 
 class Dentry(msgspec.Struct, frozen=True, array_like=True):
@@ -296,6 +296,8 @@ def get_cluster(txn: ReadTxn) -> ClusterRecord | None:
 
 def put_cluster(txn: Txn, record: ClusterRecord) -> None:
     txn.put(keys.CLUSTER, encode(record))
+    if record.level >= CHECKED_VALUES.level:
+        txn.put(CHECKSUMS, b"")
 
 
 def get_level(txn: ReadTxn) -> int:

@@ -1,0 +1,108 @@
+"""LMDB's transactions as the engine gives them, and the checksum behind each value.
+
+LMDB has no checksums: it gives what the disk gives. A check of the whole store finds a bit that has changed, but later,
+when it may have been served, or written into other records. So a store that has the key CHECKSUMS keeps with each value
+the CRC32C of key and value, in 4 bytes, little-endian. Nothing outside this module sees them, and no copy has them.
+
+A changed key hides itself, and misleads the search for others. Such a search ends beside it. So a key is taken for
+missing only where the two on both sides of its place are right, and in order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from crc32c import crc32c
+
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, DamagedMetadata
+
+_CHECKSUM_BYTES: Final = 4
+_RESIDUE: Final = 0x48674BC7
+"""The CRC32C of any bytes that end with their own."""
+
+
+class LmdbTxn:
+    """See `ReadTxn`. Whatever reads or writes raises DamagedMetadata, lmdb.Error."""
+
+    def __init__(self, txn: Any) -> None:
+        self._txn = txn
+        self._has_checksums = bool(txn.get(CHECKSUMS))  # its value is empty, but for its own checksum
+        # No method of this object: in a cycle the transaction would outlive its use, with one of LMDB's 126 readers.
+        self.get: Callable[[bytes], bytes | None] = partial(_get, txn) if self._has_checksums else txn.get
+
+    @property
+    def number(self) -> int:
+        """LMDB counts its commits, those that change something, in the page that makes each of them valid."""
+        return int(self._txn.id())
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        has_checksums = self._has_checksums
+        with self._txn.cursor() as cursor:
+            if _seek(cursor, start) if has_checksums else cursor.set_range(start):
+                for key, stored in cursor:
+                    value = _checked(key, stored) if has_checksums else stored
+                    if key >= end:
+                        return
+                    yield key, value
+
+    def write(self, key: bytes, value: bytes | None) -> bytes | None:
+        """Give the key this value, or delete it; return what it had."""
+        if not self._has_checksums:
+            old: bytes | None = self._txn.pop(key) if value is None else self._txn.replace(key, value)
+            return old
+        stored = self._txn.pop(key) if value is None else self._txn.replace(key, _with_checksum(key, value))
+        return None if stored is None else _checked(key, stored)
+
+    def finish(self) -> int:
+        """Behind the last write. Where the key CHECKSUMS has come or gone, all values are written anew, with their
+        checksums or without; returns how many bytes that were."""
+        if (self._txn.get(CHECKSUMS) is not None) == self._has_checksums:
+            return 0
+        convert, size = _checked if self._has_checksums else _with_checksum, 0
+        with self._txn.cursor() as cursor:
+            for key, stored in cursor:
+                if self._has_checksums:  # else a long value might keep a page that it needs no more (lmdb_engine.py)
+                    cursor.delete()
+                cursor.put(key, convert(key, stored))
+                size += len(key) + len(stored)
+        return size
+
+
+def _get(txn: Any, key: bytes) -> bytes | None:
+    if (stored := txn.get(key)) is not None:
+        return _checked(key, stored)
+    with txn.cursor() as cursor:
+        if _seek(cursor, key):
+            behind, stored = cursor.item()
+            _checked(behind, stored)
+            if behind == key:
+                raise DamagedMetadata(f"the search for key {key!r} ends on another page than it is on")
+    return None
+
+
+def _seek(cursor: Any, key: bytes) -> bool:
+    """As `cursor.set_range`; the key before that place is checked, and the caller checks the one at it."""
+    is_found: bool = cursor.set_range(key)
+    if is_found and cursor.key() < key:
+        raise DamagedMetadata(f"the search for key {key!r} ends before its place")
+    if not (cursor.prev() if is_found else cursor.last()):
+        return is_found and bool(cursor.first())
+    before, stored = cursor.item()
+    _checked(before, stored)
+    if before >= key:
+        raise DamagedMetadata(f"the search for key {key!r} ends behind its place")
+    return bool(cursor.next())
+
+
+def _with_checksum(key: bytes, value: bytes) -> bytes:
+    return value if key == FORMAT else value + crc32c(value, crc32c(key)).to_bytes(_CHECKSUM_BYTES, "little")
+
+
+def _checked(key: bytes, stored: bytes) -> bytes:
+    if key == FORMAT:
+        return stored
+    if crc32c(stored, crc32c(key)) != _RESIDUE:
+        raise DamagedMetadata(f"key {key[:64]!r} or its value is not what was written")
+    return stored[:-_CHECKSUM_BYTES]

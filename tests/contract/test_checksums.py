@@ -1,0 +1,137 @@
+"""A store with checksums gives what was written, or says that it is damaged."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+
+import lmdb
+import pytest
+
+from dfslib.errors import Unavailable
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedMetadata, ReadTxn, Txn, Writes
+from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
+from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.lmdb_file import verify_at_rest
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.repeated_store import RepeatedStore
+
+# Some pages of them, so that there is a page that leads to the others.
+RECORDS = {b"key%03d" % number: b"value%03d" % number + bytes(400) for number in range(0, 60, 2)}
+ASKED = [b"key%03d" % number for number in range(61)]
+
+
+def write(writes: Writes, txn: Txn) -> None:
+    for key, value in writes.items():
+        txn.delete(key) if value is None else txn.put(key, value)
+
+
+def commit(engine: LmdbEngine, writes: Writes) -> None:
+    asyncio.run(engine.transact(partial(write, writes)))
+
+
+def everything(txn: ReadTxn) -> dict[bytes, bytes]:
+    return {key: value for key, value in txn.scan(b"", b"\xff" * KEY_MAX) if key not in OWN_KEYS}
+
+
+def as_stored(folder: Path) -> dict[bytes, bytes]:
+    with lmdb.open(str(folder), readonly=True) as env, env.begin() as txn:
+        return dict(txn.cursor())
+
+
+@contextmanager
+def flipped(folder: Path, place: int, bit: int = 0) -> Iterator[None]:
+    """As a disk does it: the file's time stays."""
+    with (folder / DATA).open("r+b", buffering=0) as file:
+        status, (byte,) = os.fstat(file.fileno()), os.pread(file.fileno(), 1, place)
+        os.pwrite(file.fileno(), bytes([byte ^ 1 << bit]), place)
+        os.utime(file.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))
+        yield
+        os.pwrite(file.fileno(), bytes([byte]), place)
+
+
+def outcomes(txn: ReadTxn) -> set[str]:
+    """Of looking for each key that there is and for those between them, and of scans from each."""
+
+    def outcome(read: Callable[[], object], right: object) -> str:
+        try:
+            return "right" if read() == right else "wrong"
+        except DamagedMetadata:
+            return "refused"
+
+    def scan(start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+        return list(txn.scan(start, end))
+
+    found = {outcome(partial(txn.get, key), RECORDS.get(key)) for key in ASKED}
+    for start, end in zip(ASKED, ASKED[3:], strict=False):
+        found.add(outcome(partial(scan, start, end), [one for one in RECORDS.items() if start <= one[0] < end]))
+    return found
+
+
+@pytest.mark.parametrize(("has_checksums", "worst"), [(True, "refused"), (False, "wrong")])
+def test_a_bit_of_a_key_or_a_value_changes(tmp_path: Path, has_checksums: bool, worst: str) -> None:
+    """Also of the keys in the page that leads to the others."""
+    with closing(LmdbEngine(tmp_path)) as engine:
+        commit(engine, RECORDS | ({CHECKSUMS: b""} if has_checksums else {}))
+    data = (tmp_path / DATA).read_bytes()
+    keys = list(re.finditer(rb"key\d\d\d", data))
+    assert len(keys) > len(RECORDS)
+    places = [key.start() + at for key in keys for at in (0, 4, 5)] + [one.end() for one in re.finditer(b"value", data)]
+    found: set[str] = set()
+    with lmdb.open(str(tmp_path), readonly=True) as env:
+        for place in places:
+            for bit in (0, 1, 2, 7):
+                with flipped(tmp_path, place, bit), env.begin() as txn:
+                    found |= outcomes(LmdbTxn(txn))
+    assert found == {"right", worst}
+
+
+def test_what_has_changed_is_neither_read_nor_replaced_nor_given_to_others(tmp_path: Path) -> None:
+    told: list[str] = []
+    agreed: list[int] = []
+
+    def on_damage(reason: str) -> bool:
+        told.append(reason)
+        return False
+
+    with closing(LmdbEngine(tmp_path, on_damage=on_damage, agree=lambda number, _: agreed.append(number))) as engine:
+        commit(engine, RECORDS | {CHECKSUMS: b""})
+        with flipped(tmp_path, (tmp_path / DATA).read_bytes().index(b"value010")):
+            with pytest.raises(Unavailable, match="damaged"):
+                engine.read(lambda txn: txn.get(b"key010"))
+            with pytest.raises(Unavailable, match="damaged"):
+                commit(engine, {b"key010": b"other"})
+    assert told == ["key b'key010' or its value is not what was written"] * 2
+    assert agreed == [1]
+
+
+def test_checksums_come_and_go_with_their_key_and_change_nothing_else(tmp_path: Path) -> None:
+    """Also in a store that repeats the commits."""
+    records = RECORDS | {FORMAT: b"plain", b"empty": b"", b"\xfe" * KEY_MAX: b"longest"}
+    fills_its_pages = {b"long": bytes(2 * 4096 - 16)}
+    steps: list[tuple[Writes, int]] = [
+        (records, 0),
+        ({CHECKSUMS: b"", b"key001": b"with it"}, 4),
+        ({b"key002": None, b"key004": b"changed"}, 4),
+        ({CHECKSUMS: None} | fills_its_pages, 0),
+    ]
+    wanted: dict[bytes, bytes] = {}
+    for writes, longer in steps:
+        wanted = {key: value for key, value in {**wanted, **writes}.items() if value is not None}
+        with closing(RepeatedStore(tmp_path / "repeats")) as repeats:
+            repeats.open()
+            with closing(LmdbEngine(tmp_path / "leads", agree=repeats.repeat)) as engine:
+                commit(engine, writes)
+                assert engine.read(everything) == repeats.read(everything) == wanted
+                assert engine.read(scan_digest) == engine.history.head.digest
+        for folder in (tmp_path / "leads", tmp_path / "repeats"):
+            verify_at_rest(folder)
+            stored = as_stored(folder)
+            assert stored[FORMAT] == b"plain"
+            assert {len(stored[key]) - len(value) for key, value in wanted.items() if key != FORMAT} == {longer}
