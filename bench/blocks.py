@@ -33,7 +33,7 @@ from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.records import BlockRecord, IndexRecord, NodeRecord, encode
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 NODES: Final = sorted((NodeId(f"{number:032x}") for number in range(1, 21)), key=keys.node_number)
@@ -127,7 +127,7 @@ class Loop:
 class Namenode:
     def __init__(self, folder: Path) -> None:
         began_s = time.perf_counter()
-        self.engine = LmdbEngine(folder, CLOCK, CHANCE)
+        self.engine = LmdbEngine(folder, SYSTEM)
         print(f"opened in {time.perf_counter() - began_s:.2f} s")
         self.shift_s = 0.0
         self.registry, self.orders = Registry(5, 60), Orders()

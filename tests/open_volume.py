@@ -6,12 +6,13 @@ from pathlib import Path
 from random import SystemRandom
 
 from dfslib.datanode.store.volume import Volume
+from dfslib.runtime.system import DISK
 from dfslib.wire.features import OLDEST_LEVEL
 
 
 def make_open_volume(root: Path, cluster_id: str = "c1") -> None:
     """Does nothing where there is one."""
-    volume = Volume.open(root, SystemRandom())
+    volume = Volume.open(root, SystemRandom(), DISK)
     try:
         if not volume.cluster_id:
             volume.bind(cluster_id, 0, OLDEST_LEVEL)

@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from dfslib.runtime.durable_files import replace_file
 from dfslib.runtime.server_name import SERVER_NAME
+from dfslib.runtime.system import DISK
 
 _CERTIFICATE: Final = "ca.crt"
 _KEY: Final = "ca.key"
@@ -136,9 +136,9 @@ def _store(
             raise FileExistsError(errno.EEXIST, "it is there already, and stays as it is", str(path))
     encoding, no_password = serialization.Encoding.PEM, serialization.NoEncryption()
     key_text = key.private_bytes(encoding, serialization.PrivateFormat.PKCS8, no_password)
-    replace_file(key_file, key_text, private=True)
+    DISK.replace_file(key_file, key_text, private=True)
     try:
-        replace_file(certificate_file, certificate.public_bytes(encoding))
+        DISK.replace_file(certificate_file, certificate.public_bytes(encoding))
     except BaseException:
         key_file.unlink()
         raise

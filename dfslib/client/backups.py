@@ -37,7 +37,7 @@ from dfslib.client.transport import (
     read_all,
 )
 from dfslib.errors import DfsError, NoSuchAddress
-from dfslib.runtime.durable_files import sync_directory
+from dfslib.runtime.system import DISK
 from dfslib.wire import messages, routes
 
 _PIECE_BYTES: Final = 1 << 20
@@ -68,7 +68,7 @@ def save(transport: Transport, target: LocalFile, progress: Progress | None, *, 
             os.unlink(part)
         raise
     if os.name == "posix":  # elsewhere directories cannot be opened
-        sync_directory(folder)
+        DISK.sync_directory(folder)
     return found
 
 

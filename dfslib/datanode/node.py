@@ -39,8 +39,9 @@ from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.local_sockets import folder_of_datanode
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
 from dfslib.security.keys import root_of
 from dfslib.transfer.browsers import HostNames
@@ -102,8 +103,9 @@ class DataNode:
     event_loop: ClassVar[str] = "asyncio"
     """uvloop has no sendfile, and blocks are sent with it."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, ports: Ports = SYSTEM) -> None:
         self._settings: Final = settings
+        self._ports: Final = ports
         self._tls: Final = ClientTls(settings.tls)
         self._secret: Final = root_of(*settings.secrets) if settings.secrets is not None else None
         self._registration: Registration | None = None
@@ -112,9 +114,9 @@ class DataNode:
         self._names: Final = HostNames(settings.allowed_hosts, lambda: (addresses.url, addresses.public_url))
 
     @classmethod
-    def from_env(cls, env: Mapping[str, str]) -> DataNode:
+    def from_env(cls, env: Mapping[str, str], ports: Ports = SYSTEM) -> DataNode:
         """Raises ConfigError; touches nothing."""
-        return cls(Settings.from_env(env))
+        return cls(Settings.from_env(env), ports)
 
     def app(self) -> web.Application:
         """The application. Its start raises ForeignVolume or OSError where the volume cannot be used."""
@@ -124,7 +126,7 @@ class DataNode:
             lambda: self._registration is not None and self._registration.ready,
             self._names,
             Origins(self._settings.cors_origins, self._settings.namenode_urls),
-            CLOCK.monotonic_s,
+            self._ports.clock.monotonic_s,
         )
 
     def connection(self, inner: asyncio.Protocol) -> asyncio.Protocol:
@@ -167,10 +169,10 @@ class DataNode:
 
     @asynccontextmanager
     async def _services(self) -> AsyncIterator[Services]:
-        settings = self._settings
+        settings, ports = self._settings, self._ports
         metrics = Metrics()
         async with AsyncExitStack() as stack:
-            volume = await asyncio.to_thread(Volume.open, settings.root, CHANCE)
+            volume = await asyncio.to_thread(Volume.open, settings.root, ports.chance, ports.disk)
             stack.callback(volume.close)
 
             losses = Losses()
@@ -186,10 +188,10 @@ class DataNode:
                     self._registration.report_soon()
 
             store = await asyncio.to_thread(
-                BlockStore, volume.root, settings.reserved_bytes, CLOCK.wall_ns, on_finding=on_finding
+                BlockStore, volume.root, settings.reserved_bytes, ports.clock.wall_ns, ports.disk, on_finding=on_finding
             )
             stack.callback(store.close)
-            sync = VolumeSync(store, volume.root, CLOCK, is_told=losses.is_told)
+            sync = VolumeSync(store, volume.root, ports.clock, is_told=losses.is_told)
             stack.callback(sync.close)
             # Ended before the volume is unlocked: whatever still writes is waited for.
             pool = stack.enter_context(ThreadPoolExecutor(_DISK_THREADS, thread_name_prefix="disk"))
@@ -198,10 +200,10 @@ class DataNode:
             metrics.watch(store)
             commits = CommitQueue(store)
             stack.push_async_callback(commits.close)
-            ring = await asyncio.to_thread(KeyRing, volume.root)
-            trust = Trust(volume, ring, self._secret, CLOCK.monotonic_s, CHANCE)
+            ring = await asyncio.to_thread(KeyRing, volume.root, ports.disk)
+            trust = Trust(volume, ring, self._secret, ports.clock.monotonic_s, ports.chance)
             peers = await stack.enter_async_context(open_peer_session(trust.headers, self._tls))
-            pace = Pace(settings.repair_bytes_per_s, CLOCK.monotonic_s)
+            pace = Pace(settings.repair_bytes_per_s, ports.clock.monotonic_s)
             replication = Replication(store, sync, pool, peers, pace)
             await stack.enter_async_context(replication.running())
             namenode = NamenodeClient(peers, settings.namenode_urls, trust)
@@ -209,10 +211,13 @@ class DataNode:
                 MetadataFiles,
                 volume.root,
                 store.require_space,
-                CLOCK.wall_ns,
+                ports.clock.wall_ns,
+                ports.disk,
                 on_bad=lambda _: metrics.bad_metadata.inc(),
             )
-            second_log = await asyncio.to_thread(SecondLog, volume.root, store.require_space, lambda: volume.epoch)
+            second_log = await asyncio.to_thread(
+                SecondLog, volume.root, store.require_space, lambda: volume.epoch, ports.disk
+            )
             stack.callback(second_log.close)
             log_thread = stack.enter_context(ThreadPoolExecutor(1, thread_name_prefix="log"))
 
@@ -228,8 +233,8 @@ class DataNode:
                 replication,
                 losses,
                 settings.addresses,
-                monotonic=CLOCK.monotonic_s,
-                chance=CHANCE,
+                monotonic=ports.clock.monotonic_s,
+                chance=ports.chance,
                 position=position,
                 traffic=metrics.traffic,
                 on_registered=lambda: metrics.registered.set(1),
@@ -239,7 +244,8 @@ class DataNode:
                 Scrubbed(store, metadata, volume.root / "scrub.json"),
                 settings.scrub_every_s,
                 metrics,
-                CLOCK,
+                ports.clock,
+                ports.disk,
                 # What the namenode has been told one by one may have crossed with a change of its own.
                 on_finished=self._registration.report_soon,
             )
@@ -261,7 +267,7 @@ class DataNode:
                 trust=trust,
                 losses=losses,
                 is_member=self._is_registered,
-                new_boundary=lambda: CHANCE.randbytes(16).hex(),
+                new_boundary=lambda: ports.chance.randbytes(16).hex(),
             )
             door = LocalDoor(self._running)
             await stack.enter_async_context(door.open_in(settings.local_folder))

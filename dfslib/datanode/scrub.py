@@ -28,7 +28,7 @@ from dfslib.datanode.store.metadata_files import MetadataFiles
 from dfslib.errors import InputOutput, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
-from dfslib.runtime.durable_files import replace_file
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.priority import give_way_at_disk
 from dfslib.transfer.block_file import BadBlock
@@ -80,10 +80,12 @@ class Scrubber:
         every_s: float,
         metrics: Metrics,
         clock: Clock,
+        disk: Disk,
         *,
         on_finished: Callable[[], None] = lambda: None,
     ) -> None:
         """`on_finished` is called after each whole pass, from the thread."""
+        self._disk = disk
         self._store: Final = volume.store
         self._metadata: Final = volume.metadata
         self._path: Final = volume.place
@@ -204,7 +206,7 @@ class Scrubber:
     def _save(self) -> None:
         self._saved_s = self._clock.monotonic_s()
         try:
-            replace_file(self._path, msgspec.json.encode(self._place) + b"\n")
+            self._disk.replace_file(self._path, msgspec.json.encode(self._place) + b"\n")
         except OSError as error:  # a full disk: the place is only a convenience
             log.warning(event("the scrubber's place cannot be kept", path=self._path, reason=error))
 

@@ -126,7 +126,7 @@ async def get_file(request: web.Request) -> web.StreamResponse:
         # The URL is the same for every content: who keeps one has to ask whether it is the present one.
         headers = sent_headers(path.rpartition(b"/")[2], to_be_saved=routes.DOWNLOAD in query)
         headers = {**headers, "Cache-Control": "private, no-cache"}
-        return await answer_file(request, services.pool, file, headers, services.new_name)
+        return await answer_file(request, services.pool, file, headers, services.new_name, services.disk)
     finally:
         file.close()
 

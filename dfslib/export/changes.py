@@ -32,7 +32,7 @@ from dfslib.export.listings import names_in
 from dfslib.export.owners import NOTED, PREFIX, Owner, note_owner
 from dfslib.model import Attr, FileType, User
 from dfslib.runtime.beneath import open_beneath
-from dfslib.runtime.durable_files import sync_directory, sync_file
+from dfslib.runtime.disk import Disk
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
 from dfslib.wire import exports as wire
 
@@ -53,8 +53,9 @@ class _Level(NamedTuple):
 class Changes:
     """Of one folder. For any thread."""
 
-    def __init__(self, folder: Folder) -> None:
+    def __init__(self, folder: Folder, disk: Disk) -> None:
         self.folder: Final = folder
+        self._disk = disk
         self._modes = threading.Lock()
         """Held while a mode or an owner is set, and while a mode is widened for a moment."""
 
@@ -103,7 +104,7 @@ class Changes:
             require(user, attr, WRITE | SEARCH)
             yield directory, name
             with disk_errors():
-                sync_directory(f"/proc/self/fd/{directory}")
+                self._disk.sync_directory(f"/proc/self/fd/{directory}")
 
     def _create(self, asked: wire.Create, user: User | None) -> Attr:
         with self.place(asked.path, user) as (directory, name), disk_errors():
@@ -261,10 +262,10 @@ class Changes:
             attr = self.folder.attr_of(found)
             if attr.type is FileType.FILE and may(user, attr, READ):
                 with _at(found).open("rb", buffering=0) as readable:
-                    sync_file(readable.fileno())
+                    self._disk.sync_file(readable.fileno())
                 return
         with self._writable(path, user, is_open=True) as file, disk_errors():
-            sync_file(file)
+            self._disk.sync_file(file)
 
     def open_to_lock(self, path: bytes, ino: int, user: User | None, *, is_open: bool = False) -> int:
         """A descriptor for writing, where he may write: what he has locked to read he may want to lock to write. Raises
@@ -312,7 +313,7 @@ class Changes:
                 with self._writable(asked.path, user, asked.ino, is_open=bool(asked.ino)) as file:
                     self.drop_privileges(file)
                     os.truncate(file, asked.size)
-                    sync_file(file)
+                    self._disk.sync_file(file)
                 now = os.fstat(found)
             if asked.uid is not None or asked.gid is not None:
                 self._give(found, asked.uid, asked.gid)

@@ -47,6 +47,7 @@ from dfslib.export.quick_reads import QuickReads
 from dfslib.model import Attr, Entry, FileType, InodeId, User
 from dfslib.mount.mounted import FSTYPE, mount_id
 from dfslib.runtime.beneath import open_beneath, require_beneath
+from dfslib.runtime.disk import Disk
 from dfslib.security.modes import LIST, READ, SEARCH, require
 from dfslib.wire.exports import Space
 
@@ -132,9 +133,10 @@ class OpenFile:
 class Folder:
     """For any thread. `close` gives its descriptor back."""
 
-    def __init__(self, path: bytes, *, notes_owners: bool = False) -> None:
+    def __init__(self, path: bytes, disk: Disk, *, notes_owners: bool = False) -> None:
         """`notes_owners`: see owners.py. Raises OSError where it is no directory, NotSupported where the system cannot
         keep others within it, and InvalidArgument in a mount of the tree."""
+        self._disk = disk
         self.notes_owners: Final = notes_owners
         self._path = path
         self._is_there = True
@@ -366,7 +368,7 @@ class Folder:
 
     def space(self) -> Space:
         with disk_errors():
-            found = os.statvfs(f"/proc/self/fd/{self._root}")
+            found = self._disk.space(f"/proc/self/fd/{self._root}")
         size = found.f_frsize
         return Space(found.f_blocks * size, found.f_bfree * size, found.f_bavail * size, found.f_files, found.f_ffree)
 

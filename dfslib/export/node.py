@@ -32,8 +32,9 @@ from dfslib.export.services import Export, Services
 from dfslib.export.watches import Watches
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
 from dfslib.security.keys import root_of
 from dfslib.transfer.browsers import HostNames
@@ -125,8 +126,9 @@ class ExportNode:
     event_loop: ClassVar[str] = "asyncio"
     """uvloop has no sendfile."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, ports: Ports = SYSTEM) -> None:
         self._settings: Final = settings
+        self._ports: Final = ports
         self._tls: Final = ClientTls(settings.tls)
         self._secret: Final = root_of(*settings.secrets) if settings.secrets is not None else None
         self._registration: Registration | None = None
@@ -134,9 +136,9 @@ class ExportNode:
         self._protocol: Callable[[], asyncio.Protocol]
 
     @classmethod
-    def from_env(cls, env: Mapping[str, str]) -> ExportNode:
+    def from_env(cls, env: Mapping[str, str], ports: Ports = SYSTEM) -> ExportNode:
         """Raises ConfigError; touches nothing."""
-        return cls(Settings.from_env(env))
+        return cls(Settings.from_env(env), ports)
 
     def app(self) -> web.Application:
         """The application. Its start raises ForeignVolume or OSError where a folder cannot be used."""
@@ -147,7 +149,7 @@ class ExportNode:
             lambda: self.is_offered,
             HostNames(settings.allowed_hosts, lambda: (addresses.url, addresses.public_url)),
             Origins(settings.cors_origins, settings.namenode_urls),
-            CLOCK.monotonic_s,
+            self._ports.clock.monotonic_s,
         )
 
     def serve_own_connections(self, protocol: Callable[[], asyncio.Protocol]) -> None:
@@ -182,21 +184,23 @@ class ExportNode:
 
     @asynccontextmanager
     async def _services(self) -> AsyncIterator[Services]:
-        settings = self._settings
+        settings, ports = self._settings, self._ports
         async with AsyncExitStack() as stack:
-            identity = await asyncio.to_thread(partial(Volume.open, settings.state, CHANCE, is_exporter=True))
+            identity = await asyncio.to_thread(
+                partial(Volume.open, settings.state, ports.chance, ports.disk, is_exporter=True)
+            )
             stack.callback(identity.close)
             exports = []
             for root, path, is_writable in settings.folders:
                 notes_owners = is_writable and os.geteuid() != 0
-                folder = await asyncio.to_thread(Folder, os.fsencode(root), notes_owners=notes_owners)
+                folder = await asyncio.to_thread(Folder, os.fsencode(root), ports.disk, notes_owners=notes_owners)
                 stack.callback(folder.close)
-                exports.append(Export(path, folder, Changes(folder) if is_writable else None))
+                exports.append(Export(path, folder, Changes(folder, ports.disk) if is_writable else None))
             # Ended before the folders are closed: whatever still reads is waited for.
             pool = stack.enter_context(ThreadPoolExecutor(_DISK_THREADS, thread_name_prefix="disk"))
-            ring = await asyncio.to_thread(KeyRing, identity.root)
-            trust = self._trust = Trust(identity, ring, self._secret, CLOCK.monotonic_s, CHANCE)
-            watches = Watches(CLOCK.monotonic_s)
+            ring = await asyncio.to_thread(KeyRing, identity.root, ports.disk)
+            trust = self._trust = Trust(identity, ring, self._secret, ports.clock.monotonic_s, ports.chance)
+            watches = Watches(ports.clock.monotonic_s)
             stack.callback(watches.close)
             session = await stack.enter_async_context(open_peer_session(tls=self._tls))
             namenode = NamenodeClient(session, settings.namenode_urls, trust)
@@ -207,8 +211,8 @@ class ExportNode:
                 identity,
                 exports,
                 settings.addresses,
-                CHANCE,
-                CLOCK.monotonic_s,
+                ports.chance,
+                ports.clock.monotonic_s,
                 watches.forget,
                 settings.relay,
                 lines.call,
@@ -217,6 +221,16 @@ class ExportNode:
             stack.push_async_callback(once.close)
             clients = Clients()
             stack.callback(clients.close)
-            reading = Reading(pool, CLOCK.monotonic_s)
+            reading = Reading(pool, ports.clock.monotonic_s, ports.disk)
             stack.callback(reading.close)
-            yield Services(exports, trust, pool, once, reading, clients, watches, lambda: CHANCE.randbytes(16).hex())
+            yield Services(
+                exports,
+                trust,
+                ports.disk,
+                pool,
+                once,
+                reading,
+                clients,
+                watches,
+                lambda: ports.chance.randbytes(16).hex(),
+            )

@@ -6,10 +6,10 @@ woken and has answered, so it is cheaper to ask again until then.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from dfslib.runtime.disk import Disk
 from dfslib.wire.exports import SHORT_MAX
 
 _PATIENCE_S: Final = 0.0005
@@ -23,8 +23,9 @@ _AGAIN_S: Final = 0.05
 class QuickReads:
     """Of one disk. Used on the event loop alone."""
 
-    def __init__(self, monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, monotonic_s: Callable[[], float], disk: Disk) -> None:
         self._monotonic_s = monotonic_s
+        self._disk = disk
         self._in_vain = 0
         self._slow_until_s = 0.0
 
@@ -32,7 +33,7 @@ class QuickReads:
         """Each (start, end) of a file of `size` bytes. None where that takes longer, or the file system cannot tell."""
         pieces = [(start, bytearray(max(0, min(end, size) - start))) for start, end in ranges]
         try:
-            missing = [piece for piece in pieces if not _fill(file, *piece)]
+            missing = [piece for piece in pieces if not _fill(file, *piece, self._disk)]
             if missing and not self._wait(file, missing):
                 return None
         except OSError:
@@ -44,7 +45,7 @@ class QuickReads:
         if began_s < self._slow_until_s or any(len(data) > SHORT_MAX for _, data in missing):
             return False
         for piece in missing:
-            while not _fill(file, *piece):
+            while not _fill(file, *piece, self._disk):
                 if self._monotonic_s() > began_s + _PATIENCE_S:
                     self._in_vain += 1
                     if self._in_vain >= _IN_VAIN_MAX:
@@ -54,8 +55,8 @@ class QuickReads:
         return True
 
 
-def _fill(file: int, start: int, data: bytearray) -> bool:
+def _fill(file: int, start: int, data: bytearray, disk: Disk) -> bool:
     try:
-        return os.preadv(file, [data], start, os.RWF_NOWAIT) == len(data)
+        return disk.read_in_memory(file, data, start) == len(data)
     except BlockingIOError:
         return False

@@ -15,6 +15,7 @@ from dfslib.export.folder import Folder, OpenFile
 from dfslib.export.neighbours import Neighbours
 from dfslib.export.quick_reads import QuickReads
 from dfslib.model import User
+from dfslib.runtime.disk import Disk
 from dfslib.wire import exports as wire
 
 _KEPT_S: Final = 1.0
@@ -39,12 +40,12 @@ class _Kept:
 class Reading:
     """Used on the event loop alone."""
 
-    def __init__(self, pool: Executor, monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, pool: Executor, monotonic_s: Callable[[], float], disk: Disk) -> None:
         self._pool = pool
         self._files: dict[_Key, _Kept] = {}
         self._looks = False
         self._neighbours = Neighbours(pool, monotonic_s)
-        self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s))
+        self._quick: defaultdict[Folder, QuickReads] = defaultdict(partial(QuickReads, monotonic_s, disk))
 
     def content_from_memory(self, folder: Folder, asked: wire.Open) -> wire.ExportContent | None:
         """See Folder.content_from_memory."""

@@ -8,7 +8,6 @@ length, and the client notices.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Executor
 from functools import partial
@@ -20,6 +19,7 @@ from dfslib.datanode.web.whole_files import STALL_S, in_thread
 from dfslib.errors import DfsError
 from dfslib.export.folder import OpenFile
 from dfslib.model import format_etag
+from dfslib.runtime.disk import Disk
 from dfslib.transfer.content_answer import Planned, plan
 from dfslib.wire.conditions import Selected
 from dfslib.wire.ranges import ByteRange
@@ -32,7 +32,12 @@ _SAMPLES_APART: Final = 128 << 10
 
 
 async def answer_file(
-    request: web.Request, pool: Executor, file: OpenFile, headers: Mapping[str, str], new_boundary: Callable[[], str]
+    request: web.Request,
+    pool: Executor,
+    file: OpenFile,
+    headers: Mapping[str, str],
+    new_boundary: Callable[[], str],
+    disk: Disk,
 ) -> web.StreamResponse:
     """All of the file, the ranges asked for, 304 or 416. Raises ConditionFailed, Stale, InputOutput."""
     attr = file.attr
@@ -46,7 +51,7 @@ async def answer_file(
     response.content_length = planned.size
     await response.prepare(request)
     try:
-        await _send(request, response, pool, file, planned)
+        await _send(request, response, pool, file, planned, disk)
     except (DfsError, TimeoutError) as error:
         reason = str(error) or "the client takes nothing"
         raise ConnectionAbortedError(f"the answer was cut off: {reason}") from error
@@ -59,13 +64,13 @@ async def _part(pool: Executor, file: OpenFile, part: ByteRange | bytes) -> byte
 
 
 async def _send(
-    request: web.Request, response: web.StreamResponse, pool: Executor, file: OpenFile, planned: Planned
+    request: web.Request, response: web.StreamResponse, pool: Executor, file: OpenFile, planned: Planned, disk: Disk
 ) -> None:
     windows = list(_windows(planned))
     for number, window in enumerate(windows, 1):
         async with asyncio.timeout(STALL_S):
             if isinstance(window, ByteRange) and number < len(windows):
-                await _send_window(request, response, pool, file, window)
+                await _send_window(request, response, pool, file, window, disk)
                 file.require_unchanged()
                 continue
             data = await _part(pool, file, window)
@@ -89,13 +94,13 @@ def _windows(planned: Planned) -> Iterator[ByteRange | bytes]:
 
 
 async def _send_window(
-    request: web.Request, response: web.StreamResponse, pool: Executor, file: OpenFile, window: ByteRange
+    request: web.Request, response: web.StreamResponse, pool: Executor, file: OpenFile, window: ByteRange, disk: Disk
 ) -> None:
     transport = request.transport
     if transport is None or transport.is_closing():
         raise ConnectionResetError("the client has gone")
     if transport.get_extra_info("ssl_object") is None:
-        if not _is_in_memory(file.descriptor, window):  # the event loop does not wait for the disk
+        if not _is_in_memory(file.descriptor, window, disk):  # the event loop does not wait for the disk
             await in_thread(pool, partial(_bring_to_memory, file, window))
         loop, count = asyncio.get_running_loop(), window.end - window.start
         try:
@@ -108,12 +113,12 @@ async def _send_window(
         await response.write(data)
 
 
-def _is_in_memory(descriptor: int, window: ByteRange) -> bool:
+def _is_in_memory(descriptor: int, window: ByteRange, disk: Disk) -> bool:
     """As far as some bytes of it tell."""
-    byte = [bytearray(1)]
+    byte = bytearray(1)
     try:
         for at in (*range(window.start, window.end, _SAMPLES_APART), window.end - 1):
-            os.preadv(descriptor, byte, at, os.RWF_NOWAIT)
+            disk.read_in_memory(descriptor, byte, at)
     except OSError:  # it would have to wait, or the file system cannot tell
         return False
     return True

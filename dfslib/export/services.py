@@ -18,6 +18,7 @@ from dfslib.export.once import Once
 from dfslib.export.reading import Reading
 from dfslib.export.watches import Watches
 from dfslib.model import User
+from dfslib.runtime.disk import Disk
 
 
 class Export(NamedTuple):
@@ -42,6 +43,7 @@ class Export(NamedTuple):
 class Services:
     exports: Sequence[Export]
     trust: Trust
+    disk: Disk
     pool: ThreadPoolExecutor
     """For whatever waits for the disk."""
     once: Once

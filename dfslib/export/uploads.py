@@ -22,7 +22,7 @@ from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.services import Export, Services
 from dfslib.model import Attr, FileType, User, format_etag
 from dfslib.runtime.beneath import open_beneath
-from dfslib.runtime.durable_files import sync_file
+from dfslib.runtime.disk import Disk
 from dfslib.security.modes import WRITE, require
 from dfslib.transfer.body import pieces
 from dfslib.wire import exports as wire
@@ -61,7 +61,7 @@ async def receive(
 ) -> web.Response:
     """`name`: of the request, as `Ask.request`. 201 where the file is new."""
     changes, conditions = export.require_changes(), parse_conditions(request.headers)
-    upload = _Upload(export.folder, changes, path, user, services.new_name())
+    upload = _Upload(export.folder, changes, path, user, services.new_name(), services.disk)
     try:
         await in_thread(
             services.pool, partial(upload.write, b"")
@@ -83,8 +83,9 @@ async def receive(
 class _Upload:
     """`write`, then `end`, then `close` in any case; each waits for the disk."""
 
-    def __init__(self, folder: Folder, changes: Changes, path: bytes, user: User | None, part: str) -> None:
+    def __init__(self, folder: Folder, changes: Changes, path: bytes, user: User | None, part: str, disk: Disk) -> None:
         """`part`: what nothing else is called, for the time until the end. Opens nothing yet."""
+        self._disk = disk
         self._folder, self._changes, self._path, self._user = folder, changes, path, user
         self._part = f".{part}.dfs-part".encode()
         self._places = ExitStack()
@@ -134,7 +135,7 @@ class _Upload:
         with disk_errors():
             if wanted.mtime_ns is not None:
                 os.utime(self._file, ns=(wanted.mtime_ns, wanted.mtime_ns))
-            sync_file(self._file)
+            self._disk.sync_file(self._file)
         with _taking_names, disk_errors():
             if conditions != NO_CONDITIONS:  # another upload may have ended since
                 conditions.require(_selected(self._present()))
@@ -163,7 +164,7 @@ class _Upload:
                     while data := os.pread(self._file, _COPIED_BYTES, at):
                         _write_all(file, data)
                         at += len(data)
-                    sync_file(file)
+                    self._disk.sync_file(file)
                 except OSError:  # a full disk: it is as it was
                     os.truncate(file, size)
                     raise

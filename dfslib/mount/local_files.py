@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 from dfslib.errors import DfsError, InputOutput
 from dfslib.model import BlockId, NodeId
 from dfslib.mount.neighbours import Neighbours
+from dfslib.runtime.disk import Disk
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 
@@ -63,7 +64,8 @@ Use = Callable[[LocalFile | None], None]
 class LocalFiles:
     """`folders`: where datanodes of this host have their sockets. `monotonic`: seconds. For one event loop."""
 
-    def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float]) -> None:
+    def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk) -> None:
+        self._disk = disk
         self.neighbours: Final = Neighbours(folders)
         self.neighbours.on_withdrawal(self._withdrawn)
         self._monotonic = monotonic
@@ -100,7 +102,7 @@ class LocalFiles:
 
     def _given(self, block: BlockId, node: NodeId, descriptor: int | DfsError) -> None:
         if isinstance(descriptor, int):
-            opening = asyncio.get_running_loop().run_in_executor(self._pool, _open, block, descriptor)
+            opening = asyncio.get_running_loop().run_in_executor(self._pool, _open, block, descriptor, self._disk)
             opening.add_done_callback(partial(self._opened, block, node))
         else:
             self._tell(block, None)
@@ -184,12 +186,12 @@ class LocalFiles:
         self._pool.shutdown(wait=False, cancel_futures=True)
 
 
-def _open(block: BlockId, descriptor: int) -> OpenBlock | None:
+def _open(block: BlockId, descriptor: int, disk: Disk) -> OpenBlock | None:
     """None where it is not to be read from. Waits for the disk."""
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             os.close(descriptor)
             return None
-        return OpenBlock(block, descriptor)
+        return OpenBlock(block, descriptor, disk)
     except (BadBlock, InputOutput, OSError):  # the datanode, which is asked next over HTTP, finds that out itself
         return None

@@ -27,7 +27,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import tune_malloc
 from dfslib.runtime.shown_token import TokenSource
-from dfslib.runtime.system import CHANCE, CLOCK, LEASE_CLOCK
+from dfslib.runtime.system import SYSTEM
 
 log = logging.getLogger("dfs.mount")
 
@@ -80,11 +80,12 @@ async def _run(settings: MountSettings, ready: Callable[[], None]) -> bool:
         settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
         settings.unchanging, settings.completes,
     )  # fmt: skip
-    vfs = VFS(settings.url, name, options, CLOCK, CHANCE, LEASE_CLOCK)
+    vfs = VFS(settings.url, name, options, SYSTEM)
     await vfs.start()
     if vfs.read_only:
         settings = settings._replace(kernel_options=(*settings.kernel_options, "ro"))
-    tree = TreeWithExports(vfs, CLOCK, CHANCE, uses_pages=(settings.binding or default_binding()) == "linux")
+    uses_pages = (settings.binding or default_binding()) == "linux"
+    tree = TreeWithExports(vfs, SYSTEM.clock, SYSTEM.chance, uses_pages=uses_pages)
     try:
         await _serve(tree, settings, ready)
     finally:

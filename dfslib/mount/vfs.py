@@ -10,7 +10,6 @@ import logging
 import os
 import stat
 from collections.abc import Callable, Sequence
-from random import Random
 from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, InUse, InvalidArgument, LockLost, NameTooLong, Stale, Unavailable
@@ -65,8 +64,8 @@ from dfslib.mount.strange_directories import StrangeDirectories
 from dfslib.mount.syncing import Syncing
 from dfslib.mount.writer import Outlets
 from dfslib.mount.xattrs import Xattrs
-from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
@@ -92,16 +91,13 @@ class VFS:
     """Implements `filesystem.FileSystem` and `session.Listener`. `name`: of the mount, for operators.
     `lease_clock`: one that goes on while the machine sleeps."""
 
-    def __init__(
-        self, url: str, name: str, options: Options, clock: Clock, chance: Random, lease_clock: Clock | None = None
-    ) -> None:
-        self._clock = clock
+    def __init__(self, url: str, name: str, options: Options, ports: Ports) -> None:
+        self._clock = clock = ports.clock
         self._options = options
         self._tasks = Tasks()
         tls = ClientTls.of_environment()
-        since_boot_s = (lease_clock or clock).monotonic_s
         self._session = SessionClient(
-            url, name, self, options.timeout_s, chance, since_boot_s, options.token, tls,
+            url, name, self, options.timeout_s, ports.chance, ports.lease_clock.monotonic_s, options.token, tls,
             Predecessors(options.local_folders, url),
         )  # fmt: skip
         self._tree = KnownTree(options.names, lambda ino: self._forgetting.remembers_no_more(ino))
@@ -111,7 +107,7 @@ class VFS:
         self._leaves = Leaves(self._session, self._tree, self._names)
         self._client = BlockClient(tls)
         parts = Parts()
-        self._local = LocalBlocks(options.local_folders, clock.monotonic_s)
+        self._local = LocalBlocks(options.local_folders, clock.monotonic_s, ports.disk)
         self._local_writes = LocalWrites(self._local.neighbours)
         self._datanodes = Datanodes(self._client, parts, options.timeout_s, clock.monotonic_s, self._local_writes)
         half = options.cache_bytes // 2

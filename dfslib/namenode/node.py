@@ -48,9 +48,10 @@ from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.running import Running
 from dfslib.namenode.parts.store import Store
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain
 from dfslib.runtime.stamps import Stamps
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
@@ -68,19 +69,21 @@ class NameNode:
         self,
         settings: Mapping[str, Any],
         credentials: Credentials,
+        ports: Ports = SYSTEM,
         shared: SharedLog | None = None,
         members: Members | None = None,
     ) -> None:
         """`shared`: the log of a group that this one leads, and its `members`; None where there is one namenode."""
         self._settings = settings
         self._credentials = credentials
+        self._ports = ports
         self._shared = shared
         self._namenodes = NamenodeRoutes(members)
         self._keeper: Keeper
         self._trust: Trust
 
     @classmethod
-    def from_env(cls, env: Mapping[str, str]) -> NameNode | GroupMember:
+    def from_env(cls, env: Mapping[str, str], ports: Ports = SYSTEM) -> NameNode | GroupMember:
         """Raises ConfigError."""
         settings = load_for("namenode", env)
         credentials = Credentials(settings, env.get("DFS_SECRET_FILE", ""))
@@ -89,20 +92,20 @@ class NameNode:
         if settings["DFS_PEERS"] and settings["DFS_LOG_URL"]:
             raise ConfigError("DFS_PEERS and DFS_LOG_URL do not go together: each says where the log is")
         if settings["DFS_PEERS"] or settings["DFS_LOG_URL"]:
-            group = ByRaft(settings, credentials) if settings["DFS_PEERS"] else ByDatabase(settings)
-            return GroupMember(settings, credentials, group, partial(cls, settings, credentials))
-        return cls(settings, credentials)
+            group = ByRaft(settings, credentials, ports) if settings["DFS_PEERS"] else ByDatabase(settings, ports)
+            return GroupMember(settings, credentials, group, partial(cls, settings, credentials, ports), ports)
+        return cls(settings, credentials, ports)
 
     def app(self) -> web.Application:
         """Raises Unavailable where another namenode has the metadata, InputOutput, OSError. The application's start
         opens it, and raises what `Keeper.load` does."""
-        settings, shared = self._settings, self._shared
-        stamps = Stamps(CLOCK.wall_ns, CLOCK.monotonic_s, KEEP_S)
-        given = Given(settings, CLOCK, CHANCE, stamps, Tasks(), shared)
+        settings, ports, shared = self._settings, self._ports, self._shared
+        stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S)
+        given = Given(settings, ports, stamps, Tasks(), shared)
         if shared is not None:
             forget_other_leaders(given.folder)
         else:
-            leave_group(given.folder, CHANCE)
+            leave_group(given.folder, ports)
         is_serving = False
         """Nobody is answered before."""
         store = Store(
@@ -113,13 +116,13 @@ class NameNode:
         )
         peers = Peers(given, self._credentials)
         clients = Clients(
-            store.engine, peers.root, CLOCK.wall_ns, demanded=settings["DFS_AUTH"], has_secret=peers.has_secret
+            store.engine, peers.root, ports.clock.wall_ns, demanded=settings["DFS_AUTH"], has_secret=peers.has_secret
         )
         limits = Limits(
             settings["DFS_LIMIT_REQUESTS"],
             settings["DFS_LIMIT_BYTES"],
             settings["DFS_LIMIT_SESSIONS"],
-            CLOCK.monotonic_s,
+            ports.clock.monotonic_s,
             lambda limit: running.metrics.refused(limit),
         )
 
@@ -151,7 +154,7 @@ class NameNode:
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
             admission(clients, copies.keeper.cluster, limits),
-            telling_refusals(CLOCK.monotonic_s, name_of),
+            telling_refusals(ports.clock.monotonic_s, name_of),
             partial(free_for, store.engine, files.sessions.delegations),
         )
 

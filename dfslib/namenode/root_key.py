@@ -9,11 +9,11 @@ from pathlib import Path
 from random import Random
 
 from dfslib.errors import InputOutput
-from dfslib.runtime.durable_files import replace_file
+from dfslib.runtime.disk import Disk
 from dfslib.security.keys import KEY_BYTES, ROOT_FILE, Root, root_of
 
 
-def open_root(folder: Path, secret: Root | None, chance: Random) -> Root:
+def open_root(folder: Path, secret: Root | None, chance: Random, disk: Disk) -> Root:
     """`secret`: the operator's, if there is one. `folder` is the metadata's. Raises InputOutput where the file there is
     no key any more, OSError."""
     if secret is not None:
@@ -23,7 +23,7 @@ def open_root(folder: Path, secret: Root | None, chance: Random) -> Root:
         text = path.read_bytes().strip()
     except FileNotFoundError:
         text = chance.randbytes(KEY_BYTES).hex().encode()
-        replace_file(path, text + b"\n", private=True)
+        disk.replace_file(path, text + b"\n", private=True)
     if len(text) != 2 * KEY_BYTES:
         raise InputOutput(
             "this is no key: put the right file back, or remove it to have the datanodes given new keys", str(path)

@@ -1,15 +1,22 @@
-"""The system's clocks and its chance. Who puts a process together hands them on; nothing else takes them from here.
+"""The system's ports. Who puts a process together hands them on; nothing else takes them from here.
 
 So a test gives others, and a simulated cluster its own (tests/arch/test_ports.py).
 """
 
 from __future__ import annotations
 
+import ctypes
+import os
 import random
 import time
-from typing import Final
+from pathlib import Path
+from typing import Any, Final
 
 from dfslib.runtime.clocks import Clock
+from dfslib.runtime.disk import Disk
+from dfslib.runtime.ports import Ports
+
+_libc_syncfs: Final = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
 
 
 def _since_boot_s() -> float:
@@ -17,8 +24,33 @@ def _since_boot_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic()
 
 
+class SystemDisk(Disk):
+    """What the kernel does."""
+
+    def sync_file(self, fd: int) -> None:
+        os.fsync(fd)
+
+    def sync_data(self, fd: int) -> None:
+        os.fdatasync(fd)
+
+    def sync_filesystem(self, fd: int) -> None:
+        if _libc_syncfs is None:
+            os.sync()
+        elif _libc_syncfs(fd) != 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
+
+    def sync_store(self, env: Any) -> None:
+        env.sync(True)
+
+    def space(self, file: Path | str | int) -> os.statvfs_result:
+        return os.statvfs(file)
+
+    def read_in_memory(self, fd: int, buffer: bytearray | memoryview, position: int) -> int:
+        return os.preadv(fd, [buffer], position, os.RWF_NOWAIT)
+
+
 CLOCK: Final = Clock(time.time_ns, time.monotonic)
-LEASE_CLOCK: Final = Clock(time.time_ns, _since_boot_s)
-"""For who must not believe in a lease that has ended while the machine slept."""
 CHANCE: Final[random.Random] = random.SystemRandom()
-"""For ids that have to be unique among all processes, and that nobody may guess."""
+DISK: Final[Disk] = SystemDisk()
+SYSTEM: Final = Ports(CLOCK, Clock(time.time_ns, _since_boot_s), CHANCE, DISK)

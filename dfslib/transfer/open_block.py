@@ -16,6 +16,7 @@ from typing import Final
 
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, format_block
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.huge_pages import HUGE_PAGE_BYTES, huge_page
 from dfslib.transfer.block_file import (
     BadBlock,
@@ -48,10 +49,11 @@ class OpenBlock:
     where the process cannot read for reasons of its own (out of memory).
     """
 
-    def __init__(self, block: BlockId, file: Path | int) -> None:
+    def __init__(self, block: BlockId, file: Path | int, disk: Disk) -> None:
         """Open and read the footer; `file` may be a descriptor, which is its own once this returns. Raises
         FileNotFoundError, BadBlock or OSError."""
         self.block = block
+        self._disk = disk
         try:
             self.file: Final = io.FileIO(file, "rb")
         except OSError as error:
@@ -134,7 +136,7 @@ class OpenBlock:
         for position in range(low, high, _HOT_BYTES):
             view = buffer[position - low : min(position + _HOT_BYTES, high) - low]
             try:
-                if os.preadv(self.file.fileno(), [view], position, os.RWF_NOWAIT) != len(view):
+                if self._disk.read_in_memory(self.file.fileno(), view, position) != len(view):
                     return None
             except OSError:  # not in memory, or a file system that cannot tell: `read` finds out what is wrong
                 return None
@@ -182,7 +184,7 @@ class OpenBlock:
         """The kernel fetches the page that is asked for: so what is read a second time gets into its memory."""
         self._advise(1)
         try:
-            return os.preadv(self.file.fileno(), [bytearray(1)], position, os.RWF_NOWAIT) == 1
+            return self._disk.read_in_memory(self.file.fileno(), bytearray(1), position) == 1
         except OSError as error:
             return error.errno != errno.EAGAIN
 

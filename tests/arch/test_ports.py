@@ -1,6 +1,6 @@
-"""Time and chance are handed in, and one module makes files durable.
+"""Time, chance and disks are handed in.
 
-So a test gives others, and a simulated cluster its own clocks, chance and disks. The command line and the synchronous
+So a test gives others, and a simulated cluster its own. The command line and the synchronous
 client are free.
 """
 
@@ -17,22 +17,20 @@ SOURCES = {
     "random": {"SystemRandom", "choice", "randbytes", "randint", "random", "randrange", "sample", "shuffle", "uniform"},
     "secrets": {"choice", "randbits", "token_bytes", "token_hex", "token_urlsafe"},
     "uuid": {"uuid1", "uuid4"},
-    "os": {"urandom"},
-    "dfslib.runtime.system": {"CHANCE", "CLOCK", "LEASE_CLOCK"},
+    "os": {"RWF_NOWAIT", "fdatasync", "fstatvfs", "fsync", "statvfs", "sync", "urandom"},
+    "shutil": {"disk_usage"},
+    "dfslib.runtime.system": {"CHANCE", "CLOCK", "DISK", "SYSTEM", "SystemDisk"},
 }
-SYSTEM = "runtime/system.py"
-SYSTEM_MODULE = "dfslib.runtime.system"
+OF_THE_SYSTEM = "runtime/system.py"
 COMPOSED_IN = {
-    "namenode/node.py",
-    "namenode/group/member.py",
-    "datanode/node.py",
-    "export/node.py",
-    "namenode/metadata/lmdb_engine.py",  # a store that is opened alone, by a tool or a test
+    "namenode/node.py": "SYSTEM",
+    "datanode/node.py": "SYSTEM",
+    "export/node.py": "SYSTEM",
+    "mount/running.py": "SYSTEM",
+    "mount/volumes/serving.py": "DISK",
+    "namenode/verification/child.py": "DISK",
 }
-COMPOSED_WITH_LEASES_IN = {"namenode/group/by_raft.py", "namenode/group/by_database.py"}
-COMPOSED_WITH_BOTH_IN = {"mount/running.py"}
-SYNCS = {"fsync", "fdatasync", "sync"}
-DURABLE = "runtime/durable_files.py"
+"""Where a process begins, and which of the system's ports it hands on."""
 
 
 def servers_and_mount() -> Iterator[tuple[str, ast.Module]]:
@@ -52,22 +50,11 @@ def uses(module: ast.Module) -> Iterator[str]:
                 yield from (f"{source}.{one.name}" for one in names if one.name in SOURCES.get(source, ()))
             case ast.Call(ast.Name("Random") | ast.Attribute(_, "Random"), []):
                 yield "random.Random()"
+            case ast.Call(ast.Attribute(_, "sync"), [ast.Constant(True)]):
+                yield "LMDB's sync"
 
 
-def test_time_and_chance_are_handed_in() -> None:
+def test_ports_are_handed_in() -> None:
     taken = {name: found for name, module in servers_and_mount() if (found := set(uses(module)))}
-    del taken[SYSTEM]
-    plain, leased = ({f"{SYSTEM_MODULE}.CHANCE", f"{SYSTEM_MODULE}.{clock}"} for clock in ("CLOCK", "LEASE_CLOCK"))
-    both = dict.fromkeys(COMPOSED_WITH_BOTH_IN, plain | leased)
-    assert taken == dict.fromkeys(COMPOSED_IN, plain) | dict.fromkeys(COMPOSED_WITH_LEASES_IN, leased) | both
-
-
-def test_one_module_makes_files_durable() -> None:
-    found = {
-        name
-        for name, module in servers_and_mount()
-        for node in ast.walk(module)
-        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name)
-        if node.value.id == "os" and node.attr in SYNCS
-    }
-    assert found == {DURABLE}
+    del taken[OF_THE_SYSTEM]
+    assert taken == {name: {f"dfslib.runtime.system.{port}"} for name, port in COMPOSED_IN.items()}

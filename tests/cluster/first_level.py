@@ -30,12 +30,12 @@ from dfslib.model import ROOT, FileType
 from dfslib.wire import session as wire
 try:
     from dfslib.mount.session import SessionClient
-    from dfslib.runtime.system import CHANCE, LEASE_CLOCK
+    from dfslib.runtime.system import SYSTEM
 except ImportError:  # the build before has another name for it, and takes its own
     from dfslib.mount.session import Session as SessionClient
     given = ()
 else:
-    given = (CHANCE, LEASE_CLOCK.monotonic_s)
+    given = (SYSTEM.chance, SYSTEM.lease_clock.monotonic_s)
 
 class Listener:
     def invalidated(self, push): pass

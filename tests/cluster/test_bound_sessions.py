@@ -27,7 +27,7 @@ from dfslib.mount import open_files
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime import local_sockets
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from dfslib.wire import local
 from dfslib.wire import session as wire
 from dfslib.wire.routes import HEADER_PASS
@@ -281,7 +281,7 @@ def test_who_may_list_a_directory_no_more_does_not_go_on_with_its_names(make_clu
         dfs.write_bytes("/d/f", SMALL)
 
         async def scenario() -> None:
-            vfs = VFS(cluster.url, "m", Options(1 << 20, DEADLINE_S, token=user), CLOCK, CHANCE)
+            vfs = VFS(cluster.url, "m", Options(1 << 20, DEADLINE_S, token=user), SYSTEM)
             await vfs.start()
             try:
                 directory = (await vfs.lookup(CALLER, ROOT, b"d")).ino
@@ -414,7 +414,7 @@ def test_what_is_open_outlives_the_secret(tmp_path: Path, monkeypatch: pytest.Mo
         wait_until(lambda: "read again what=secrets" in cluster.namenode.log.read_text(), "it has read them")
 
     async def scenario(token: str) -> None:
-        vfs = VFS(cluster.url, "m", Options(1 << 20, DEADLINE_S, token=lambda: token), CLOCK, CHANCE)
+        vfs = VFS(cluster.url, "m", Options(1 << 20, DEADLINE_S, token=lambda: token), SYSTEM)
         await vfs.start()
         try:
             directory = (await vfs.lookup(CALLER, ROOT, b"mine")).ino

@@ -14,7 +14,7 @@ import pytest
 from dfslib.errors import LimitReached
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from dfslib.wire import session as wire
 from http_client import AsyncNameNode, HttpNameNode
 from tests.cluster.plain_http import Answer, call
@@ -163,7 +163,7 @@ def test_one_mount_too_many_is_told_so(limited: Limited) -> None:
         assert isinstance(refusal, wire.Failure)
         assert refusal.error == "ELIMIT"
         await mounts[2].close()
-        vfs = VFS(limited.url, "one more", Options(1 << 20, DEADLINE_S, token=token), CLOCK, CHANCE)
+        vfs = VFS(limited.url, "one more", Options(1 << 20, DEADLINE_S, token=token), SYSTEM)
         with pytest.raises(LimitReached, match="2 mounts"):
             await vfs.start()
         other = Client(limited.url, limited.somebody())

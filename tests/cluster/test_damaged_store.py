@@ -14,6 +14,7 @@ import pytest
 import requests
 
 from dfslib.namenode.verification.marker import Marker, write_marker
+from dfslib.runtime.system import DISK
 from http_client import HttpNameNode
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
@@ -134,7 +135,7 @@ def test_an_interrupted_first_start(make_cluster: MakeCluster, size: int) -> Non
     cluster.namenode.kill()
     shutil.rmtree(folder)
     folder.mkdir()
-    write_marker(folder, Marker())
+    write_marker(folder, Marker(), DISK)
     (folder / "data.mdb").write_bytes(bytes(size))
     cluster.namenode.start()
     wait_until(lambda: cluster.alive() == 0 and metadata(cluster).state == "open", "a new cluster is begun")

@@ -24,7 +24,7 @@ from dfslib.mount.exports.tree import TreeWithExports
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.clocks import Clock
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, CLOCK, SYSTEM
 from dfslib.wire.exports import CACHED_S, WATCHED_S
 from tests.cluster.exporter import Exporter
 from tests.cluster.real_cluster import Cluster
@@ -148,7 +148,7 @@ def mounts(cluster: Cluster) -> Iterator[Mounts]:
     exporter = Exporter(cluster, "/export:rw")
     exporter.start()
     with asyncio.Runner() as runner:
-        plain = [VFS(cluster.url, f"test{number}", Options(8 << 20, 20.0), CLOCK, CHANCE) for number in (0, 1)]
+        plain = [VFS(cluster.url, f"test{number}", Options(8 << 20, 20.0), SYSTEM) for number in (0, 1)]
         trees, kernels = [], [Kernel(), Kernel()]
         for vfs, kernel in zip(plain, kernels, strict=True):
             runner.run(vfs.start())

@@ -15,7 +15,7 @@ from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate, Handle
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster, MakeCluster, Server
 from tests.cluster.vfs_and_directory import CALLER, OWNER, Silent
 from tests.deadline import until
@@ -138,7 +138,7 @@ async def with_mounts(
     cluster: Cluster, test: Callable[[list[VFS]], Coroutine[None, None, None]], sockets: Path = LOCAL_SOCKETS
 ) -> None:
     mounts = [
-        VFS(cluster.url, f"test{number}", Options(8 << 20, 20.0, local_folders=folders), CLOCK, CHANCE)
+        VFS(cluster.url, f"test{number}", Options(8 << 20, 20.0, local_folders=folders), SYSTEM)
         for number, folders in enumerate(((sockets,), ()))
     ]
     for vfs in mounts:

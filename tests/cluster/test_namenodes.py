@@ -18,7 +18,7 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.model import ROOT as TOP
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import Server, wait_until
 from tests.cluster.vfs_and_directory import CALLER, Silent
@@ -88,7 +88,7 @@ def test_no_client_sees_a_change_of_leader(group: Group) -> None:
 
 async def work_through_changes(group: Group) -> None:
     places = group.url.replace("http://", "")
-    vfs = VFS(places, "test", Options(1 << 20, DEADLINE_S), CLOCK, CHANCE)
+    vfs = VFS(places, "test", Options(1 << 20, DEADLINE_S), SYSTEM)
     vfs.attach(Silent())
     await vfs.start()
     spec = fsspec.filesystem("dfs", host=places)

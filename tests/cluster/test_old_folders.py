@@ -15,7 +15,7 @@ import pytest
 import requests
 
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.cluster.leave import leave
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import Cluster, MakeCluster, Server, free_ports, wait_until
@@ -74,7 +74,7 @@ def require(cluster: Cluster, contents: Contents) -> None:
 
 def commit_more(path: Path, count: int) -> None:
     """As whoever serves an old copy does."""
-    engine = LmdbEngine(path, CLOCK, CHANCE)
+    engine = LmdbEngine(path, SYSTEM)
     for number in range(count):
         asyncio.run(engine.transact(lambda txn, number=number: txn.put(b"zz", b"%d" % number)))  # type: ignore[misc]
     engine.close()

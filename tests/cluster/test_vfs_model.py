@@ -21,7 +21,7 @@ from dfslib.errors import DfsError
 from dfslib.mount.filesystem import AttrUpdate, Buffer
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster
 from tests.cluster.vfs_and_directory import CALLER, Both, Silent, Slot, fallocate, local, remote
 
@@ -99,7 +99,7 @@ def mounts(cluster: Cluster) -> Iterator[Mounts]:
         pytest.skip("the reference is a directory as root sees it")
     with asyncio.Runner() as runner:
         made = [
-            VFS(cluster.url, f"test{number}", Options(8 << 20, 20.0, local_folders=folders), CLOCK, CHANCE)
+            VFS(cluster.url, f"test{number}", Options(8 << 20, 20.0, local_folders=folders), SYSTEM)
             for number, folders in enumerate(((LOCAL_SOCKETS,), ()))
         ]
         for vfs in made:

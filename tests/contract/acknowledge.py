@@ -9,13 +9,13 @@ from pathlib import Path
 
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 
 WRITERS = 8
 
 
 async def main(folder: Path) -> None:
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     numbers = itertools.count()
 
     async def write() -> None:

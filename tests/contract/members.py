@@ -18,7 +18,7 @@ from dfslib.namenode.group.redis_log import RedisDatabase
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.metadata.engine import KEY_MAX, Writes
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 
 
 class Member:
@@ -35,10 +35,10 @@ class Member:
 
     async def __aenter__(self) -> Member:
         self._loop = asyncio.get_running_loop()
-        self.replica = StoreReplica(self.folder, CLOCK.wall_ns, has_log=False)
+        self.replica = StoreReplica(self.folder, CLOCK.wall_ns, DISK, has_log=False)
         await self.replica.open()
         self.log = DatabaseLog(
-            self._database, self.replica, self.folder, self.url, CLOCK, CHANCE, begin_anew=self._begin_anew
+            self._database, self.replica, self.folder, self.url, CLOCK, CHANCE, DISK, begin_anew=self._begin_anew
         )
         self.life = asyncio.create_task(self.log.run())
         return self
@@ -53,8 +53,7 @@ class Member:
         self.replica.close()
         self.engine = LmdbEngine(
             self.folder,
-            CLOCK,
-            CHANCE,
+            SYSTEM,
             on_failed=self.failures.append,
             agree=self._agree,
             may_read=lambda: self.log.may_answer,

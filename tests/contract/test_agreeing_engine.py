@@ -16,7 +16,7 @@ from dfslib.namenode.group.port import Deposed
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 
 
 class Others:
@@ -31,8 +31,7 @@ class Others:
         self.answers.set()
         self.engine = LmdbEngine(
             folder,
-            CLOCK,
-            CHANCE,
+            SYSTEM,
             on_failed=self.failures.append,
             agree=self.agree,
             may_read=lambda: not self.deposed,
@@ -103,7 +102,7 @@ def test_who_is_deposed_commits_and_tells_nothing_more(others: Others, tmp_path:
     (failure,) = others.failures
     assert isinstance(failure, Deposed)
     others.engine.close()
-    again = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    again = LmdbEngine(tmp_path, SYSTEM)
     assert again.history.head.number == 1
     again.close()
 

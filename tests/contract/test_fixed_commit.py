@@ -23,7 +23,7 @@ from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import DISK, SYSTEM
 from tests.children import child
 
 PAGE = 4096
@@ -47,7 +47,7 @@ class Leader:
         self.log: list[tuple[int, Writes]] = []
         self.moments: list[Moment] = []
         self.told: list[int] = []
-        self.engine = LmdbEngine(folder, CLOCK, CHANCE, agree=self._agree, on_fixed=self.told.append)
+        self.engine = LmdbEngine(folder, SYSTEM, agree=self._agree, on_fixed=self.told.append)
 
     def _agree(self, number: int, writes: Writes) -> None:
         self.log.append((number, writes))
@@ -74,7 +74,7 @@ def chance() -> random.Random:
 @pytest.fixture
 def leader(tmp_path: Path, chance: random.Random, monkeypatch: pytest.MonkeyPatch) -> Iterator[Leader]:
     monkeypatch.setattr(fixed_commit, "_COMMITS", EVERY)
-    replace = vars(fixed_commit)["replace_file"]
+    replace = DISK.replace_file
 
     def look_and_replace(path: Path, data: bytes) -> None:
         if leaders:
@@ -83,7 +83,7 @@ def leader(tmp_path: Path, chance: random.Random, monkeypatch: pytest.MonkeyPatc
 
     leaders: list[Leader] = []
     syncs: list[fixed_commit._Fixing] = []
-    monkeypatch.setattr(fixed_commit, "replace_file", look_and_replace)
+    monkeypatch.setattr(DISK, "replace_file", look_and_replace)
     monkeypatch.setattr(fixed_commit._Fixing, "start", lambda sync: syncs.append(sync))
     made = Leader(tmp_path / "leader")
     leaders.append(made)
@@ -133,7 +133,7 @@ def test_without_power_a_store_goes_back_to_its_fixed_commit_and_on_by_the_log(
         folder.mkdir()
         (folder / DATA).write_bytes(on_the_disk(since, chance))
         (folder / FIXED).write_bytes(moment.fixed)
-        store = RepeatedStore(folder, Syncs.FIXED)
+        store = RepeatedStore(folder, DISK, Syncs.FIXED)
         store.open()
         number = store.history.head.number
         gone_back.add(number)
@@ -145,14 +145,14 @@ def test_without_power_a_store_goes_back_to_its_fixed_commit_and_on_by_the_log(
         store.close()
         assert not (folder / FIXED).exists()
         verify_at_rest(folder)
-        LmdbEngine(folder, CLOCK, CHANCE).close()
+        LmdbEngine(folder, SYSTEM).close()
     assert len(gone_back) > 3
 
 
 def test_who_still_reads_the_store_that_went_back_does_no_harm(tmp_path: Path, leader: Leader) -> None:
     """As a check that outlives its namenode for a moment: LMDB would count on from the commit that it notes in its
     locks."""
-    store = RepeatedStore(tmp_path / "db", Syncs.FIXED)
+    store = RepeatedStore(tmp_path / "db", DISK, Syncs.FIXED)
     store.open()
     for commit in leader.log[: EVERY - 2]:
         store.repeat(*commit)
@@ -163,7 +163,7 @@ def test_who_still_reads_the_store_that_went_back_does_no_harm(tmp_path: Path, l
         reader.stdout.readline()
         store._has_failed = True  # else it would be closed in order
         store.close()
-        again = RepeatedStore(tmp_path / "db", Syncs.FIXED)
+        again = RepeatedStore(tmp_path / "db", DISK, Syncs.FIXED)
         again.open()
         assert again.history.head.number == 0
         for commit in leader.log:
@@ -177,7 +177,7 @@ def test_a_store_whose_fixed_commit_is_not_known_is_not_gone_on_with(tmp_path: P
     (tmp_path / DATA).write_bytes(leader.moments[-1].store)
     (tmp_path / FIXED).write_bytes(leader.moments[-1].fixed[:-1])
     with pytest.raises(InputOutput, match="is damaged"):
-        RepeatedStore(tmp_path, Syncs.FIXED).open()
+        RepeatedStore(tmp_path, DISK, Syncs.FIXED).open()
 
 
 def test_a_store_that_was_closed_has_all_of_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -188,6 +188,6 @@ def test_a_store_that_was_closed_has_all_of_it(tmp_path: Path, monkeypatch: pyte
     whole = leader.engine.history
     leader.engine.close()
     assert not (tmp_path / FIXED).exists()
-    alone = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    alone = LmdbEngine(tmp_path, SYSTEM)
     assert alone.history == whole
     alone.close()

@@ -30,13 +30,13 @@ from dfslib.namenode.metadata.lineage import (
 )
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.interleaving import memory_engine
 
 ENGINES: dict[str, Callable[[Path], MetadataEngine]] = {
     "memory": lambda _: MemoryEngine(),
     "memory by chance": lambda _: memory_engine(),
-    "lmdb": lambda folder: LmdbEngine(folder, CLOCK, CHANCE),
+    "lmdb": lambda folder: LmdbEngine(folder, SYSTEM),
 }
 KINDS = pytest.mark.parametrize("kind", ENGINES)
 Change = dict[bytes, bytes | None]
@@ -168,7 +168,7 @@ def test_nobody_else_writes_the_records(kind: str, key: bytes) -> None:
 def test_a_restart_begins_a_run_with_its_first_commit(tmp_path: Path) -> None:
     runs = []
     for number in range(3):
-        engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+        engine = LmdbEngine(tmp_path, SYSTEM)
         before = engine.history
         assert engine.history.head.number == number
         write(engine, {b"k": b"%d" % number})
@@ -176,23 +176,23 @@ def test_a_restart_begins_a_run_with_its_first_commit(tmp_path: Path) -> None:
         assert engine.history.runs[-1].before == before.head.chain
         runs.append(engine.history.head.run)
         engine.close()
-        LmdbEngine(tmp_path, CLOCK, CHANCE).close()  # one that commits nothing leaves no trace
+        LmdbEngine(tmp_path, SYSTEM).close()  # one that commits nothing leaves no trace
     assert len(set(runs)) == 3
-    engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path, SYSTEM)
     assert [run.id for run in engine.history.runs] == runs
     assert added_up(engine) == engine.history.head.digest
     engine.close()
 
 
 def test_two_copies_that_go_on_have_parted(tmp_path: Path) -> None:
-    engine = LmdbEngine(tmp_path / "a", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "a", SYSTEM)
     write(engine, {b"k": b"1"})
     engine._env.copy(str(made(tmp_path / "b")))
     common = engine.history.head
     engine.close()
     heads = []
     for name in "ab":
-        engine = LmdbEngine(tmp_path / name, CLOCK, CHANCE)
+        engine = LmdbEngine(tmp_path / name, SYSTEM)
         assert engine.history.head == common
         write(engine, {b"k": b"2"})
         heads.append(engine.history)
@@ -215,13 +215,13 @@ def by_a_release_without_lineage(path: Path, change: dict[bytes, bytes]) -> None
 
 
 def test_what_a_release_without_lineage_did_is_an_unknown_run(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path, SYSTEM)
     write(engine, {b"a": b"1"})
     known = engine.history.head
     engine.close()
     by_a_release_without_lineage(tmp_path, {b"a": b"2", b"b": b"1"})
     by_a_release_without_lineage(tmp_path, {b"c": b"2"})
-    engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path, SYSTEM)
     assert "lineage of the metadata begins" in caplog.text
     assert engine.read(lineage_of) is None
     assert engine.history.head.number == 3
@@ -237,25 +237,25 @@ def test_what_a_release_without_lineage_did_is_an_unknown_run(tmp_path: Path, ca
 
 def test_a_store_of_a_release_without_lineage_is_taken_over(tmp_path: Path) -> None:
     by_a_release_without_lineage(tmp_path, {b"a": b"1"})
-    engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path, SYSTEM)
     assert [run.id for run in engine.history.runs] == [UNKNOWN_RUN]
     write(engine, {b"a": b"2"})
     assert added_up(engine) == engine.history.head.digest
     history = engine.history
     engine.close()
-    again = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    again = LmdbEngine(tmp_path, SYSTEM)
     assert again.history == history
     again.close()
 
 
 def test_a_compacted_copy_whose_numbers_begin_anew_has_no_known_past(tmp_path: Path) -> None:
-    engine = LmdbEngine(tmp_path / "a", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "a", SYSTEM)
     for number in range(5):
         write(engine, {b"k": b"%d" % number})
     engine._env.copy(str(made(tmp_path / "b")), compact=True)
     head = engine.history.head
     engine.close()
-    copy = LmdbEngine(tmp_path / "b", CLOCK, CHANCE)
+    copy = LmdbEngine(tmp_path / "b", SYSTEM)
     if copy.history.head.number != head.number:  # as this version of LMDB does it
         assert [run.id for run in copy.history.runs] == [UNKNOWN_RUN]
     assert copy.history.head.digest == head.digest == added_up(copy)
@@ -265,12 +265,12 @@ def test_a_compacted_copy_whose_numbers_begin_anew_has_no_known_past(tmp_path: P
 def test_records_that_cannot_be_read_are_refused(tmp_path: Path) -> None:
     for key in (LINEAGE, RUNS):
         folder = tmp_path / key.decode()
-        engine = LmdbEngine(folder, CLOCK, CHANCE)
+        engine = LmdbEngine(folder, SYSTEM)
         write(engine, {b"k": b"1"})
         engine.close()
         by_a_release_without_lineage(folder, {key: b"\xc1"})
         with pytest.raises(InputOutput, match="cannot be read"):
-            LmdbEngine(folder, CLOCK, CHANCE)
+            LmdbEngine(folder, SYSTEM)
 
 
 def test_the_runs_that_are_remembered_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -278,7 +278,7 @@ def test_the_runs_that_are_remembered_are_bounded(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr("dfslib.namenode.metadata.lineage.RUNS_MAX", 3)
     first = None
     for number in range(5):
-        engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+        engine = LmdbEngine(tmp_path, SYSTEM)
         write(engine, {b"k": b"%d" % number})
         first = first or engine.history.head
         assert len(engine.history.runs) == min(3, number + 1)

@@ -13,7 +13,7 @@ import pytest
 from dfslib.errors import DfsError, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")
@@ -38,7 +38,7 @@ class Committing:
         self.open()
 
     def open(self) -> None:
-        self.engine = LmdbEngine(self.folder, CLOCK, CHANCE, on_failed=self.failures.append)
+        self.engine = LmdbEngine(self.folder, SYSTEM, on_failed=self.failures.append)
 
     def commit(self) -> DfsError | None:
         self.tried += 1

@@ -22,7 +22,7 @@ from dfslib.namenode.namespace import content, extents
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.unlink import unlink
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 
 PAGE = 4096
 FILE = NewInode(type=FileType.FILE, mode=0o644)
@@ -52,7 +52,7 @@ def contents(engine: LmdbEngine) -> Store:
 @pytest.fixture
 def commits(tmp_path: Path) -> list[tuple[bytes, Store]]:
     """The file and what it holds after each of some acknowledged commits."""
-    engine = LmdbEngine(tmp_path / "db", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "db", SYSTEM)
     asyncio.run(engine.transact(lambda txn: make_root(txn, 1)))
     found = []
     for number in range(6):
@@ -87,7 +87,7 @@ def reopened(tmp_path: Path, data: bytes) -> Store:
     folder = tmp_path / "state"
     folder.mkdir()
     (folder / "data.mdb").write_bytes(data)
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     try:
         assert engine.read(lambda txn: list(check(txn))) == []
         found = contents(engine)

@@ -25,7 +25,7 @@ from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.children import child
 from tests.interleaving import memory_engine
 
@@ -37,7 +37,7 @@ def seeded(seed: int) -> Callable[[Path], MetadataEngine]:
 
 
 ENGINES: dict[str, Callable[[Path], MetadataEngine]] = {
-    "lmdb": lambda folder: LmdbEngine(folder, CLOCK, CHANCE),
+    "lmdb": lambda folder: LmdbEngine(folder, SYSTEM),
     "memory": lambda _: MemoryEngine(),
     "memory by chance": lambda _: memory_engine(),
     **{f"memory by seed {seed}": seeded(seed) for seed in range(4)},
@@ -63,7 +63,7 @@ def engine(request: pytest.FixtureRequest) -> Iterator[MetadataEngine]:
 
 @pytest.fixture
 def lmdb(tmp_path: Path) -> Iterator[LmdbEngine]:
-    engine = LmdbEngine(tmp_path / "db", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "db", SYSTEM)
     yield engine
     engine.close()
 
@@ -471,7 +471,7 @@ def test_a_group_is_committed_together_and_each_sees_the_ones_before(lmdb: LmdbE
 
 
 def test_a_group_that_writes_a_long_value_and_then_a_short_one_leaves_a_sound_store(tmp_path: Path) -> None:
-    engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path, SYSTEM)
 
     async def run() -> None:
         async with held(engine):
@@ -519,7 +519,7 @@ def test_callers_whose_loop_is_gone_disturb_nobody(lmdb: LmdbEngine, caplog: pyt
 
 
 def test_close_finishes_what_was_queued(tmp_path: Path) -> None:
-    engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path, SYSTEM)
 
     async def run() -> list[bytes]:
         async with held(engine):
@@ -532,27 +532,27 @@ def test_close_finishes_what_was_queued(tmp_path: Path) -> None:
 
     results = asyncio.run(run())
     assert results == [b"%d" % n for n in range(50)]
-    again = LmdbEngine(tmp_path, CLOCK, CHANCE)
+    again = LmdbEngine(tmp_path, SYSTEM)
     assert everything(again).keys() == set(results)
     again.close()
 
 
 def test_one_folder_has_one_engine(tmp_path: Path) -> None:
-    first = LmdbEngine(tmp_path / "db", CLOCK, CHANCE)
+    first = LmdbEngine(tmp_path / "db", SYSTEM)
     with pytest.raises(Unavailable, match="in use") as refused:
-        LmdbEngine(tmp_path / "db", CLOCK, CHANCE)
+        LmdbEngine(tmp_path / "db", SYSTEM)
     assert refused.value.path == str(tmp_path / "db")
     assert asyncio.run(first.transact(putting(b"still works"))) == b"still works"
     first.close()
-    LmdbEngine(tmp_path / "db", CLOCK, CHANCE).close()
+    LmdbEngine(tmp_path / "db", SYSTEM).close()
 
 
 def test_a_folder_that_cannot_be_opened_is_let_go_of(tmp_path: Path) -> None:
     (tmp_path / "data.mdb").mkdir()
     with pytest.raises(Exception, match=r"data\.mdb|Is a directory"):
-        LmdbEngine(tmp_path, CLOCK, CHANCE)
+        LmdbEngine(tmp_path, SYSTEM)
     (tmp_path / "data.mdb").rmdir()
-    LmdbEngine(tmp_path, CLOCK, CHANCE).close()
+    LmdbEngine(tmp_path, SYSTEM).close()
 
 
 def test_commits_are_synced_to_the_disk(lmdb: LmdbEngine) -> None:
@@ -571,7 +571,7 @@ def test_all_that_was_acknowledged_is_there_after_sigkill(tmp_path: Path) -> Non
         lines += process.stdout.readlines()
     acknowledged = [int(line) for line in lines if line.endswith("\n")]
     assert len(acknowledged) >= 300
-    engine = LmdbEngine(tmp_path / "db", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "db", SYSTEM)
     values = everything(engine)
     engine.close()
     assert [number for number in acknowledged if values.get(b"k%d" % number) != b"v%d" % number] == []

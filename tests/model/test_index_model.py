@@ -27,7 +27,7 @@ from dfslib.namenode.namespace.records import NodeRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair.survey import Survey
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.interleaving import chance
 
 T = TypeVar("T")
@@ -155,7 +155,7 @@ def test_what_a_release_without_the_indexes_has_written_is_found(tmp_path: Path)
             txn.put(keys.block(block), records.encode(replace(record, nodes=nodes)))
 
     async def run(turn: int) -> None:
-        engine = LmdbEngine(tmp_path, CLOCK, CHANCE)
+        engine = LmdbEngine(tmp_path, SYSTEM)
         store = Store(engine, random, 2)
         store.ids = itertools.count(1000 * turn + 1)
         if not turn:

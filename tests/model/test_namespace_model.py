@@ -40,7 +40,7 @@ from dfslib.namenode.namespace.records import IndexRecord
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, rmdir, unlink
 from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.model.reference_fs import Node, Path, ReferenceFs
 
 T = TypeVar("T")
@@ -132,7 +132,7 @@ class NamespaceModel(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.folder = FolderPath(tempfile.mkdtemp(dir=_MEMORY if _MEMORY.is_dir() else None))
-        self.engine = LmdbEngine(self.folder / "db", CLOCK, CHANCE)
+        self.engine = LmdbEngine(self.folder / "db", SYSTEM)
         self.runner = asyncio.Runner()
         self.now = 1_000_000
         self.reaped_at: set[int] = set()
@@ -473,7 +473,7 @@ class NamespaceModel(RuleBasedStateMachine):
     @rule()
     def reopen(self) -> None:
         self.engine.close()
-        self.engine = LmdbEngine(self.folder / "db", CLOCK, CHANCE)
+        self.engine = LmdbEngine(self.folder / "db", SYSTEM)
 
     # Comparing
 

@@ -10,7 +10,7 @@ from dfslib.model import ROOT, FileType
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.create import NewInode, create
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.children import peak_rss
 from tests.cluster.real_cluster import MakeCluster, wait_until
 from tests.mount.real_mount import MakeMount, Mount, run, run_python
@@ -43,7 +43,7 @@ def test_memory_is_bounded_while_much_is_written_and_read(make_cluster: MakeClus
 def test_a_directory_of_100000_entries(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
     cluster = make_cluster(1)
     cluster.namenode.stop()
-    engine = LmdbEngine(Path(cluster.namenode.env["DFS_DB_PATH"]), CLOCK, CHANCE)
+    engine = LmdbEngine(Path(cluster.namenode.env["DFS_DB_PATH"]), SYSTEM)
 
     def fill(txn: Txn) -> None:
         now = time.time_ns()

@@ -22,8 +22,8 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.node import NameNode
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import Session
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain, serve_in_loop
-from dfslib.runtime.system import CHANCE, CLOCK
 from dfslib.wire.session import Step
 from tests.simulation.disk import Disk
 from tests.simulation.kernel import Kernel
@@ -61,13 +61,20 @@ class World:
     """What processes run in. `tell` is given each event that a person would want to know of."""
 
     def __init__(
-        self, loop: SimulatedLoop, network: Network, chance: random.Random, folder: Path, tell: Callable[[str], None]
+        self,
+        loop: SimulatedLoop,
+        network: Network,
+        chance: random.Random,
+        folder: Path,
+        tell: Callable[[str], None],
+        ports_of: Callable[[Process], Ports],
     ) -> None:
         self.loop = loop
         self.network = network
         self.chance = chance
         self.folder = folder
         self.tell = tell
+        self.ports_of = ports_of
         self.warnings: list[str] = []
         """What processes have logged."""
         self.namenodes: list[str] = []
@@ -150,7 +157,8 @@ class Server:
         environment = {name: value.replace("FOLDER", str(self.folder)) for name, value in self._settings.items()}
         stop_s = float(environment.setdefault("DFS_STOP_TIMEOUT", str(_STOP_S)))
         node = self._class.from_env(
-            {"DFS_HOST": self.process.ip, "DFS_PORT": str(PORT), "DFS_LOCAL_SOCKET": "off", **environment}
+            {"DFS_HOST": self.process.ip, "DFS_PORT": str(PORT), "DFS_LOCAL_SOCKET": "off", **environment},
+            self._world.ports_of(self.process),
         )
         await serve_in_loop(node, self.process.ip, PORT, stop_s)
 
@@ -242,7 +250,7 @@ class Mount:
 
     async def _begin(self) -> None:
         options = Options(8 << 20, 20.0, completes=self._completes)
-        self.vfs = VFS(",".join(self._world.namenodes), self.name, options, CLOCK, CHANCE)
+        self.vfs = VFS(",".join(self._world.namenodes), self.name, options, self._world.ports_of(self.process))
         self.kernel = Kernel()
         self.vfs.attach(self.kernel)
         self._follow_steps()

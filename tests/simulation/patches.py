@@ -1,4 +1,4 @@
-"""What DFS takes from the system without being given it, replaced in one place: clocks, chance, threads, disks.
+"""What DFS takes from the system without being given it, replaced in one place: clocks, chance, threads.
 
 For a process that does nothing else. What is handed in one day needs nothing here.
 """
@@ -6,8 +6,6 @@ For a process that does nothing else. What is handed in one day needs nothing he
 from __future__ import annotations
 
 import asyncio
-import ctypes
-import errno
 import inspect
 import os
 import random
@@ -17,7 +15,7 @@ import tempfile
 import time
 import types
 from collections.abc import Callable
-from functools import partial
+from functools import partial, partialmethod
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -25,17 +23,13 @@ import aiohappyeyeballs
 import msgspec
 from aiohttp._websocket.writer import WebSocketWriter
 
-from dfslib.namenode.metadata.environment import DATA
 from tests.simulation import threads, virtual_time
-from tests.simulation.disk import Disk
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.network import Connected
+from tests.simulation.ports import SYNC_S, DiskPort
 from tests.simulation.processes import CURRENT
 
 T = TypeVar("T")
-_SYNC_S: Final = 4e-3
-"""The longest that the disk usually takes for one."""
-_FREE_BLOCKS: Final = 1 << 24
 _REPLAN_S: Final = 10.0
 """So often repair looks for what nobody has told it of: waiting for that costs as much as all that is done."""
 _DIRECTORIES: Final = 4
@@ -63,8 +57,6 @@ def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.
     time.sleep = threads.sleep  # type: ignore[assignment]
     aiohappyeyeballs.start_connection = _start_connection
     _patch_threads()
-    _patch_disk(chance)
-    _patch_fixed_commits()
     _patch_parts(chance)
 
 
@@ -100,78 +92,13 @@ def _patch_threads() -> None:
                     setattr(module, attribute, value)
 
 
-def _patch_disk(chance: random.Random) -> None:
-    """That of the process' host. It takes its time; whether something is in memory is left to chance."""
-    from dfslib.runtime import durable_files
-
-    real_preadv, real_statvfs = os.preadv, os.statvfs
-
-    def take_time(disk: Disk | None) -> None:
-        threads.sleep(_SYNC_S * chance.random() * (disk.slowness if disk else 1))
-
-    def fsync(fd: int) -> None:
-        disk = CURRENT.get().disk
-        seen = disk.look(fd) if disk else []
-        take_time(disk)
-        if disk:
-            disk.synced(seen)
-
-    def syncfs(_: int) -> int:
-        disk = CURRENT.get().disk
-        seen = disk.look_at_all() if disk else []
-        take_time(disk)
-        try:
-            if disk:
-                disk.synced(seen)
-        except OSError as error:
-            ctypes.set_errno(error.errno or errno.EIO)
-            return -1
-        return 0
-
-    def preadv(fd: int, buffers: Any, offset: int, flags: int = 0) -> int:
-        if flags and chance.random() < 0.5:
-            raise BlockingIOError
-        return real_preadv(fd, buffers, offset)
-
-    def statvfs(path: Any) -> os.statvfs_result:
-        real_statvfs(path)
-        disk = CURRENT.get().disk
-        free = 0 if disk and disk.is_full else _FREE_BLOCKS
-        return os.statvfs_result((4096, 4096, _FREE_BLOCKS, free, free, *(_FREE_BLOCKS,) * 3, 0, 255))
-
-    os.fsync = os.fdatasync = fsync  # type: ignore[assignment]
-    os.preadv = preadv
-    os.statvfs = statvfs
-    durable_files._libc_syncfs = syncfs  # type: ignore[misc]
-
-
-def _patch_fixed_commits() -> None:
-    """LMDB syncs behind Python's back, and what it has synced is noted in a file then."""
-    from dfslib.namenode.metadata import fixed_commit
-
-    replace, forget = vars(fixed_commit)["replace_file"], fixed_commit.forget
-
-    def note(store: Path) -> None:
-        if (disk := CURRENT.get().disk) and store.exists():
-            disk.synced_store(store)
-
-    def replaced(path: Path, data: bytes) -> None:
-        note(path.with_name(DATA))
-        replace(path, data)
-
-    def forgotten(store: Path) -> None:
-        note(store)
-        forget(store)
-
-    vars(fixed_commit).update(replace_file=replaced, forget=forgotten, _COMMITS=_COMMITS)
-
-
 def _patch_parts(chance: random.Random) -> None:
     """What the simulated world has no place for."""
     from dfslib.datanode import scrub
     from dfslib.datanode.store import block_index, block_store
     from dfslib.datanode.web import lent_socket
     from dfslib.namenode.group.raft import log
+    from dfslib.namenode.metadata import fixed_commit
     from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
     from dfslib.namenode.repair import worker
     from dfslib.namenode.verification.checking import Checker
@@ -179,30 +106,31 @@ def _patch_parts(chance: random.Random) -> None:
     for module in (block_index, block_store, scrub):
         vars(module)["DIRECTORIES"] = _DIRECTORIES
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
+    vars(fixed_commit)["_COMMITS"] = _COMMITS
     vars(log).update(_AHEAD_BYTES=_AHEAD_BYTES, _FILE_BYTES=_LOG_BYTES)
     commit = LmdbEngine._commit
 
     def slow_commit(engine: LmdbEngine, group: Any) -> Any:
         """The thread waits for the disk, and is stopped behind it, too: committed, and nobody was told."""
-        threads.sleep(_SYNC_S * chance.random())
+        threads.sleep(SYNC_S * chance.random())
         outcomes = commit(engine, group)
-        threads.sleep(_SYNC_S / 8 * chance.random())
+        threads.sleep(SYNC_S / 8 * chance.random())
         return outcomes
 
     LmdbEngine._commit = slow_commit  # type: ignore[method-assign,assignment]
-    Checker._run = _check  # type: ignore[assignment]
+    Checker._run = partialmethod(_check, chance)  # type: ignore[assignment]
     lent_socket.LentSocket.send = lambda self, data: 0  # type: ignore[method-assign]
     lent_socket.LentSocket.receive = lambda self, timeout_s: b""  # type: ignore[method-assign]
 
 
-async def _check(checker: Any, order: Any, progress: Callable[[int], None]) -> Any:
+async def _check(checker: Any, chance: random.Random, order: Any, progress: Callable[[int], None]) -> Any:
     """What the child process does, on a copy: LMDB opens a store once in a process."""
     from dfslib.namenode.verification.child import carry_out
 
     def run() -> Any:
         with tempfile.TemporaryDirectory(dir=Path(order.folder).parent) as copy:
             _real_copy(Path(order.folder) / "data.mdb", Path(copy) / "data.mdb")
-            return carry_out(msgspec.structs.replace(order, folder=copy), progress)
+            return carry_out(msgspec.structs.replace(order, folder=copy), progress, DiskPort(disk, chance))
 
     disk = CURRENT.get().disk
     try:

@@ -13,6 +13,7 @@ import tempfile
 import traceback
 import zlib
 from collections.abc import Callable, Coroutine
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn, TextIO
 
@@ -21,6 +22,7 @@ from tests.simulation.clients import Broken
 from tests.simulation.cluster import World
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.network import Network
+from tests.simulation.ports import ports_of
 from tests.simulation.processes import CURRENT
 from tests.simulation.threads import Scheduler, ThreadPoolExecutor
 
@@ -43,12 +45,14 @@ class Simulation:
         self.loop.network = self._network
         scheduler = Scheduler(self.loop, self.chance("threads"))
         self.loop.threads = scheduler
-        patches.patch_all(self.loop, scheduler, self.chance("system"))
+        of_hosts = self.chance("system")
+        patches.patch_all(self.loop, scheduler, of_hosts)
         self.loop.set_default_executor(ThreadPoolExecutor(10_000))
         self._folder = Path(tempfile.mkdtemp(prefix="dfs-simulation-", dir=_IN_MEMORY if _IN_MEMORY.is_dir() else None))
         os.chdir(self._folder)  # paths are told, and are the same each time
         Path("hosts").mkdir()
-        self.world = World(self.loop, self._network, self.chance("work"), Path("hosts"), self.tell)
+        ports = partial(ports_of, chance=of_hosts)
+        self.world = World(self.loop, self._network, self.chance("work"), Path("hosts"), self.tell, ports)
         _tell_logs(self.world)
 
     @property

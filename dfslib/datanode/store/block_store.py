@@ -29,7 +29,8 @@ from dfslib.datanode.store.listing import Listing
 from dfslib.datanode.store.unsynced import Unsynced
 from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
 from dfslib.model import BlockId, format_block, parse_block
-from dfslib.runtime.durable_files import DirectorySync, sync_directory
+from dfslib.runtime.disk import Disk
+from dfslib.runtime.durable_files import DirectorySync
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
@@ -78,6 +79,7 @@ class BlockStore:
         root: Path,
         reserved_bytes: int,
         wall_ns: Callable[[], int],
+        disk: Disk,
         *,
         on_finding: Callable[[BlockId, Finding], None] = lambda block, finding: None,
     ) -> None:
@@ -86,6 +88,7 @@ class BlockStore:
         `on_finding` is told what is found, once, from whichever thread found it.
         """
         self.wall_ns = wall_ns
+        self.disk: Final = disk
         self.tmp: Final = root / "tmp"
         self._root: Final = root
         self._directories: Final = [root / "blocks" / f"{number:02x}" for number in range(DIRECTORIES)]
@@ -107,8 +110,8 @@ class BlockStore:
             entry.unlink()  # not renamed, so nobody was told that it is stored
         for directory in self._directories:
             directory.mkdir(exist_ok=True)
-        sync_directory(root / "blocks")
-        self._directory_syncs: Final = [DirectorySync(directory) for directory in self._directories]
+        disk.sync_directory(root / "blocks")
+        self._directory_syncs: Final = [DirectorySync(directory, disk) for directory in self._directories]
         for number in range(DIRECTORIES):
             self._index.fill(number, self._scan(number, with_sizes=True))
 
@@ -134,7 +137,7 @@ class BlockStore:
         removals = self._removals
         path = self.path(block)
         try:
-            opened = OpenBlock(block, path)
+            opened = OpenBlock(block, path, self.disk)
         except FileNotFoundError:
             self._miss(block)
             raise NotFound(f"block {format_block(block)} is not on this datanode") from None
@@ -285,7 +288,7 @@ class BlockStore:
                     return  # a good copy has taken its place already
                 path.rename(kept)
                 # Else a power cut brings the bad block back, after its repair was thought unneeded.
-                sync_directory(self._quarantine)
+                self.disk.sync_directory(self._quarantine)
                 self._sync_names(block)
             except FileNotFoundError:
                 return  # another reader has found it first
@@ -367,7 +370,7 @@ class BlockStore:
 
     def require_space(self, size: int) -> None:
         """Raise NoSpace unless `size` more bytes leave the reserve untouched."""
-        free = self._free(os.statvfs(self._root))
+        free = self._free(self.disk.space(self._root))
         if free <= 0 or free < size:
             raise NoSpace(f"the datanode has {max(0, free)} bytes left for blocks")
 
@@ -475,19 +478,19 @@ class BlockStore:
 
     def _make_directory(self, number: int) -> None:
         self._directories[number].mkdir(parents=True, exist_ok=True)
-        sync_directory(self._root / "blocks")
+        self.disk.sync_directory(self._root / "blocks")
 
     # Counting and listing
 
     def usage(self) -> Usage:
         """Does not wait for the disk."""
-        disk = os.statvfs(self._root)
+        space = self.disk.space(self._root)
         index = self._index
-        return Usage(disk.f_blocks * disk.f_frsize, index.used_bytes, max(0, self._free(disk)), index.count)
+        return Usage(space.f_blocks * space.f_frsize, index.used_bytes, max(0, self._free(space)), index.count)
 
-    def _free(self, disk: os.statvfs_result) -> int:
+    def _free(self, space: os.statvfs_result) -> int:
         """Nothing, where the volume has become read-only: file systems do that to themselves after errors."""
-        return 0 if disk.f_flag & os.ST_RDONLY else disk.f_bavail * disk.f_frsize - self._reserved
+        return 0 if space.f_flag & os.ST_RDONLY else space.f_bavail * space.f_frsize - self._reserved
 
     def start_listing(self) -> Listing:
         """All blocks but those that are going to be deleted, sorted; those that come until `end_listing` are in its

@@ -25,7 +25,6 @@ from dfslib.datanode.store.block_store import BlockStore, WriteIntent
 from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.errors import ChecksumMismatch, DfsError, Exists, FileTooLarge, InputOutput, NotFound
 from dfslib.model import BLOCK_SIZE, BlockId, Origin, format_block
-from dfslib.runtime.durable_files import sync_file
 from dfslib.transfer.block_file import BadBlock, Checksums, Footer, encode_footer
 
 _numbers = itertools.count()
@@ -122,7 +121,7 @@ class IncomingBlock:
     def sync(self) -> None:
         if self._new.sync:
             with self._store.unsynced.syncing():
-                sync_file(self._fd)
+                self._store.disk.sync_file(self._fd)
 
     def publish(self) -> Stored:
         """Give the file its name. Raises Exists where another block of that name has other content."""

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator
 
 from dfslib.errors import InputOutput, NoSpace
-from dfslib.runtime.durable_files import NO_ROOM
+from dfslib.runtime.disk import NO_ROOM
 
 
 @contextlib.contextmanager

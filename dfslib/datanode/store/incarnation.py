@@ -16,7 +16,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from dfslib.runtime.durable_files import replace_file
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.volume")
@@ -43,7 +43,7 @@ class Incarnation(NamedTuple):
 NONE: Final = Incarnation("", 0, [])
 
 
-def begin(root: Path, chance: Random) -> Incarnation:
+def begin(root: Path, chance: Random, disk: Disk) -> Incarnation:
     """A new incarnation, durable on the volume. To be called once a process, before anyone is told of it.
 
     One that could be forgotten would make the next start a stranger. So a volume that takes no writes gives none.
@@ -52,7 +52,7 @@ def begin(root: Path, chance: Random) -> Incarnation:
     name = chance.randbytes(16).hex()
     now = _Starts(before.starts + 1, [*before.names, name][-_NAMES_MAX:])
     try:
-        replace_file(root / _FILE, msgspec.json.encode(now) + b"\n")
+        disk.replace_file(root / _FILE, msgspec.json.encode(now) + b"\n")
     except OSError as error:
         log.warning(event("start cannot be noted", root=root, reason=error, action="joining without an incarnation"))
         return NONE

@@ -10,7 +10,7 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from dfslib.runtime.durable_files import replace_file
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.security.key_file import NAME, Key, decode_keys, encode_keys
 
@@ -22,8 +22,9 @@ _KEYS_MAX: Final = 8
 class KeyRing:
     """For one thread at a time."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, disk: Disk) -> None:
         """`root` is the volume's folder. Raises OSError."""
+        self._disk = disk
         self._path = root / NAME
         self.keys = _read(self._path)
 
@@ -34,7 +35,7 @@ class KeyRing:
     def add(self, key: Key) -> None:
         """Durable when it returns: the namenode refuses whoever has lost a key that it has seen. Raises OSError."""
         keys = [*(one for one in self.keys if one.root != key.root), key][-_KEYS_MAX:]
-        replace_file(self._path, encode_keys(keys), private=True)
+        self._disk.replace_file(self._path, encode_keys(keys), private=True)
         self.keys = keys
 
 

@@ -28,7 +28,7 @@ from dfslib.datanode.store.appender import Appender, Bytes
 from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.datanode.store.position import KeptPosition
 from dfslib.errors import ChecksumMismatch, InputOutput, InvalidArgument, NotFound
-from dfslib.runtime.durable_files import sync_directory, sync_file
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.transfer.open_block import ROTTEN
 
@@ -74,18 +74,20 @@ class MetadataFiles:
         root: Path,
         require_space: Callable[[int], None],
         wall_ns: Callable[[], int],
+        disk: Disk,
         *,
         on_bad: Callable[[str], None] = lambda name: None,
     ) -> None:
         """`require_space` raises NoSpace unless so many more bytes fit. `on_bad` is told the name of every
         file that goes to the quarantine, from whichever thread found it."""
         self.require_space: Final = require_space
+        self.disk: Final = disk
         self.tmp: Final = root / "tmp"
         self._folder: Final = root / "metadata"
         self._quarantine: Final = root / "quarantine"
         self._wall_ns = wall_ns
         self._on_bad = on_bad
-        self.position: Final = KeptPosition(root, self._folder)
+        self.position: Final = KeptPosition(root, self._folder, disk)
         self._names = threading.Lock()
         """Held while a name changes, so that looking and changing are one step."""
 
@@ -140,7 +142,7 @@ class MetadataFiles:
                 (self._folder / name).unlink()
             except FileNotFoundError:
                 return False
-            sync_directory(self._folder)
+            self.disk.sync_directory(self._folder)
             return True
 
     def publish(self, name: str, temporary: Path, position: str) -> bool:
@@ -151,7 +153,7 @@ class MetadataFiles:
             created = not path.exists()
             temporary.rename(path)
             try:
-                sync_directory(self._folder)
+                self.disk.sync_directory(self._folder)
             except OSError:
                 path.unlink()
                 raise
@@ -182,8 +184,8 @@ class MetadataFiles:
                 path.rename(kept)
             except FileNotFoundError:
                 return  # another reader has found it first
-            sync_directory(self._quarantine)
-            sync_directory(self._folder)
+            self.disk.sync_directory(self._quarantine)
+            self.disk.sync_directory(self._folder)
         log.error(event("bad metadata file quarantined", name=name, reason=reason, kept=kept))
         self._on_bad(name)
 
@@ -279,7 +281,7 @@ class MetadataWriter:
             described = MetadataFile(self._name, self._file.size, self._sum)
             self._file.append([_encode_trailer(described)])
             # Before the rename: else the name could appear before the bytes after a power cut.
-            sync_file(self._fd)
+            self._files.disk.sync_file(self._fd)
             created = self._files.publish(self._name, self._temporary, self._position)
             self._close()
         return described, created

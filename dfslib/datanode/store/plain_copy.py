@@ -17,7 +17,6 @@ from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.verity import seal
 from dfslib.errors import InputOutput, InvalidArgument, NoSpace, Unavailable
 from dfslib.model import format_block
-from dfslib.runtime.durable_files import sync_file
 from dfslib.transfer.block_file import BadBlock, check_slices
 from dfslib.transfer.open_block import CHECK_BYTES, OpenBlock
 from dfslib.wire.local import WholeBlock
@@ -41,7 +40,7 @@ def plain_copy(blocks: Sequence[WholeBlock], store: BlockStore, is_wanted: Calla
     try:
         try:
             _each(blocks, store, is_wanted, partial(_fill, copy))
-            sync_file(copy)  # else it could become zeros when the memory is wanted, and nobody would be told
+            store.disk.sync_file(copy)  # else it could become zeros when the memory is wanted, and nobody would be told
             _each(blocks, store, is_wanted, partial(_check, copy))
         finally:
             os.close(copy)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import InvalidArgument
-from dfslib.runtime.durable_files import sync_directory
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.wire.positions import parse_position
 
@@ -26,9 +26,10 @@ _PREFIX: Final = "position-"
 class KeptPosition:
     """For any thread. Raises OSError where the folder cannot be read or written."""
 
-    def __init__(self, root: Path, copies: Path) -> None:
+    def __init__(self, root: Path, copies: Path, disk: Disk) -> None:
         """`copies` is the folder of the copies."""
         self._root = root
+        self._disk = disk
         self._turn = threading.Lock()
         names = sorted(entry.name for entry in root.iterdir() if _is_ours(entry.name))
         self._name = names.pop() if names else ""
@@ -58,7 +59,7 @@ class KeptPosition:
                 os.close(os.open(self._root / name, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644))
             if self._name:
                 (self._root / self._name).unlink(missing_ok=True)
-            sync_directory(self._root)
+            self._disk.sync_directory(self._root)
             self._name, self.is_known = name, bool(name)
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.errors import NotFound, Unavailable
-from dfslib.runtime.durable_files import sync_directory, sync_file
+from dfslib.runtime.disk import Disk
 from dfslib.wire.log import Append, Batch, log_frame, read_log
 
 _NAME: Final = re.compile(r"\d{6}-\d{20}-[0-9a-f]{8}", re.ASCII)
@@ -24,9 +24,10 @@ _NAME: Final = re.compile(r"\d{6}-\d{20}-[0-9a-f]{8}", re.ASCII)
 class SecondLog:
     """For any thread; all of it waits for the disk."""
 
-    def __init__(self, root: Path, require_space: Callable[[int], None], epoch: Callable[[], int]) -> None:
+    def __init__(self, root: Path, require_space: Callable[[int], None], epoch: Callable[[], int], disk: Disk) -> None:
         """`require_space` raises NoSpace unless so many more bytes fit; `epoch` is the latest one that this datanode
         has met. Raises OSError."""
+        self._disk = disk
         self._folder = root / "log"
         self._require_space = require_space
         self._epoch = epoch
@@ -38,7 +39,7 @@ class SecondLog:
         self._unsynced: set[str] = set()
         self._has_new_names = False
         self._folder.mkdir(exist_ok=True)
-        sync_directory(root)
+        disk.sync_directory(root)
         self._position = max((_last_position(self._folder / name) for name in self._names()), default="")
 
     @property
@@ -113,9 +114,9 @@ class SecondLog:
 
     def _sync(self) -> None:
         while self._unsynced:
-            sync_file(self._open[self._unsynced.pop()])
+            self._disk.sync_file(self._open[self._unsynced.pop()])
         if self._has_new_names:
-            sync_directory(self._folder)
+            self._disk.sync_directory(self._folder)
             self._has_new_names = False
 
     def _keep(self, names: Sequence[str]) -> None:

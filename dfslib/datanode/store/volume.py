@@ -29,7 +29,7 @@ from dfslib.datanode.store import incarnation
 from dfslib.datanode.store.incarnation import Incarnation
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
 from dfslib.model import EXPORTER, NodeId
-from dfslib.runtime.durable_files import replace_file, sync_directory
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
 
@@ -58,15 +58,16 @@ class Identity(msgspec.Struct, frozen=True):
 class Volume:
     """An opened and locked volume. Not shared between processes; `close` gives it back."""
 
-    def __init__(self, root: Path, lock_fd: int, identity: Identity, chance: Random) -> None:
+    def __init__(self, root: Path, lock_fd: int, identity: Identity, chance: Random, disk: Disk) -> None:
         self.root = root
         self._lock_fd = lock_fd
         self._identity = identity
         self._chance = chance
+        self._disk = disk
         self._incarnation: Incarnation | None = None
 
     @classmethod
-    def open(cls, root: Path, chance: Random, *, is_exporter: bool = False) -> Volume:
+    def open(cls, root: Path, chance: Random, disk: Disk, *, is_exporter: bool = False) -> Volume:
         """Lock the volume, and make it one where `root` is missing or empty. `is_exporter`: one without blocks.
 
         Raises ForeignVolume where another process uses it, or where a folder holds other things; OSError
@@ -75,7 +76,7 @@ class Volume:
         if not root.is_dir():
             root.mkdir(parents=True)
             # The new name must outlive a power cut as well as what is stored below it.
-            sync_directory(root.parent)
+            disk.sync_directory(root.parent)
         strangers = {entry.name for entry in root.iterdir()} - _OF_NOBODY
         if strangers and _IDENTITY not in strangers:
             raise ForeignVolume(
@@ -93,15 +94,15 @@ class Volume:
             identity = _read_identity(root)
             if identity is None:
                 identity = Identity(_new_id(chance, is_exporter=is_exporter), "", OLDEST_LEVEL)
-                _write_identity(root, identity)
+                _write_identity(root, identity, disk)
                 log.info(event("new volume", root=root, node=identity.node_id))
             for name in () if is_exporter else _FOLDERS:
                 (root / name).mkdir(exist_ok=True)
-            sync_directory(root)
+            disk.sync_directory(root)
         except BaseException:
             os.close(lock_fd)
             raise
-        return cls(root, lock_fd, identity, chance)
+        return cls(root, lock_fd, identity, chance, disk)
 
     @property
     def node_id(self) -> NodeId:
@@ -125,7 +126,7 @@ class Volume:
     def incarnation(self) -> Incarnation:
         """This process's, from the first call on; not for several threads at once."""
         if self._incarnation is None:
-            self._incarnation = incarnation.begin(self.root, self._chance)
+            self._incarnation = incarnation.begin(self.root, self._chance, self._disk)
         return self._incarnation
 
     def bind(self, cluster_id: str, epoch: int, level: int) -> None:
@@ -155,7 +156,7 @@ class Volume:
         if (cluster_id, epoch, level) == (self.cluster_id, self.epoch, self.level):
             return
         identity = Identity(self._identity.node_id, cluster_id, level, epoch)
-        _write_identity(self.root, identity)
+        _write_identity(self.root, identity, self._disk)
         self._identity = identity
 
     def close(self) -> None:
@@ -189,5 +190,5 @@ def _read_identity(root: Path) -> Identity | None:
     return identity
 
 
-def _write_identity(root: Path, identity: Identity) -> None:
-    replace_file(root / _IDENTITY, msgspec.json.encode(identity) + b"\n")
+def _write_identity(root: Path, identity: Identity, disk: Disk) -> None:
+    disk.replace_file(root / _IDENTITY, msgspec.json.encode(identity) + b"\n")

@@ -55,7 +55,7 @@ class VolumeSync:
         self._is_told = is_told
         self._monotonic = clock.monotonic_s
         self._turn = threading.Lock()
-        self._filesystem = FilesystemSync(store.tmp)
+        self._filesystem = FilesystemSync(store.tmp, store.disk)
         self._mark = root / "sync-failed"
         self._opened_ns = clock.wall_ns()
         self._failing_since_s: float | None = None

@@ -16,6 +16,7 @@ from dfslib.mount.volumes.driver import Driver, PluginFolders
 from dfslib.mount.volumes.state import State
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import serve_unix
+from dfslib.runtime.system import DISK
 
 log = logging.getLogger("dfs.volumes")
 
@@ -34,7 +35,7 @@ def run_plugin(settings: PluginSettings) -> None:
     """Serve until SIGTERM or SIGINT. Mounts stay: containers use them. Raises OSError, InputOutput."""
     settings.folder.mkdir(parents=True, exist_ok=True)
     mountpoint = settings.folder / "mnt"
-    state = State(settings.folder / "volumes.json")
+    state = State(settings.folder / "volumes.json", DISK)
 
     async def attach(tree: Path, token_file: str) -> None:
         """Docker waits; a mount that cannot be is an error within its timeout."""

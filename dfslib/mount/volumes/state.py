@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from dfslib.errors import InputOutput
-from dfslib.runtime.durable_files import replace_file
+from dfslib.runtime.disk import Disk
 
 
 class DockerVolume(msgspec.Struct):
@@ -25,9 +25,10 @@ class DockerVolume(msgspec.Struct):
 class State:
     """Every change is on the disk before it is answered."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, disk: Disk) -> None:
         """Raises InputOutput where the file is there and cannot be read."""
         self._path = path
+        self._disk = disk
         self.volumes: dict[str, DockerVolume] = {}
         try:
             data = path.read_bytes()
@@ -43,6 +44,6 @@ class State:
     def save(self) -> None:
         """Raises InputOutput."""
         try:
-            replace_file(self._path, msgspec.json.encode(list(self.volumes.values())))
+            self._disk.replace_file(self._path, msgspec.json.encode(list(self.volumes.values())))
         except OSError as error:
             raise InputOutput(str(error), str(self._path)) from error

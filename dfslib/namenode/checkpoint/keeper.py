@@ -41,6 +41,7 @@ from dfslib.namenode.namespace.standing import scan_standings
 from dfslib.namenode.upgrade.level import too_late
 from dfslib.namenode.verification.checking import CheckFailed
 from dfslib.runtime.clocks import Clock
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import StartAgain
 from dfslib.transfer.peer_session import PeerSession
@@ -68,6 +69,7 @@ class Keeper:
         folder: Path,
         clock: Clock,
         chance: Random,
+        disk: Disk,
         *,
         new_cluster: bool,
         is_newest: bool = False,
@@ -76,6 +78,7 @@ class Keeper:
         """`folder` is the metadata's; what is set aside and downloaded goes there, too. `new_cluster`: an empty store
         begins a cluster at once. `is_newest`: that is known of the metadata without any datanode. `on_open` is called
         when the metadata is there, before anything is served, and when another epoch begins with it."""
+        self._disk = disk
         self.cluster = Cluster()
         self.safe_mode = SafeMode(engine, clock.monotonic_s)
         self.ending = Ending(engine, gate, self.cluster, folder)
@@ -136,7 +139,7 @@ class Keeper:
         """Make a store that is not whole ready to be filled. Ends the same wherever it is broken off."""
         if unwhole.set_aside:
             path = self._folder / f"outdated-{self._clock.wall_ns()}.checkpoint"
-            was = await set_aside(self._engine, path)
+            was = await set_aside(self._engine, path, self._disk)
             await mark(self._engine, unwhole.cluster_id)
             log.critical(event("metadata that is out of date set aside", path=path, was=was and name_of(was)))
         else:

@@ -26,6 +26,7 @@ from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
 from dfslib.namenode.upgrade.level import too_late
+from dfslib.runtime.disk import Disk
 from dfslib.wire.features import NEWEST_LEVEL
 
 _BATCH: Final = 20_000
@@ -46,13 +47,13 @@ async def mark(engine: MetadataEngine, cluster_id: str, *, set_aside: bool = Fal
     await engine.transact(lambda txn: records.put_restoring(txn, record))
 
 
-async def set_aside(engine: MetadataEngine, path: Path) -> Header | None:
+async def set_aside(engine: MetadataEngine, path: Path, disk: Disk) -> Header | None:
     """Write all of a marked store to `path`, durably; None where it has no cluster, and so nothing of worth."""
     record = engine.read(records.get_cluster)
     if record is None:
         return None
     about = Header("checkpoint", record.cluster_id, record.epoch, 0, 0, 0)
-    return await asyncio.to_thread(engine.read, lambda txn: write_snapshot(txn, about, path))
+    return await asyncio.to_thread(engine.read, lambda txn: write_snapshot(txn, about, path, disk))
 
 
 async def clear(engine: MetadataEngine) -> None:

@@ -11,10 +11,10 @@ from dfslib.namenode.checkpoint.format import RUNS_KEPT, Encoder, Header, in_fra
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of, runs_of
 from dfslib.namenode.namespace import records
-from dfslib.runtime.durable_files import sync_directory, sync_file
+from dfslib.runtime.disk import Disk
 
 
-def write_snapshot(txn: ReadTxn, about: Header, path: Path) -> Header:
+def write_snapshot(txn: ReadTxn, about: Header, path: Path, disk: Disk) -> Header:
     """Durable when it returns, its name too; the header is `about` with the snapshot's number, level and history. A
     file that was begun and could not be ended is deleted. Raises OSError, InputOutput where the store's history cannot
     be read."""
@@ -25,8 +25,8 @@ def write_snapshot(txn: ReadTxn, about: Header, path: Path) -> Header:
             for piece in _encoded(txn, header):
                 file.write(piece)
             file.flush()
-            sync_file(file.fileno())
-        sync_directory(path.parent)
+            disk.sync_file(file.fileno())
+        disk.sync_directory(path.parent)
     except BaseException:
         path.unlink(missing_ok=True)
         raise

@@ -24,7 +24,7 @@ import msgspec
 from dfslib.namenode.metadata.engine import Upcoming, Writes
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.namespace import keys
-from dfslib.runtime.durable_files import sync_file
+from dfslib.runtime.disk import Disk
 
 WAITING_MAX_BYTES: Final = 64 << 20
 """Of commits that have not become events yet: some 100,000 changes. Past that all are given up."""
@@ -66,9 +66,10 @@ _decode: Final = msgspec.msgpack.Decoder(Commit).decode
 class Changes:
     """Filled by the thread that commits, emptied by another one. Does nothing before `begin` or `resume`."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, disk: Disk) -> None:
         """`folder` is this object's own."""
         self._folder = folder
+        self._disk = disk
         self._lock = threading.Condition()
         self._active = False
         self._resumed: list[_Encoded] | None = None
@@ -250,7 +251,7 @@ class Changes:
             is_whole = self._active and not self._lost
             self._active = False
             if is_whole and self._file >= 0:
-                sync_file(self._file)
+                self._disk.sync_file(self._file)
             self._end_file()
             return is_whole
 

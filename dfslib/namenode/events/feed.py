@@ -26,6 +26,7 @@ from dfslib.namenode.events.kept import KEEP_S, LAST, EventCursor, Kept, Page
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.events")
@@ -44,14 +45,15 @@ _ENDED: Final = "ended in order"
 
 
 class Feed:
-    def __init__(self, engine: MetadataEngine, folder: Path, monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, engine: MetadataEngine, folder: Path, monotonic_s: Callable[[], float], disk: Disk) -> None:
         """`folder` is this object's own."""
         self._engine = engine
         self._folder = folder
+        self._disk = disk
         self._mark = folder / "boot"
         """By which boot of the machine the rest was written, or that it is all on the disk."""
         self._monotonic_s = monotonic_s
-        self._changes = Changes(folder / "changes")
+        self._changes = Changes(folder / "changes", disk)
         self._kept: Kept | None = None
         self._thread: threading.Thread | None = None
         self._begins: asyncio.Task[None] | None = None
@@ -93,7 +95,7 @@ class Feed:
         if self._resumed and not self._is_running:
             self._resumed = False
             try:
-                kept = Kept(self._folder / "kept")
+                kept = Kept(self._folder / "kept", self._disk)
                 self._kept = kept
                 if kept.done is None or kept.done > self._changes.settle(self._engine.history.head):
                     raise Lost("the index of names was not ready, or the metadata is older")
@@ -255,7 +257,7 @@ class Feed:
         self._folder.mkdir(parents=True, exist_ok=True)
         self._mark.write_text(_boot())
         self._changes.begin()
-        return Kept(self._folder / "kept")
+        return Kept(self._folder / "kept", self._disk)
 
     def _give_up(self) -> None:
         """End the thread, and delete what was kept."""

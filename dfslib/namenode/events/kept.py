@@ -25,6 +25,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Commit
 from dfslib.namenode.events.names import Names, key_of
 from dfslib.namenode.events.telling import Event, tell
+from dfslib.runtime.disk import Disk
 
 KEEP_BYTES: Final = 64 << 20
 """Of events: some 500,000."""
@@ -88,7 +89,8 @@ class _Index:
 class Kept:
     """One thread writes, any may read. Raises OSError, and lmdb's errors, where the disk fails."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, disk: Disk) -> None:
+        self._disk = disk
         folder.mkdir(parents=True, exist_ok=True)
         self._lock = threading.Lock()
         """Held while it is read and closed."""
@@ -161,7 +163,7 @@ class Kept:
         with self._lock:
             self._closed = True
             if sync:
-                self._env.sync(True)
+                self._disk.sync_store(self._env)
             self._env.close()
 
 

@@ -14,7 +14,6 @@ import asyncio
 import logging
 from functools import partial
 from pathlib import Path
-from random import Random
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.checkpoint.restoring import begin_epoch
@@ -24,36 +23,36 @@ from dfslib.namenode.group.raft.log import begin
 from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
-from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
 from dfslib.wire.features import OLDEST_LEVEL
 from dfslib.wire.namenodes import PeerBody
 
 log = logging.getLogger("dfs.group")
 
 
-async def go_on_alone(directory: Directory, own: PeerBody, clock: Clock, chance: Random) -> Directory:
+async def go_on_alone(directory: Directory, own: PeerBody, ports: Ports) -> Directory:
     """Do what an operator has said to this directory, if he has; it may have another id afterwards. Ends the same
     wherever it is broken off. Raises Unavailable where another process has the folder, InputOutput, OSError."""
     if not (lost := directory.lost):
         return directory
-    await asyncio.to_thread(give_up_log, directory.path, chance)
-    await _begin_epoch(directory.path, clock, chance)
+    await asyncio.to_thread(give_up_log, directory.path, ports)
+    await _begin_epoch(directory.path, ports)
     directory.give_up([*directory.given_up, *(one for one in lost if one not in directory.given_up)])
-    directory = directory.renewed(chance)
-    begin(directory.log, directory.id, [Peer(own.id, own.url, directory.id)])
+    directory = directory.renewed(ports.chance)
+    begin(directory.log, directory.id, [Peer(own.id, own.url, directory.id)], ports.disk)
     directory.lose([])
     log.critical(event("this namenode goes on alone", given_up=",".join(str(one.id) for one in lost)))
     return directory
 
 
-async def _begin_epoch(folder: Path, clock: Clock, chance: Random) -> None:
-    engine = LmdbEngine(folder, clock, chance)
+async def _begin_epoch(folder: Path, ports: Ports) -> None:
+    engine = LmdbEngine(folder, ports)
     try:
         cluster = engine.read(records.get_cluster)
         if cluster is None:
             raise InputOutput("there is no metadata with which this namenode could go on alone", str(folder))
-        until_ns = engine.history.head.time_ns or clock.wall_ns()
+        until_ns = engine.history.head.time_ns or ports.clock.wall_ns()
         await engine.transact(partial(begin_epoch, cluster.epoch + 1, OLDEST_LEVEL, until_ns))
     finally:
         await asyncio.to_thread(engine.close)

@@ -14,7 +14,7 @@ from dfslib.namenode.group.database_log import DatabaseLog
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.runtime.own_address import Addresses, advertised_url
-from dfslib.runtime.system import CHANCE, LEASE_CLOCK
+from dfslib.runtime.ports import Ports
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire.group import GroupBody, NamenodeBody
 from dfslib.wire.namenodes import PeerBody
@@ -66,9 +66,10 @@ class ByDatabase:
     """Once it has joined."""
     _folder: Path
 
-    def __init__(self, settings: Mapping[str, Any]) -> None:
+    def __init__(self, settings: Mapping[str, Any], ports: Ports) -> None:
         """Raises ConfigError, also where the database's package is not installed."""
         self._settings = settings
+        self._ports = ports
         self._database = _database_at(settings["DFS_LOG_URL"])
 
     async def open(self, folder: Path) -> None:
@@ -85,8 +86,9 @@ class ByDatabase:
             replica,
             self._folder,
             await self._own_url(),
-            LEASE_CLOCK,
-            CHANCE,
+            self._ports.lease_clock,
+            self._ports.chance,
+            self._ports.disk,
             accept_unsafe=self._settings["DFS_LOG_UNSAFE"],
             begin_anew=self._settings["DFS_LOG_BEGIN_ANEW"],
         )

@@ -21,8 +21,7 @@ from dfslib.namenode.group.raft.sockets import Identity
 from dfslib.namenode.group.raft_members import RaftMembers
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.root_key import open_root
-from dfslib.runtime.durable_files import replace_file
-from dfslib.runtime.system import CHANCE, LEASE_CLOCK
+from dfslib.runtime.ports import Ports
 from dfslib.security.keys import ROOT_FILE
 from dfslib.server_urls import is_local_url, with_scheme
 from dfslib.transfer.http_errors import Handler
@@ -40,11 +39,12 @@ class ByRaft:
     _forming: Forming
     _parting: Parting
 
-    def __init__(self, settings: Mapping[str, Any], credentials: Credentials) -> None:
+    def __init__(self, settings: Mapping[str, Any], credentials: Credentials, ports: Ports) -> None:
         """Raises ConfigError."""
         peers, number = settings["DFS_PEERS"], settings["DFS_NODE_ID"]
         if number not in {peer.id for peer in peers}:
             raise ConfigError(f"DFS_NODE_ID is to say which of DFS_PEERS this one is, and is {number or 'not set'}")
+        self._ports = ports
         self._secret = credentials.secret
         self._is_open: bool = settings["DFS_INSECURE"]
         if self._secret is None and not self._is_open and not all(is_local_url(peer.url) for peer in peers):
@@ -60,16 +60,16 @@ class ByRaft:
         self._handlers: dict[str, Handler] = {}
 
     async def open(self, folder: Path) -> None:
-        directory = Directory.open(folder, CHANCE)
+        directory = Directory.open(folder, self._ports.chance, self._ports.disk)
         require_wanted(directory)
-        self._directory = directory = await go_on_alone(directory, self._own, LEASE_CLOCK, CHANCE)
+        self._directory = directory = await go_on_alone(directory, self._own, self._ports)
         self._forming = Forming(
             self._own.id,
             self._peers,
             directory,
             self._tls,
             None if self._secret is None else self._secret.of_namenodes,
-            CHANCE,
+            self._ports.chance,
             self._become_member,
             is_alone=self._is_alone,
             is_open=self._is_open,
@@ -84,17 +84,9 @@ class ByRaft:
         await self._forming.run()
         await replica.open()
         own = Peer(self._own.id, self._own.url, self._directory.id)
-        keys = open_root(self._directory.path, self._secret, CHANCE).of_namenodes
-        self._parting = Parting(self._directory, Identity(own, keys, CHANCE), self._tls)
-        self.log = RaftLog(
-            self._directory.log,
-            own,
-            replica,
-            keys,
-            LEASE_CLOCK.monotonic_s,
-            CHANCE,
-            self._tls.for_aiohttp,
-        )
+        keys = open_root(self._directory.path, self._secret, self._ports.chance, self._ports.disk).of_namenodes
+        self._parting = Parting(self._directory, Identity(own, keys, self._ports.chance), self._tls)
+        self.log = RaftLog(self._directory.log, own, replica, keys, self._ports, self._tls.for_aiohttp)
         self.members = RaftMembers(self.log, self._forming, self._directory, handover, self._scheme)
         self._handlers.update(self._parting.handlers())
         self._handlers.update({route.path: route.handler for route in self.log.routes()})
@@ -119,9 +111,11 @@ class ByRaft:
     def _become_member(self, invitation: InvitationBody) -> None:
         """Raises OSError."""
         if self._secret is None and invitation.root:
-            replace_file(self._directory.path / ROOT_FILE, invitation.root.encode() + b"\n", private=True)
+            self._ports.disk.replace_file(
+                self._directory.path / ROOT_FILE, invitation.root.encode() + b"\n", private=True
+            )
         self._directory.give_up(invitation.given_up)
         if invitation.founders:
             self._directory.found(invitation.founders)
         founders = [Peer(one.id, one.url, one.folder) for one in invitation.founders]
-        begin(self._directory.log, self._directory.id, founders)
+        begin(self._directory.log, self._directory.id, founders, self._ports.disk)

@@ -30,7 +30,7 @@ from dfslib.namenode.group.port import Commit, Deposed
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage
 from dfslib.runtime.clocks import Clock
-from dfslib.runtime.durable_files import replace_file
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import staying_cancelled
 
@@ -75,6 +75,7 @@ class DatabaseLog:
         url: str,
         clock: Clock,
         chance: Random,
+        disk: Disk,
         *,
         accept_unsafe: bool = False,
         begin_anew: bool = False,
@@ -88,6 +89,7 @@ class DatabaseLog:
         self._url = url
         self._clock = clock
         self._chance = chance
+        self._disk = disk
         self._accept_unsafe = accept_unsafe
         self._begin_anew = begin_anew
         self._leader_url: str | None = None
@@ -157,7 +159,7 @@ class DatabaseLog:
         if fault or seat is None:
             seat = await self._begin(seat)
         if seat.log != known:
-            replace_file(note, f"{seat.log}\n".encode())
+            self._disk.replace_file(note, f"{seat.log}\n".encode())
         return seat
 
     async def _begin(self, old: Seat | None) -> Seat:

@@ -14,7 +14,7 @@ import msgspec
 from dfslib.errors import InputOutput
 from dfslib.namenode.group.raft.log import is_begun
 from dfslib.namenode.metadata.environment import DATA
-from dfslib.runtime.durable_files import replace_file, sync_directory
+from dfslib.runtime.disk import Disk
 from dfslib.wire.namenodes import PeerBody, State
 
 LOG: Final = "group"
@@ -31,9 +31,10 @@ _HEX: Final = re.compile(r"[0-9a-f]{32}")
 class Directory(NamedTuple):
     path: Path
     id: str
+    disk: Disk
 
     @classmethod
-    def open(cls, path: Path, chance: Random) -> Directory:
+    def open(cls, path: Path, chance: Random, disk: Disk) -> Directory:
         """Make it, where there is none. Raises InputOutput where its id cannot be read, OSError."""
         path.mkdir(parents=True, exist_ok=True)
         file = path / _ID
@@ -41,15 +42,15 @@ class Directory(NamedTuple):
             text = file.read_text(errors="replace").strip()
         except FileNotFoundError:
             text = chance.randbytes(_ID_BYTES).hex()
-            replace_file(file, text.encode() + b"\n")
+            disk.replace_file(file, text.encode() + b"\n")
         if not _HEX.fullmatch(text):
             raise InputOutput("this is no id of a namenode's directory", str(file))
-        return cls(path, text)
+        return cls(path, text, disk)
 
     def renewed(self, chance: Random) -> Directory:
         """With another id: whoever knew this one knows it no more. Raises OSError."""
         (self.path / _ID).unlink()
-        return Directory.open(self.path, chance)
+        return Directory.open(self.path, chance, self.disk)
 
     @property
     def log(self) -> Path:
@@ -62,7 +63,7 @@ class Directory(NamedTuple):
 
     def found(self, founders: Sequence[PeerBody]) -> None:
         """To be called before there is a log. Raises OSError."""
-        replace_file(self.path / _FOUNDERS, msgspec.json.encode(founders))
+        self.disk.replace_file(self.path / _FOUNDERS, msgspec.json.encode(founders))
 
     @property
     def lost(self) -> list[PeerBody]:
@@ -71,7 +72,7 @@ class Directory(NamedTuple):
 
     def lose(self, others: Sequence[PeerBody]) -> None:
         """Raises OSError."""
-        _write_peers(self.path / _ALONE, others)
+        _write_peers(self.path / _ALONE, others, self.disk)
 
     @property
     def given_up(self) -> list[PeerBody]:
@@ -80,7 +81,7 @@ class Directory(NamedTuple):
 
     def give_up(self, others: Sequence[PeerBody]) -> None:
         """Raises OSError."""
-        _write_peers(self.path / _GIVEN_UP, others)
+        _write_peers(self.path / _GIVEN_UP, others, self.disk)
 
     @property
     def is_given_up(self) -> bool:
@@ -89,7 +90,7 @@ class Directory(NamedTuple):
 
     def be_given_up(self) -> None:
         """Raises OSError."""
-        replace_file(self.path / _IS_GIVEN_UP, b"")
+        self.disk.replace_file(self.path / _IS_GIVEN_UP, b"")
 
     def is_member(self) -> bool:
         """Whether it has a log."""
@@ -102,12 +103,12 @@ class Directory(NamedTuple):
         return "used" if (self.path / DATA).exists() else "empty"
 
 
-def _write_peers(path: Path, peers: Sequence[PeerBody]) -> None:
+def _write_peers(path: Path, peers: Sequence[PeerBody], disk: Disk) -> None:
     if peers:
-        replace_file(path, msgspec.json.encode(peers))
+        disk.replace_file(path, msgspec.json.encode(peers))
     else:
         path.unlink(missing_ok=True)
-        sync_directory(path.parent)
+        disk.sync_directory(path.parent)
 
 
 def _read_peers(path: Path) -> list[PeerBody]:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import logging
 import shutil
 from pathlib import Path
-from random import Random
 from typing import Final
 
 from dfslib.errors import InvalidArgument
@@ -21,8 +20,9 @@ from dfslib.namenode.group.raft.log import LogFiles, is_begun
 from dfslib.namenode.group.raft.members import present
 from dfslib.namenode.metadata.environment import Syncs
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.runtime.durable_files import sync_directory
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
 
 log = logging.getLogger("dfs.group")
 
@@ -30,11 +30,11 @@ _LEFT: Final = "group.left"
 _GONE: Final = "group.gone"
 
 
-def leave_group(folder: Path, chance: Random) -> None:
+def leave_group(folder: Path, ports: Ports) -> None:
     """Does nothing where the folder is in no group. Raises InvalidArgument where it is with others, Unavailable where
     another process has it, InputOutput, OSError."""
     if is_begun(group := folder / LOG):
-        directory = Directory.open(folder, chance)
+        directory = Directory.open(folder, ports.chance, ports.disk)
         members = present(_entries(group, directory).members)
         if others := sorted(one.peer.id for one in members if one.name != directory.id):
             raise InvalidArgument(
@@ -42,35 +42,35 @@ def leave_group(folder: Path, chance: Random) -> None:
                 f"alone, first remove the others (dfs namenode remove {others[0]}), or where they are lost for good: "
                 "dfs namenode open --force"
             )
-    if give_up_log(folder, chance):
+    if give_up_log(folder, ports):
         log.warning(event("this namenode is in no group any more", folder=folder))
 
 
-def give_up_log(folder: Path, chance: Random) -> bool:
+def give_up_log(folder: Path, ports: Ports) -> bool:
     """Have the store alone, with all that the log has; whether there was one. Ends the same wherever it is broken off.
     Raises Unavailable where another process has the folder, InputOutput, OSError."""
     group, left, gone = folder / LOG, folder / _LEFT, folder / _GONE
     if is_begun(group):
         group.rename(left)
-        sync_directory(folder)
+        ports.disk.sync_directory(folder)
     if is_there := left.exists():
-        _complete_store(folder, _entries(left, Directory.open(folder, chance)))
+        _complete_store(folder, _entries(left, Directory.open(folder, ports.chance, ports.disk)), ports.disk)
         shutil.rmtree(gone, ignore_errors=True)
         left.rename(gone)  # at once: a part of a log is none
-        sync_directory(folder)
+        ports.disk.sync_directory(folder)
     shutil.rmtree(gone, ignore_errors=True)
     return is_there
 
 
 def _entries(path: Path, directory: Directory) -> Entries:
-    files = LogFiles(path, directory.id)
+    files = LogFiles(path, directory.id, directory.disk)
     files.close()
     return files.entries
 
 
-def _complete_store(folder: Path, entries: Entries) -> None:
+def _complete_store(folder: Path, entries: Entries, disk: Disk) -> None:
     """Also with what nobody has said to be there for ever: it may have been acknowledged."""
-    store = RepeatedStore(folder, Syncs.FIXED)
+    store = RepeatedStore(folder, disk, Syncs.FIXED)
     try:
         store.open()
         for entry in entries.after(entries.base.index, 1 << 62):

@@ -35,8 +35,8 @@ from dfslib.namenode.group.unled import Unled
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.root_key import open_root
 from dfslib.runtime.hangup import Rereads
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain
-from dfslib.runtime.system import CHANCE, CLOCK
 from dfslib.security.keys import Root
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
@@ -118,11 +118,13 @@ class GroupMember:
         credentials: Credentials,
         group: Group,
         lead: Callable[[SharedLog, Members], Leader],
+        ports: Ports,
     ) -> None:
         """`lead` makes the namenode that runs while this one leads."""
         self._settings = settings
         self._group = group
         self._lead = lead
+        self._ports = ports
         self._credentials = credentials
         self._log: asyncio.Future[SharedLog]
         self._folder: Path = settings["DFS_DB_PATH"]
@@ -134,7 +136,7 @@ class GroupMember:
         self._leads = asyncio.Event()
         self._root: Root | None = None
         names = HostNames(settings["DFS_ALLOWED_HOSTS"] or ())
-        self._in_front = telling_refusals(CLOCK.monotonic_s, name_of), errors_as_json, guard(names, Origins(()))
+        self._in_front = telling_refusals(ports.clock.monotonic_s, name_of), errors_as_json, guard(names, Origins(()))
         """Of what is for members, and for operators while nobody leads."""
         self._handover = Handover(settings["DFS_STOP_TIMEOUT"])
         self._taking_part: asyncio.Task[None] | None = None
@@ -156,7 +158,9 @@ class GroupMember:
 
     async def _life(self, _: web.Application) -> AsyncIterator[None]:
         await self._group.open(self._folder)
-        self._replica = StoreReplica(self._folder, CLOCK.wall_ns, has_log=self._group.has_log)
+        self._replica = StoreReplica(
+            self._folder, self._ports.clock.wall_ns, self._ports.disk, has_log=self._group.has_log
+        )
         self._relay = Relay(
             self._leader_url, lambda: self._keys()[0], self._credentials.tls, self._settings["DFS_BODY_TIMEOUT"]
         )
@@ -191,9 +195,10 @@ class GroupMember:
 
     def _answers_unled(self) -> Unled:
         secret, demanded = self._credentials.secret, self._settings["DFS_AUTH"]
-        root = open_root(self._folder, secret, CHANCE)
-        clients = Clients(self._replica, root, CLOCK.wall_ns, demanded=demanded, has_secret=secret is not None)
-        return Unled(self._settings, self._group.members, self._replica, self._leader_url, clients, CLOCK)
+        root = open_root(self._folder, secret, self._ports.chance, self._ports.disk)
+        clock = self._ports.clock
+        clients = Clients(self._replica, root, clock.wall_ns, demanded=demanded, has_secret=secret is not None)
+        return Unled(self._settings, self._group.members, self._replica, self._leader_url, clients, clock)
 
     async def _check_replica(self) -> None:
         while True:
@@ -309,5 +314,5 @@ class GroupMember:
     def _keys(self) -> Sequence[bytes]:
         """To be asked for once there is a log: a member may have been given them with its invitation."""
         if self._root is None:
-            self._root = open_root(self._folder, self._credentials.secret, CHANCE)
+            self._root = open_root(self._folder, self._credentials.secret, self._ports.chance, self._ports.disk)
         return self._root.of_namenodes()

@@ -27,6 +27,7 @@ from dfslib.namenode.verification.guard import SMALL_BYTES
 from dfslib.namenode.verification.marker import read_marker
 from dfslib.namenode.verification.set_aside import set_aside
 from dfslib.namenode.verification.store_check import Verdict, check_store
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.group")
@@ -41,12 +42,13 @@ _CHECK_AGAIN_S: Final = 60.0
 class StoreReplica:
     """Raises Unavailable where another process has the folder, OSError. It is to be opened first."""
 
-    def __init__(self, folder: Path, wall_ns: Callable[[], int], *, has_log: bool) -> None:
+    def __init__(self, folder: Path, wall_ns: Callable[[], int], disk: Disk, *, has_log: bool) -> None:
         """`has_log`: whether the group's log is in this folder, too, and not elsewhere."""
         self._folder = folder
         self._wall_ns = wall_ns
+        self._disk = disk
         self._incoming = folder / _INCOMING
-        self._store = RepeatedStore(folder, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
+        self._store = RepeatedStore(folder, disk, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
         self._checker = Checker(folder, self._store.forget_dead_readers)
         self._is_doubted = asyncio.Event()
         self._installed = 0
@@ -58,15 +60,15 @@ class StoreReplica:
         InputOutput, OSError."""
         await self._clear_incoming()
         # of a large one, what opening reads is looked at: a guard checks the rest once it is served
-        damage = await asyncio.to_thread(go_back, self._folder / DATA)
+        damage = await asyncio.to_thread(go_back, self._folder / DATA, self._disk)
         if not damage and (self._folder / DATA).exists():
-            damage = (await _check(self._folder, all_of_large=False)).damage
+            damage = (await _check(self._folder, self._disk, all_of_large=False)).damage
         if damage:
             await self._set_aside(damage)
         await asyncio.to_thread(self._store.open)
 
     async def _set_aside(self, reason: str) -> None:
-        aside = await asyncio.to_thread(set_aside, self._folder, reason, self._wall_ns())
+        aside = await asyncio.to_thread(set_aside, self._folder, reason, self._wall_ns(), self._disk)
         log.critical(event("metadata set aside", reason=reason, path=aside, action="taking it from the others"))
 
     @property
@@ -134,7 +136,7 @@ class StoreReplica:
             if snapshot is not None:
                 path, number = snapshot
                 path.rename(self._incoming / DATA)
-                verdict = await _check(self._incoming, all_of_large=True)
+                verdict = await _check(self._incoming, self._disk, all_of_large=True)
                 if (found := _number_of(verdict, path)) != number:
                     raise InputOutput(f"this snapshot ends with commit {found}, and not {number}", str(path))
                 self._require_same_cluster(verdict.cluster_id)
@@ -149,7 +151,7 @@ class StoreReplica:
         await asyncio.to_thread(shutil.rmtree, self._incoming, ignore_errors=True)
 
     async def _go_on(self, read: ReadCommits) -> None:
-        store = RepeatedStore(self._incoming, Syncs.NONE)
+        store = RepeatedStore(self._incoming, self._disk, Syncs.NONE)
         try:
             await asyncio.to_thread(store.open)
             while commits := await read(store.history.head.number):
@@ -183,11 +185,11 @@ async def _no_commits(_: int) -> Sequence[Commit]:
     return ()
 
 
-async def _check(folder: Path, *, all_of_large: bool) -> Verdict:
+async def _check(folder: Path, disk: Disk, *, all_of_large: bool) -> Verdict:
     """Of a store that nobody has open."""
     try:
         if (folder / DATA).stat().st_size <= SMALL_BYTES:
-            return await asyncio.to_thread(check_store, folder, at_rest=True)  # sooner than a process starts
+            return await asyncio.to_thread(check_store, folder, disk, at_rest=True)  # sooner than a process starts
         return await Checker(folder).check(whole=all_of_large, at_rest=True, in_turn=False)
     except CheckFailed as error:
         raise InputOutput(str(error), str(folder)) from error

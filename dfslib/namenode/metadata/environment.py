@@ -12,7 +12,7 @@ import lmdb
 
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.metadata.fixed_commit import forget, go_back
-from dfslib.runtime.durable_files import sync_directory
+from dfslib.runtime.disk import Disk
 
 MAP_BYTES: Final = 1 << 40
 """Address space, not disk: the file grows as it is used. At 160 bytes an inode this is never reached, so
@@ -44,13 +44,13 @@ def own_folder(path: Path) -> int:
     return lock
 
 
-def open_durably(path: Path, syncs: Syncs = Syncs.ALL) -> Any:
+def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
     """LMDB's environment of a folder, whose store is there for good. Where that is `FIXED`, a commit is to be fixed
     before there is another one. Raises OSError, lmdb.Error; InputOutput where it cannot go back to a fixed commit."""
-    if damage := go_back(path / DATA):
+    if damage := go_back(path / DATA, disk):
         raise InputOutput(damage, str(path))
     if syncs is not Syncs.FIXED:
-        forget(path / DATA)
+        forget(path / DATA, disk)
     env = lmdb.open(
         str(path),
         map_size=MAP_BYTES,
@@ -59,8 +59,8 @@ def open_durably(path: Path, syncs: Syncs = Syncs.ALL) -> Any:
         sync=syncs in (Syncs.ALL, Syncs.ALL_BUT_LAST),
     )
     try:
-        sync_directory(path)  # LMDB syncs its file, never the entry that names it
-        sync_directory(path.absolute().parent)
+        disk.sync_directory(path)  # LMDB syncs its file, never the entry that names it
+        disk.sync_directory(path.absolute().parent)
     except BaseException:
         env.close()
         raise

@@ -21,7 +21,7 @@ from typing import Any, Final
 import lmdb
 
 from dfslib.errors import NoSpace
-from dfslib.runtime.durable_files import NO_ROOM, replace_file, sync_directory, sync_file
+from dfslib.runtime.disk import NO_ROOM, Disk
 from dfslib.wire.frames import frame, read_frames
 
 FIXED: Final = "commit.fixed"
@@ -41,16 +41,17 @@ _BYTES_MAX: Final = 64 << 20
 class FixedCommit:
     """For the thread that commits."""
 
-    def __init__(self, store: Path, env: Any) -> None:
+    def __init__(self, store: Path, env: Any, disk: Disk) -> None:
         """`env` has this file, and does not sync by itself. Raises lmdb.Error, NoSpace, OSError."""
         self._store = store
         self._env = env
+        self._disk = disk
         self._commits = self._bytes = 0
         """Behind the one that was to be fixed last."""
         self._next: _Fixing | None = None
         self._failure: lmdb.Error | None = None
         """Of a sync: another one may succeed, and not have written what this one was to write."""
-        self._fixed = _Fixing(store, env)
+        self._fixed = _Fixing(store, env, disk)
         self._fixed.run()
         self._fixed.finish()
 
@@ -73,7 +74,7 @@ class FixedCommit:
             self._adopt(self._next)
         if self._next is None and (self._commits >= _COMMITS or self._bytes >= _BYTES):
             self._commits = self._bytes = 0
-            self._next = _Fixing(self._store, self._env)
+            self._next = _Fixing(self._store, self._env, self._disk)
             if waits:
                 self._next.run()
                 self._adopt(self._next)
@@ -101,10 +102,10 @@ class FixedCommit:
                 self._adopt(self._next)
             if self._failure is not None:
                 raise self._failure
-            self._env.sync(True)
+            self._disk.sync_store(self._env)
         finally:
             self.give_up()
-        forget(self._store)
+        forget(self._store, self._disk)
 
     def give_up(self) -> None:
         """Close the store, which goes back to this commit."""
@@ -116,7 +117,8 @@ class FixedCommit:
 class _Fixing:
     """The last commit is going to be fixed."""
 
-    def __init__(self, store: Path, env: Any) -> None:
+    def __init__(self, store: Path, env: Any, disk: Disk) -> None:
+        self._disk = disk
         self._path = store.with_name(FIXED)
         self._env = env
         self._reader = env.begin()
@@ -131,8 +133,8 @@ class _Fixing:
 
     def run(self) -> None:
         try:
-            self._env.sync(True)
-            replace_file(self._path, frame(self._metas))
+            self._disk.sync_store(self._env)
+            self._disk.replace_file(self._path, frame(self._metas))
         except Exception as error:  # noqa: BLE001 - who commits is told
             self._error = error
         finally:
@@ -159,14 +161,14 @@ class _Fixing:
         self._reader.abort()
 
 
-def go_back(store: Path) -> str:
+def go_back(store: Path, disk: Disk) -> str:
     """Have a store that nobody has open end with its fixed commit, if it has one; what is wrong where that cannot be.
     Ends the same wherever it is broken off. Raises OSError."""
     path = store.with_name(FIXED)
     if not path.exists():
         return ""
     if not store.exists():  # it was taken away, and another one may come
-        forget(store)
+        forget(store, disk)
         return ""
     metas = next(read_frames(BytesIO(path.read_bytes()), _METAS_MAX), None)
     if metas is None:
@@ -176,13 +178,13 @@ def go_back(store: Path) -> str:
     with store.open("r+b") as file:
         file.write(metas)
         file.flush()
-        sync_file(file.fileno())
+        disk.sync_file(file.fileno())
     return ""
 
 
-def forget(store: Path) -> None:
+def forget(store: Path, disk: Disk) -> None:
     """It has no such commit any more, or is gone. Raises OSError."""
     path = store.with_name(FIXED)
     if path.exists():
         path.unlink()
-        sync_directory(path.parent)
+        disk.sync_directory(path.parent)

@@ -20,7 +20,6 @@ import threading
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
 
 import lmdb
@@ -46,9 +45,9 @@ from dfslib.namenode.metadata.listeners import Listeners
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.undo import UndoLog, past_commit
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
-from dfslib.runtime.clocks import Clock
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.ports import Ports
 
 log = logging.getLogger("dfs.metadata")
 T = TypeVar("T")
@@ -104,8 +103,7 @@ class LmdbEngine:
     def __init__(
         self,
         path: Path,
-        clock: Clock = CLOCK,
-        chance: Random = CHANCE,
+        ports: Ports,
         *,
         opened: bool = True,
         on_damage: Callable[[str], bool] = lambda _: True,
@@ -128,8 +126,7 @@ class LmdbEngine:
         last one that it need not keep for this store, and a power cut takes back those behind it.
         `may_read` tells whether what is here is the newest: else nobody is given any of it."""
         self._path = path
-        self._clock = clock
-        self._chance = chance
+        self._ports = ports
         self._on_damage = on_damage
         self._on_failed = on_failed
         self._agree = agree
@@ -167,12 +164,13 @@ class LmdbEngine:
         up."""
         try:
             shared = Syncs.ALL_BUT_LAST if self._on_fixed is None else Syncs.FIXED
-            self._env = open_durably(self._path, Syncs.ALL if self._agree is None else shared)
+            self._env = open_durably(self._path, self._ports.disk, Syncs.ALL if self._agree is None else shared)
             if self._on_fixed is not None:
-                self._fixed = FixedCommit(self._path / DATA, self._env)
+                self._fixed = FixedCommit(self._path / DATA, self._env, self._ports.disk)
                 self._on_fixed(self._fixed.number)
             with self._env.begin() as txn:
-                self._recorder = Recorder.load(LmdbTxn(txn), self._chance.randbytes(RUN_BYTES), self._clock.wall_ns)
+                run = self._ports.chance.randbytes(RUN_BYTES)
+                self._recorder = Recorder.load(LmdbTxn(txn), run, self._ports.clock.wall_ns)
             self._file = os.open(self._path / DATA, os.O_RDONLY | os.O_CLOEXEC)
             self._written_ns = os.fstat(self._file).st_mtime_ns
         except BaseException as error:
@@ -273,7 +271,7 @@ class LmdbEngine:
     def _commit_failure(self, error: Exception, *, may_be_agreed: bool) -> Exception:
         """What those get whose commit has raised this. LMDB tells a write that was cut short as EIO, and a full disk
         cuts writes short. Where others may have the commit, none but that one can ever have its number."""
-        is_full = _is_full(self._path)
+        is_full = _is_full(self._path, self._ports.disk)
         if may_be_agreed or isinstance(error, lmdb.PanicError) or (_is_of_the_disk(error) and not is_full):
             self._fail(error, logging.WARNING if may_be_agreed else logging.CRITICAL)
         if self._failure:
@@ -335,7 +333,7 @@ class LmdbEngine:
             (self._fixed.give_up if self._failure else self._fixed.close)()
             return
         if self._agree is not None and not self._failure:
-            self._env.sync(True)
+            self._ports.disk.sync_store(self._env)
         self._env.close()
 
     def _give_up_folder(self) -> None:
@@ -465,9 +463,9 @@ class LmdbEngine:
     def _require_room(self, keys: int, size: int) -> None:
         """Before others have a commit that could not be written here then: raise NoSpace where the disk may be too
         small for it. LMDB writes anew each page on the way to a key."""
-        disk = os.statvfs(self._file)
+        space = self._ports.disk.space(self._file)
         pages = min(keys * _PAGES_BYTES, os.fstat(self._file).st_size)
-        if disk.f_bavail * disk.f_frsize < _FULL_BYTES + pages + 2 * size:
+        if space.f_bavail * space.f_frsize < _FULL_BYTES + pages + 2 * size:
             raise NoSpace("the namenode's disk is full")
 
     def _deliver(self, group: list[_Request], outcomes: list[_Outcome]) -> None:
@@ -497,12 +495,12 @@ def _is_of_the_disk(error: Exception) -> bool:
     return type(error) in (lmdb.Error, lmdb.ReadonlyError, lmdb.DiskError)
 
 
-def _is_full(folder: Path) -> bool:
+def _is_full(folder: Path, disk: Disk) -> bool:
     try:
-        disk = os.statvfs(folder)
+        space = disk.space(folder)
     except OSError:
         return False
-    return disk.f_bavail * disk.f_frsize < _FULL_BYTES
+    return space.f_bavail * space.f_frsize < _FULL_BYTES
 
 
 def _failure(error: Exception) -> DfsError:

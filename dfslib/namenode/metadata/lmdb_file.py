@@ -19,7 +19,7 @@ import lmdb.verify
 from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn
 from dfslib.namenode.metadata.environment import DATA, MAP_BYTES
 from dfslib.namenode.metadata.undo import past_commit
-from dfslib.runtime.durable_files import sync_file
+from dfslib.runtime.disk import Disk
 
 _META: Final = struct.Struct("=II16xIH42xIH50xQ")
 """Of a meta page, behind its header: magic and version; the page's size and the flags of the tree of free pages; the
@@ -102,7 +102,7 @@ def reading(folder: Path, undo: int | None = None) -> Iterator[ReadTxn]:
         raise DamagedStore(str(error)) from error
 
 
-def copy_pages(folder: Path, path: Path) -> None:
+def copy_pages(folder: Path, path: Path, disk: Disk) -> None:
     """Write a store's last commit to a file, durably, while others go on with it: page by page, since a copy that
     leaves out the free ones counts its commits anew. For the process, see `reading`. Raises OSError."""
     with path.open("xb") as file:
@@ -114,7 +114,7 @@ def copy_pages(folder: Path, path: Path) -> None:
                 env.close()
         except lmdb.Error as error:
             raise OSError(f"{folder} cannot be copied to {path}: {error}") from error
-        sync_file(file.fileno())
+        disk.sync_file(file.fileno())
 
 
 def scan_checked(txn: ReadTxn) -> Iterator[list[tuple[bytes, bytes]]]:

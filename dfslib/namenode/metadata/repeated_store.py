@@ -19,7 +19,7 @@ from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, plac
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
-from dfslib.runtime.durable_files import sync_file
+from dfslib.runtime.disk import Disk
 
 T = TypeVar("T")
 
@@ -27,11 +27,12 @@ _DAMAGE: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError
 
 
 class RepeatedStore:
-    def __init__(self, path: Path, syncs: Syncs = Syncs.ALL_BUT_LAST) -> None:
+    def __init__(self, path: Path, disk: Disk, syncs: Syncs = Syncs.ALL_BUT_LAST) -> None:
         """`path` is a folder as `LmdbEngine` has it, which is this object's until `close`; `open` comes first. Raises
         Unavailable where another process has the folder, OSError."""
         self._syncs = syncs
         self._path = path
+        self._disk = disk
         self._lock = own_folder(path)
         self._turn = threading.Lock()
         """Held while a commit is repeated, while the store is read, and while it is opened or closed."""
@@ -123,7 +124,7 @@ class RepeatedStore:
                     str(self._path),
                 )
             with (folder / DATA).open("rb") as file:
-                sync_file(file.fileno())
+                self._disk.sync_file(file.fileno())
             self._end()
             # Whoever still reads the old store has the old locks open: by those, the new one would be taken for it.
             (self._path / LOCKS).unlink(missing_ok=True)
@@ -149,9 +150,9 @@ class RepeatedStore:
 
     def _open(self) -> None:
         try:
-            self._env = open_durably(self._path, self._syncs)
+            self._env = open_durably(self._path, self._disk, self._syncs)
             if self._syncs is Syncs.FIXED:
-                self._fixed = FixedCommit(self._path / DATA, self._env)
+                self._fixed = FixedCommit(self._path / DATA, self._env, self._disk)
             with self._env.begin() as txn:
                 self._recorder = Recorder.load(LmdbTxn(txn), b"", lambda: 0)
         except (lmdb.Error, DamagedMetadata) as error:

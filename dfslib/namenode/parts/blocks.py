@@ -54,10 +54,11 @@ class Blocks:
     ) -> None:
         """The last two are for `status`."""
         engine, registry, session, trust = store.engine, peers.registry, peers.session, peers.trust
-        keeper, chance, default, monotonic_s = copies.keeper, given.chance, given.replication, given.clock.monotonic_s
+        keeper, chance, default = copies.keeper, given.ports.chance, given.replication
+        wall_ns, monotonic_s = given.ports.clock
         self.orders: Final = Orders()
         self.in_flight: Final = InFlight(monotonic_s)
-        new_id = BlockIds(given.clock.wall_ns, chance)
+        new_id = BlockIds(wall_ns, chance)
         self.repair: Final = Repair(
             engine,
             registry,

@@ -30,12 +30,12 @@ _EVENTS_EVERY_S: Final = 60
 class Copies:
     def __init__(self, given: Given, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
         """`on_open` is called when the metadata is served from then on."""
-        settings, folder, clock, shared = given.settings, given.folder, given.clock, given.shared
+        settings, folder, clock, shared = given.settings, given.folder, given.ports.clock, given.shared
         engine, registry = store.engine, peers.registry
         recent = Recent(folder / RECENT)
         journal = Journal(clock.wall_ns, recent)
         engine.journal(journal.committed)
-        self.feed: Final = Feed(engine, folder / EVENTS, clock.monotonic_s)
+        self.feed: Final = Feed(engine, folder / EVENTS, clock.monotonic_s, given.ports.disk)
         self.feed.resume()
 
         def go_on() -> None:
@@ -54,7 +54,8 @@ class Copies:
             registry,
             folder,
             clock,
-            given.chance,
+            given.ports.chance,
+            given.ports.disk,
             # an empty log is a new cluster's, unless an operator has said that it was lost
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             is_newest=shared is not None,
@@ -78,7 +79,7 @@ class Copies:
             lambda: registry.alive(clock.monotonic_s()),
             lambda: self.keeper.cluster.epoch,
             clock.monotonic_s,
-            given.chance,
+            given.ports.chance,
             copies=settings["DFS_LOG_COPIES"] if shared is None else 0,
         )
         self.chores: Final = (

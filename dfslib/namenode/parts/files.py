@@ -43,8 +43,8 @@ class Files:
     def __init__(
         self, given: Given, store: Store, peers: Peers, copies: Copies, blocks: Blocks, clients: Clients, limits: Limits
     ) -> None:
-        settings, chance, stamp = given.settings, given.chance, given.stamps.now
-        wall_ns, monotonic_s = given.clock
+        settings, chance, stamp = given.settings, given.ports.chance, given.stamps.now
+        wall_ns, monotonic_s = given.ports.clock
         engine, registry, trust, cluster = store.engine, peers.registry, peers.trust, copies.keeper.cluster
         writer, deferral, status = blocks.writer, blocks.deferral, blocks.status
         self.sessions: Final = Sessions(

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from random import Random
 from typing import Any, NamedTuple
 
 from dfslib.namenode.group.port import SharedLog
-from dfslib.runtime.clocks import Clock
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.tasks import Tasks
 
@@ -18,8 +17,7 @@ class Given(NamedTuple):
     one namenode."""
 
     settings: Mapping[str, Any]
-    clock: Clock
-    chance: Random
+    ports: Ports
     stamps: Stamps
     tasks: Tasks
     shared: SharedLog | None

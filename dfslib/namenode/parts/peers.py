@@ -17,16 +17,14 @@ from dfslib.transfer.peer_session import open_peer_session
 class Peers:
     def __init__(self, given: Given, credentials: Credentials) -> None:
         """In the event loop. Raises what `open_root` does."""
-        settings = given.settings
+        settings, clock, chance = given.settings, given.ports.clock, given.ports.chance
         self.has_secret: Final = credentials.secret is not None
-        self.root: Final = open_root(given.folder, credentials.secret, given.chance)
+        self.root: Final = open_root(given.folder, credentials.secret, chance, given.ports.disk)
         self.registry: Final = Registry(settings["DFS_SUSPECT_AFTER"], settings["DFS_DEAD_AFTER"])
         self.exporters: Final = Exporters(settings["DFS_SUSPECT_AFTER"])
-        self.trust: Final = Trust(
-            self.root, given.clock, given.chance, self.registry.standings.accepts, has_secret=self.has_secret
-        )
+        self.trust: Final = Trust(self.root, clock, chance, self.registry.standings.accepts, has_secret=self.has_secret)
         self.tls: Final = credentials.tls
         self.session: Final = open_peer_session(self.trust.headers, self.tls)
         self.lines: Final = Lines(
-            self.trust.headers, given.chance, lambda node: self.exporters.is_there(node, given.clock.monotonic_s())
+            self.trust.headers, chance, lambda node: self.exporters.is_there(node, clock.monotonic_s())
         )

@@ -50,7 +50,7 @@ class Running:
     ) -> None:
         engine, registry, trust, keeper = store.engine, peers.registry, peers.trust, copies.keeper
         settings, status, repair = given.settings, blocks.status, blocks.repair
-        wall_ns, monotonic_s = given.clock
+        wall_ns, monotonic_s = given.ports.clock
 
         def joined(node: NodeId) -> None:
             copies.shipper.joined(node)
@@ -111,7 +111,7 @@ class Running:
             *self.exporters.routes(),
             *backups.routes(),
             *EventRoutes(copies.feed, engine, keeper.cluster, clients).routes(),
-            *TokenRoutes(engine, clients, keeper.cluster.level, wall_ns, given.chance).routes(),
+            *TokenRoutes(engine, clients, keeper.cluster.level, wall_ns, given.ports.chance).routes(),
         ]
         self.chores: Final = (
             Chore(finder.run_once, _FIND_EVERY_S, "finding"),

@@ -24,7 +24,7 @@ class Store:
     ) -> None:
         """`cannot_commit` is told why its disk has failed. `may_read`: of the store of a group. `when_copied`: as the
         engine's. Raises Unavailable where another namenode has the metadata, InputOutput, OSError."""
-        folder, clock, shared = given.folder, given.clock, given.shared
+        folder, ports, shared = given.folder, given.ports, given.shared
         self.crashes: Final = Crashes(folder)
 
         def failed(error: Exception) -> None:
@@ -37,14 +37,12 @@ class Store:
             Checker(folder, lambda: self.engine.forget_dead_readers(), lambda: self.engine.undo.kept()),
             self.crashes.told(),
             lambda: self.engine.open(),
-            clock.wall_ns,
-            clock.monotonic_s,
+            ports,
             has_others=shared is not None,
         )
         self.engine: Final = LmdbEngine(
             folder,
-            clock,
-            given.chance,
+            ports,
             opened=False,
             on_damage=self.guard.met,
             on_failed=failed,

@@ -18,6 +18,8 @@ import msgspec
 
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.verification.store_check import Verdict, check_store, copy_store, look_at_store
+from dfslib.runtime.disk import Disk
+from dfslib.runtime.system import DISK
 
 _NICE: Final = 10
 """Requests come first."""
@@ -65,22 +67,22 @@ def main() -> None:
         with contextlib.suppress(OSError):
             os.nice(_NICE)
     try:
-        verdict = carry_out(order, _tell_keys)
+        verdict = carry_out(order, _tell_keys, DISK)
     except OSError as error:
         _tell(Refused(str(error)))
     else:
         _tell(Done(verdict))
 
 
-def carry_out(order: Order, progress: Callable[[int], None]) -> Verdict:
+def carry_out(order: Order, progress: Callable[[int], None], disk: Disk) -> Verdict:
     """Raises OSError."""
     folder = Path(order.folder)
     if order.copy:
-        return copy_store(folder, Path(order.copy), progress)
+        return copy_store(folder, Path(order.copy), disk, progress)
     if not order.whole:
         return look_at_store(folder)
     checkpoint = (order.header, Path(order.checkpoint)) if order.header is not None else None
-    return check_store(folder, progress, at_rest=order.at_rest, checkpoint=checkpoint, undo=order.undo)
+    return check_store(folder, disk, progress, at_rest=order.at_rest, checkpoint=checkpoint, undo=order.undo)
 
 
 def _read_line() -> bytes:

@@ -30,8 +30,9 @@ from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.marker import Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, set_aside
 from dfslib.namenode.verification.store_check import Verdict, check_store
-from dfslib.runtime.durable_files import NO_ROOM, sync_directory
+from dfslib.runtime.disk import NO_ROOM
 from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
 
 log = logging.getLogger("dfs.store")
 
@@ -72,8 +73,7 @@ class Guard:
         checker: Checker,
         crash: str,
         open_store: Callable[[], None],
-        wall_ns: Callable[[], int],
-        monotonic: Callable[[], float],
+        ports: Ports,
         *,
         has_others: bool = False,
     ) -> None:
@@ -84,8 +84,9 @@ class Guard:
         self._folder = folder
         self._checker = checker
         self._open_store = open_store
-        self._wall_ns = wall_ns
-        self._monotonic = monotonic
+        self._wall_ns = ports.clock.wall_ns
+        self._monotonic = ports.clock.monotonic_s
+        self._disk = ports.disk
         self._crash = crash
         self._marker = Marker()
         self._is_saved = True
@@ -157,7 +158,7 @@ class Guard:
             self._save(absolved="", starts=self._marker.starts + 1)
             return
         if size <= SMALL_BYTES:
-            self._judge(check_store(self._folder, at_rest=True))
+            self._judge(check_store(self._folder, self._disk, at_rest=True))
             return
         verdict = await self._checker.check(whole=False, in_turn=False)
         if self._fault(verdict):
@@ -351,7 +352,7 @@ class Guard:
         """What is here goes; what is left was something."""
         now_ns = self._wall_ns()
         cluster_id = self._marker.cluster_id or self._cluster_of_copies()
-        aside = set_aside(self._folder, reason, now_ns, (COPIES, RECENT))
+        aside = set_aside(self._folder, reason, now_ns, self._disk, (COPIES, RECENT))
         self._save(
             begun=True,
             cluster_id=cluster_id,
@@ -383,7 +384,7 @@ class Guard:
         self._save()
         if size is None:
             return
-        verdict = check_store(self._folder, at_rest=True)
+        verdict = check_store(self._folder, self._disk, at_rest=True)
         if not verdict.damage:
             return
         if size > _BEGUN_BYTES:  # nobody began this here
@@ -395,7 +396,7 @@ class Guard:
     def _remove(self) -> None:
         for name in (LOCKS, DATA):
             (self._folder / name).unlink(missing_ok=True)
-        sync_directory(self._folder)
+        self._disk.sync_directory(self._folder)
 
     def _size(self) -> int | None:
         try:
@@ -419,7 +420,7 @@ class Guard:
         """Under the lock. Of a store that was begun before, a full disk may keep what is older: that says enough for it
         to be opened, and read."""
         try:
-            write_marker(self._folder, marker)
+            write_marker(self._folder, marker, self._disk)
         except OSError as error:
             if error.errno not in NO_ROOM or not self._marker.begun:
                 raise

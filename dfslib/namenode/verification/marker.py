@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from crc32c import crc32c
 
-from dfslib.runtime.durable_files import replace_file
+from dfslib.runtime.disk import Disk
 
 NAME: Final = "store.json"
 
@@ -64,10 +64,10 @@ def read_marker(folder: Path) -> Marker | None:
     return Marker(begun=True, suspect=f"{NAME} is damaged, which says what was known of the store")
 
 
-def write_marker(folder: Path, marker: Marker) -> None:
+def write_marker(folder: Path, marker: Marker, disk: Disk) -> None:
     """Durable when it returns. Raises OSError."""
     store = msgspec.json.encode(marker)
-    replace_file(folder / NAME, msgspec.json.encode(_File(_sum(store), msgspec.Raw(store))) + b"\n")
+    disk.replace_file(folder / NAME, msgspec.json.encode(_File(_sum(store), msgspec.Raw(store))) + b"\n")
 
 
 def _sum(data: bytes | msgspec.Raw) -> str:

@@ -12,25 +12,25 @@ from typing import Final
 
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS, forget
-from dfslib.runtime.durable_files import replace_file, sync_directory
+from dfslib.runtime.disk import Disk
 
 PREFIX: Final = "damaged-"
 REASON: Final = "reason.txt"
 
 
-def set_aside(folder: Path, reason: str, time_ns: int, others: tuple[str, ...] = ()) -> Path:
+def set_aside(folder: Path, reason: str, time_ns: int, disk: Disk, others: tuple[str, ...] = ()) -> Path:
     """Move the store, and the folders named `others`, into a folder of their own; that one. Durable when it returns.
 
     The store is moved last: where this is broken off, it is found to be damaged once more. Raises OSError.
     """
     aside = _make(folder, time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time_ns / 1e9)))
-    replace_file(aside / REASON, f"{reason}\n".encode())
+    disk.replace_file(aside / REASON, f"{reason}\n".encode())
     for name in (*others, LOCKS, DATA):
         if (folder / name).exists():
             (folder / name).rename(aside / name)
-    sync_directory(aside)
-    sync_directory(folder)
-    forget(folder / DATA)
+    disk.sync_directory(aside)
+    disk.sync_directory(folder)
+    forget(folder / DATA, disk)
     return aside
 
 

@@ -36,7 +36,7 @@ from dfslib.namenode.metadata.lmdb_file import (
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.problem import Problem
-from dfslib.runtime.durable_files import sync_directory
+from dfslib.runtime.disk import Disk
 from dfslib.wire.features import NEWEST_LEVEL
 
 PROGRESS_KEYS: Final = 100_000
@@ -99,6 +99,7 @@ class _Summed:
 
 def check_store(
     folder: Path,
+    disk: Disk,
     progress: Progress = lambda _: None,
     *,
     at_rest: bool,
@@ -122,12 +123,12 @@ def check_store(
         if at_rest:
             verify_at_rest(folder)
         with reading(folder, undo) as txn:
-            return _check(txn, progress, checkpoint)
+            return _check(txn, progress, checkpoint, disk)
     except DamagedStore as error:
         return Verdict(str(error))
 
 
-def copy_store(folder: Path, path: Path, progress: Progress = lambda _: None) -> Verdict:
+def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda _: None) -> Verdict:
     """Write a store to a file as it is after its last commit, and check that: with all numbers, so that an engine goes
     on with it as with the store. It is durable when this returns, and there only where the verdict names no damage.
     Raises OSError; for the process, see `reading`."""
@@ -135,11 +136,11 @@ def copy_store(folder: Path, path: Path, progress: Progress = lambda _: None) ->
     shutil.rmtree(aside, ignore_errors=True)
     aside.mkdir()
     try:
-        copy_pages(folder, aside / DATA)
-        verdict = check_store(aside, progress, at_rest=True)
+        copy_pages(folder, aside / DATA, disk)
+        verdict = check_store(aside, disk, progress, at_rest=True)
         if not verdict.damage:
             (aside / DATA).rename(path)
-            sync_directory(path.parent)
+            disk.sync_directory(path.parent)
         return verdict
     finally:
         shutil.rmtree(aside)
@@ -172,7 +173,7 @@ def look_at_store(folder: Path) -> Verdict:
         return Verdict(f"it cannot be opened: {error}")
 
 
-def _check(txn: ReadTxn, progress: Progress, checkpoint: tuple[Header, Path] | None) -> Verdict:
+def _check(txn: ReadTxn, progress: Progress, checkpoint: tuple[Header, Path] | None, disk: Disk) -> Verdict:
     summed = _Summed(txn, progress)
     expected = _expected(txn)
     header = None
@@ -181,7 +182,7 @@ def _check(txn: ReadTxn, progress: Progress, checkpoint: tuple[Header, Path] | N
             pass
     else:
         about, path = checkpoint
-        header = write_snapshot(summed, about, path)
+        header = write_snapshot(summed, about, path, disk)
     try:
         if expected is not None and summed.digest.value != expected:
             raise DamagedStore(

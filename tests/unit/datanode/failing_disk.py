@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from dfslib.runtime import durable_files
+from dfslib.runtime import system
 
 
 class Inode:
@@ -58,7 +58,7 @@ class FailingDisk:
         for name in ("open", "close", "write", "writev", "rename", "unlink"):
             monkeypatch.setattr(os, name, self._followed(getattr(os, name), getattr(self, f"_{name}")))
         monkeypatch.setattr(os, "fsync", self._fsync)
-        monkeypatch.setattr(durable_files, "_libc_syncfs", self._syncfs)
+        monkeypatch.setattr(system, "_libc_syncfs", self._syncfs)
 
     def has(self, path: Path) -> bool:
         """Whether the disk has this name with all of its file: what is there after a power cut."""

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from dfslib.datanode.store.block_check import BlockCheck, new_buffer
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
+from dfslib.runtime.system import DISK
 from dfslib.transfer.block_file import (
     SLICE_BYTES,
     BadBlock,
@@ -38,7 +39,7 @@ OLD_ENDING = bytes.fromhex(
 
 
 def read_whole(path: Path) -> bytes:
-    opened = OpenBlock(BlockId(7), path)
+    opened = OpenBlock(BlockId(7), path, DISK)
     try:
         return opened.read(0, opened.size)
     finally:
@@ -91,7 +92,7 @@ def test_a_footer_longer_than_the_first_read(tmp_path: Path) -> None:
     origins = [Origin(b"p" * 400, InodeId(n), n, 1) for n in range(100)]
     path = tmp_path / "block"
     path.write_bytes(DATA + encode_footer(sums.footer(BlockId(7), origins, 5)))
-    opened = OpenBlock(BlockId(7), path)
+    opened = OpenBlock(BlockId(7), path, DISK)
     assert opened.footer.origins == origins
     assert opened.read(3, 5) == DATA[3:5]
     opened.close()
@@ -141,7 +142,7 @@ def test_any_run_of_slices_is_checked_and_the_bad_one_named(size: int, draw: st.
 def test_a_file_of_the_format_before_is_read(tmp_path: Path) -> None:
     path = tmp_path / "block"
     path.write_bytes(OLD_DATA + OLD_ENDING)
-    opened = OpenBlock(BlockId(7), path)
+    opened = OpenBlock(BlockId(7), path, DISK)
     assert opened.footer.origins == [Origin(b"/a/b", InodeId(3), 0, len(OLD_DATA))]
     for start, end in ((0, len(OLD_DATA)), (65_535, 65_537), (131_072, 131_073), (len(OLD_DATA) - 1, len(OLD_DATA))):
         assert opened.read(start, end) == OLD_DATA[start:end]
@@ -175,7 +176,7 @@ def test_the_footer_of_a_whole_block_is_read_at_once(tmp_path: Path) -> None:
         file.truncate(BLOCK_SIZE)
         file.seek(BLOCK_SIZE)
         file.write(ending)
-    opened = OpenBlock(BlockId(7), path)
+    opened = OpenBlock(BlockId(7), path, DISK)
     opened.check(BLOCK_SIZE - 1, BLOCK_SIZE)
     opened.close()
     buffer = new_buffer()
@@ -189,7 +190,7 @@ def test_a_short_read_brings_no_more_into_memory_than_itself(tmp_path: Path) -> 
     data = random.Random(3).randbytes(1 << 20)
     path = tmp_path / "block"
     path.write_bytes(block_file_bytes(7, data))
-    opened = OpenBlock(BlockId(7), path)
+    opened = OpenBlock(BlockId(7), path, DISK)
     evict(path)
     for start in range(0, 40 * SLICE_BYTES, SLICE_BYTES):
         assert opened.read(start, start + SLICE_BYTES) == data[start : start + SLICE_BYTES]

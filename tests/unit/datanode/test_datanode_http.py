@@ -17,6 +17,7 @@ from crc32c import crc32c
 
 from dfslib.errors import error_classes
 from dfslib.model import BLOCK_SIZE, BlockId, Extent, InodeId, Origin
+from dfslib.runtime.system import DISK
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import messages, routes
 from dfslib.wire.messages import BlockBody
@@ -105,7 +106,7 @@ async def test_origins_are_kept_with_the_block(c: Cluster) -> None:
             c.urls[0] + routes.block(BlockId(1)), data=b"data", headers={routes.HEADER_ORIGIN: header}
         ) as response:
             assert response.status in (200, 201)
-    opened = OpenBlock(BlockId(1), c.path(1))
+    opened = OpenBlock(BlockId(1), c.path(1), DISK)
     assert opened.footer.origins == origins
     opened.close()
 

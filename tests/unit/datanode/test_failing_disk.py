@@ -26,7 +26,7 @@ from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.store.volume_sync import GIVE_UP_S, VolumeSync
 from dfslib.errors import DfsError, Exists, InputOutput
 from dfslib.model import BlockId
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, CLOCK, DISK
 from tests.unit.datanode.failing_disk import FailingDisk
 
 DIRECTORY = 1 << 30
@@ -45,9 +45,9 @@ class Datanode:
 
     def start(self) -> None:
         """A process, after the one before it was killed: what it knew is gone, what the kernel has is not."""
-        Volume.open(self.root, CHANCE).close()
+        Volume.open(self.root, CHANCE, DISK).close()
         self.losses = Losses()
-        self.store = BlockStore(self.root, 0, CLOCK.wall_ns, on_finding=self._found)
+        self.store = BlockStore(self.root, 0, CLOCK.wall_ns, DISK, on_finding=self._found)
         clock = CLOCK._replace(monotonic_s=lambda: self.now_s)
         self.sync = VolumeSync(self.store, self.root, clock, is_told=self.losses.is_told)
 

@@ -9,11 +9,11 @@ import pytest
 
 from dfslib.datanode.store import incarnation
 from dfslib.datanode.store.volume import Volume
-from dfslib.runtime.system import CHANCE
+from dfslib.runtime.system import CHANCE, DISK
 
 
 def start(root: Path) -> incarnation.Incarnation:
-    volume = Volume.open(root, CHANCE)
+    volume = Volume.open(root, CHANCE, DISK)
     begun = volume.incarnation()
     assert volume.incarnation() is begun
     volume.close()
@@ -31,7 +31,7 @@ def test_each_start_has_a_name_and_knows_those_before(tmp_path: Path) -> None:
 def test_a_process_that_never_joined_leaves_nothing(tmp_path: Path) -> None:
     first = start(tmp_path)
     for _ in range(3):
-        Volume.open(tmp_path, CHANCE).close()  # its port was taken, say
+        Volume.open(tmp_path, CHANCE, DISK).close()  # its port was taken, say
     assert start(tmp_path).ancestors == [first.name]
 
 
@@ -47,8 +47,8 @@ def test_copies_go_different_ways(tmp_path: Path) -> None:
 
 
 def test_the_names_are_bounded(tmp_path: Path) -> None:
-    Volume.open(tmp_path, CHANCE).close()
-    begun = [incarnation.begin(tmp_path, CHANCE) for _ in range(150)]
+    Volume.open(tmp_path, CHANCE, DISK).close()
+    begun = [incarnation.begin(tmp_path, CHANCE, DISK) for _ in range(150)]
     assert begun[-1].starts == 150
     assert begun[-1].ancestors == [one.name for one in begun[-100:-1]]
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.datanode.store import position as position_module
 from dfslib.datanode.store.position import KeptPosition
+from dfslib.runtime.system import DISK
 from dfslib.wire.positions import Position
 
 
@@ -27,7 +27,7 @@ def root(tmp_path: Path) -> Path:
 
 
 def opened(root: Path) -> KeptPosition:
-    return KeptPosition(root, root / "metadata")
+    return KeptPosition(root, root / "metadata", DISK)
 
 
 def stored(root: Path, name: str) -> None:
@@ -104,7 +104,7 @@ def test_what_could_not_be_made_durable_is_not_said(root: Path, monkeypatch: pyt
     def full(_: object) -> None:
         raise OSError(28, "no space")
 
-    monkeypatch.setattr(position_module, "sync_directory", full)
+    monkeypatch.setattr(DISK, "sync_directory", full)
     for _ in range(2):
         with pytest.raises(OSError, match="no space"):
             kept.brought(at(6))

@@ -16,6 +16,7 @@ from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
 from dfslib.export.uploads import Wanted, _Upload
 from dfslib.model import FileType, User
+from dfslib.runtime.system import DISK
 from dfslib.wire import exports as wire
 from dfslib.wire.conditions import NO_CONDITIONS
 
@@ -35,8 +36,8 @@ def root(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def changes(root: Path) -> Iterator[Changes]:
-    folder = Folder(os.fsencode(root))
-    yield Changes(folder)
+    folder = Folder(os.fsencode(root), DISK)
+    yield Changes(folder, DISK)
     folder.close()
 
 
@@ -151,7 +152,7 @@ def test_appends_of_all_are_whole(root: Path, changes: Changes) -> None:
 
 
 def upload(changes: Changes, path: bytes, *, append: bool) -> None:
-    with closing(_Upload(changes.folder, changes, path, None, "part")) as made:
+    with closing(_Upload(changes.folder, changes, path, None, "part", DISK)) as made:
         made.write(b"theirs")
         made.end(Wanted(append), NO_CONDITIONS)
 

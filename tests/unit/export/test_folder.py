@@ -24,6 +24,7 @@ from dfslib.errors import (
 )
 from dfslib.export.folder import Folder
 from dfslib.model import FileType, User
+from dfslib.runtime.system import DISK
 from tests.deadline import DEADLINE_S
 
 GIB = 1 << 30
@@ -39,7 +40,7 @@ def root(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def folder(root: Path) -> Iterator[Folder]:
-    folder = Folder(os.fsencode(root))
+    folder = Folder(os.fsencode(root), DISK)
     yield folder
     folder.close()
 

@@ -7,6 +7,7 @@ import os
 import pytest
 
 from dfslib.export.quick_reads import QuickReads
+from dfslib.runtime.system import DISK
 
 
 class Disk:
@@ -28,7 +29,7 @@ class Disk:
 def test_only_a_quick_disk_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = Disk()
     monkeypatch.setattr(os, "preadv", disk.preadv)
-    reads = QuickReads(lambda: disk.now_s)
+    reads = QuickReads(lambda: disk.now_s, DISK)
     disk.takes_s = 0.01
     assert not any(reads.read(0, 200, [(at, at + 1)]) for at in range(100, 200))
     assert disk.now_s < disk.takes_s

@@ -37,7 +37,7 @@ from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import Steps
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, SYSTEM
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.wire import routes
@@ -130,7 +130,7 @@ class InProcess:
             await door.server.start_server()
             self.doors.append(door)
             options = Options(1 << 20, DEADLINE_S, completes=completes)
-            vfs = VFS(str(door.server.make_url("/")), f"m{number}", options, CLOCK, CHANCE)
+            vfs = VFS(str(door.server.make_url("/")), f"m{number}", options, SYSTEM)
             await vfs.start()
             self.mounts.append(vfs)
 

@@ -22,6 +22,7 @@ from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.parts import Parts
 from dfslib.mount.reader import Reader
 from dfslib.mount.session import SessionClient
+from dfslib.runtime.system import DISK
 from tests.unit.mount.block_source import Source
 
 MIB = 1 << 20
@@ -44,7 +45,9 @@ class Reading:
         self.source = Source(BLOCKS)
         no_session = cast(SessionClient, None)  # nothing here may ask the namenode
         cache = BlockCache(16 * MIB, self.source.begin)
-        self.reader = Reader(no_session, Parts(), Invalidations(), cache, LocalBlocks((), time.monotonic), 16 * MIB)
+        self.reader = Reader(
+            no_session, Parts(), Invalidations(), cache, LocalBlocks((), time.monotonic, DISK), 16 * MIB
+        )
         self.handle = OpenFile(File(InodeId(5), Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)))
         self.file.layouts.learn_whole(KnownExtents(EXTENTS, {}, {DEFERRED: b""}))
 

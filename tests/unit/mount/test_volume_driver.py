@@ -11,6 +11,7 @@ from dfslib.errors import Unavailable
 from dfslib.mount.volumes import driver as driver_module
 from dfslib.mount.volumes.driver import Driver, PluginFolders
 from dfslib.mount.volumes.state import State
+from dfslib.runtime.system import DISK
 
 
 def test_a_mount_that_fails_takes_nothing_from_who_was_given_it_before(
@@ -23,7 +24,7 @@ def test_a_mount_that_fails_takes_nothing_from_who_was_given_it_before(
             raise Unavailable("the cluster is away")
 
     monkeypatch.setattr(driver_module, "bind", lambda tree, subdir, place: None)
-    state = State(tmp_path / "volumes.json")
+    state = State(tmp_path / "volumes.json", DISK)
     driver = Driver(state, PluginFolders(tmp_path / "mnt", tmp_path / "volumes", attach))
 
     async def run() -> None:
@@ -37,4 +38,4 @@ def test_a_mount_that_fails_takes_nothing_from_who_was_given_it_before(
 
     asyncio.run(run())
     assert driver.get("v").users == ["one"]
-    assert State(tmp_path / "volumes.json").volumes["v"].users == ["one"]
+    assert State(tmp_path / "volumes.json", DISK).volumes["v"].users == ["one"]

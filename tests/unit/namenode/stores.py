@@ -20,7 +20,7 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 
 CLUSTER = "c" * 32
 PAGE = 4096
@@ -61,7 +61,7 @@ def remove_file(txn: Txn, number: int) -> None:
 
 def make_store(folder: Path, files: int, cluster_id: str = CLUSTER) -> None:
     """A store of some commits, closed: some of its files are gone again, so that it has free pages."""
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     asyncio.run(engine.transact(partial(begin, cluster_id=cluster_id)))
     change_store(engine, files)
     engine.close()

@@ -28,7 +28,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.positions import Position
@@ -44,7 +44,7 @@ class Store:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.engine = LmdbEngine(folder, CLOCK, CHANCE)
+        self.engine = LmdbEngine(folder, SYSTEM)
 
     def write(self, name: str) -> Store:
         asyncio.run(self.engine.transact(lambda txn: create(txn, ROOT, name.encode(), FILE, 1)))
@@ -57,7 +57,7 @@ class Store:
 
     def reopened(self) -> Store:
         self.engine.close()
-        self.engine = LmdbEngine(self.folder, CLOCK, CHANCE)
+        self.engine = LmdbEngine(self.folder, SYSTEM)
         return self
 
     @property
@@ -69,7 +69,7 @@ class Store:
         """As datanodes have it."""
         path = self.folder / "file"
         about = Header("checkpoint", CLUSTER, EPOCH, 0, 0, 1)
-        header = self.engine.read(lambda txn: write_snapshot(txn, about, path))
+        header = self.engine.read(lambda txn: write_snapshot(txn, about, path, DISK))
         return {str(name_of(header)): path.read_bytes()}
 
 
@@ -98,7 +98,7 @@ class Namenode:
         self.registry = Registry(5, 60)
         clock = CLOCK._replace(monotonic_s=lambda: self.now_s)
         self.keeper = Keeper(
-            session, store.engine, OpenGate(), self.registry, store.folder, clock, CHANCE, new_cluster=False,
+            session, store.engine, OpenGate(), self.registry, store.folder, clock, CHANCE, DISK, new_cluster=False,
             on_open=lambda: self.on_open(),
         )  # fmt: skip
         self.on_open: Callable[[], None] = lambda: None

@@ -25,7 +25,7 @@ from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.records import AdmittedRecord
 from dfslib.namenode.verification.checking import CheckFailed
 from dfslib.namenode.verification.guard import Written
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CLOCK, DISK, SYSTEM
 from dfslib.wire.positions import Position
 from tests.unit.namenode.test_checkpoint_restoring import (
     ABOUT,
@@ -46,12 +46,12 @@ NODE = NodeId("n")
 @pytest.fixture
 def backup(tmp_path: Path) -> Backup:
     """Of a store that knows a datanode's process."""
-    engine = LmdbEngine(tmp_path / "source", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "source", SYSTEM)
     asyncio.run(engine.transact(begin))
     asyncio.run(fill(engine, range(FILES)))
     asyncio.run(engine.transact(lambda txn: records.put_admitted(txn, AdmittedRecord(NODE, "first", 1))))
     a_day_ago = CLOCK.wall_ns() - 86400 * 10**9
-    engine.read(lambda txn: write_snapshot(txn, replace(ABOUT, time_ns=a_day_ago), tmp_path / "backup"))
+    engine.read(lambda txn: write_snapshot(txn, replace(ABOUT, time_ns=a_day_ago), tmp_path / "backup", DISK))
     engine.close()
     return examine(tmp_path / "backup")
 
@@ -62,7 +62,7 @@ def test_ended_after_each_transaction_it_becomes_no_other_cluster(
     monkeypatch.setattr(restoring, "_BATCH", 20)
     folder = tmp_path / "store"
     for transactions in range(1000):
-        engine = LmdbEngine(folder, CLOCK, CHANCE)
+        engine = LmdbEngine(folder, SYSTEM)
         mortal = Mortal(engine, transactions + 1)
         keeper = keeper_of(mortal, folder)
         try:
@@ -78,11 +78,11 @@ def test_ended_after_each_transaction_it_becomes_no_other_cluster(
         finally:
             engine.close()
     assert transactions >= 5
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     found, admitted = engine.read(everything), engine.read(lambda txn: list(records.scan_admitted(txn)))
     last = engine.read(records.last_inode)
     engine.close()
-    source = LmdbEngine(tmp_path / "source", CLOCK, CHANCE)
+    source = LmdbEngine(tmp_path / "source", SYSTEM)
     wanted = without_what_a_restore_changes(source.read(everything))
     source.close()
     assert {key for key in wanted if key not in found} == {b"a" + NODE.encode()}
@@ -99,7 +99,7 @@ def test_the_epoch_is_later_than_all_that_datanodes_have_met(
         return []
 
     monkeypatch.setattr("dfslib.namenode.checkpoint.keeper.survey", no_copies)
-    engine = LmdbEngine(tmp_path / "store", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "store", SYSTEM)
     keeper = keeper_of(engine, tmp_path / "store")
     position = str(Position(met, 9, bytes(8), bytes(16)))
     for node in (Joiner(NODE, "http://n", CLUSTER, met), Joiner(NodeId("m"), "http://m", CLUSTER, 0, 1, position)):
@@ -113,7 +113,7 @@ def test_the_epoch_is_later_than_all_that_datanodes_have_met(
 
 def test_its_folder_may_be_relative(tmp_path: Path, backup: Backup, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    engine = LmdbEngine(Path("store"), CLOCK, CHANCE)
+    engine = LmdbEngine(Path("store"), SYSTEM)
     keeper = keeper_of(engine, Path("store"))
     asyncio.run(keeper.restore_from(backup._replace(path=backup.path.relative_to(tmp_path))))
     engine.close()

@@ -22,7 +22,7 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.records import ClusterRecord
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
 from dfslib.wire.positions import Position
@@ -38,9 +38,9 @@ class Namenode:
     """A store and its keeper."""
 
     def __init__(self, folder: Path, session: PeerSession = NOBODY) -> None:
-        self.engine = LmdbEngine(folder, CLOCK, CHANCE)
+        self.engine = LmdbEngine(folder, SYSTEM)
         self.keeper = Keeper(
-            session, self.engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, new_cluster=False
+            session, self.engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, DISK, new_cluster=False
         )
 
     async def begin(self, level: int, epoch: int = 3) -> None:
@@ -56,7 +56,7 @@ class Namenode:
 
     def snapshot(self, path: Path) -> Header:
         about = Header("checkpoint", CLUSTER, 3, 0, 0, 1)
-        return self.engine.read(lambda txn: write_snapshot(txn, about, path))
+        return self.engine.read(lambda txn: write_snapshot(txn, about, path, DISK))
 
 
 def joiner(level: int, epoch: int = 3, url: str = "http://a") -> Joiner:

@@ -41,7 +41,7 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import ClusterRecord
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.nobody import NOBODY
 from tests.unit.namenode.open_gate import OpenGate
@@ -119,12 +119,12 @@ async def fill(engine: LmdbEngine, numbers: range) -> None:
 def make_copy(folder: Path) -> tuple[Fetched, dict[bytes, bytes]]:
     """A checkpoint and a journal that overlaps it, and what they lead to."""
     folder.mkdir()
-    engine = LmdbEngine(folder / "store", CLOCK, CHANCE)
+    engine = LmdbEngine(folder / "store", SYSTEM)
     commits: list[Commit] = []
     engine.journal(lambda number, writes: commits.append(commit_of(number, writes)))
     asyncio.run(engine.transact(begin))
     asyncio.run(fill(engine, range(FILES // 2)))
-    checkpoint = engine.read(lambda txn: write_snapshot(txn, ABOUT, folder / "new"))
+    checkpoint = engine.read(lambda txn: write_snapshot(txn, ABOUT, folder / "new", DISK))
     asyncio.run(fill(engine, range(FILES // 2, FILES)))
     asyncio.run(engine.transact(lambda txn: txn.delete(keys.node(NodeId("none")))))
     found = engine.read(everything)
@@ -147,7 +147,7 @@ def make_copy(folder: Path) -> tuple[Fetched, dict[bytes, bytes]]:
 
 
 def keeper_of(engine: MetadataEngine, folder: Path, *, new_cluster: bool = False) -> Keeper:
-    return Keeper(NOBODY, engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, new_cluster=new_cluster)
+    return Keeper(NOBODY, engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, DISK, new_cluster=new_cluster)
 
 
 async def restore(engine: MetadataEngine, fetched: Fetched) -> None:
@@ -178,7 +178,7 @@ def test_ended_after_each_transaction_it_begins_anew_and_never_opens_half(
     fetched, wanted = make_copy(tmp_path / "copy")
     folder = tmp_path / "store"
     for transactions in range(1000):
-        engine = LmdbEngine(folder, CLOCK, CHANCE)
+        engine = LmdbEngine(folder, SYSTEM)
         keeper = keeper_of(engine, folder, new_cluster=transactions > 0)
         if transactions:
             asyncio.run(keeper.load())
@@ -192,7 +192,7 @@ def test_ended_after_each_transaction_it_begins_anew_and_never_opens_half(
         finally:
             engine.close()
     assert transactions >= 5
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     require_restored(engine, wanted)
     keeper = keeper_of(engine, folder)
     asyncio.run(keeper.load())
@@ -205,14 +205,14 @@ def test_what_is_out_of_date_is_set_aside_whatever_ends_the_process(
 ) -> None:
     monkeypatch.setattr(restoring, "_BATCH", 20)
     folder = tmp_path / "store"
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     asyncio.run(engine.transact(begin))
     asyncio.run(mark(engine, CLUSTER, set_aside=True))
     asyncio.run(fill(engine, range(FILES)))  # what was under way when the namenode knew that it is out of date
     wanted = engine.read(everything)
     engine.close()
     for transactions in range(1000):
-        engine = LmdbEngine(folder, CLOCK, CHANCE)
+        engine = LmdbEngine(folder, SYSTEM)
         keeper = keeper_of(Mortal(engine, transactions), folder)
         try:
             asyncio.run(keeper.load())
@@ -229,7 +229,7 @@ def test_what_is_out_of_date_is_set_aside_whatever_ends_the_process(
             assert {key: value for key, value in found.items() if key not in OWN_KEYS} == wanted
     assert transactions > 3
     assert keeper.cluster.state is State.WAITING
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     assert set(engine.read(everything)) == {keys.RESTORING}
     mark_now = engine.read(unfinished)
     assert mark_now is not None
@@ -238,7 +238,7 @@ def test_what_is_out_of_date_is_set_aside_whatever_ends_the_process(
 
 
 def test_a_snapshot_that_cannot_be_ended_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    engine = LmdbEngine(tmp_path / "store", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "store", SYSTEM)
     asyncio.run(engine.transact(begin))
 
     def stop(_: Encoder) -> bytes:
@@ -246,7 +246,7 @@ def test_a_snapshot_that_cannot_be_ended_leaves_nothing(tmp_path: Path, monkeypa
 
     monkeypatch.setattr(Encoder, "end", stop)
     with pytest.raises(Ended):
-        engine.read(lambda txn: write_snapshot(txn, ABOUT, tmp_path / "file"))
+        engine.read(lambda txn: write_snapshot(txn, ABOUT, tmp_path / "file", DISK))
     assert not (tmp_path / "file").exists()
     engine.close()
 
@@ -256,7 +256,7 @@ def test_what_an_operator_has_restored_is_not_restored_once_more(
 ) -> None:
     """The namenode's own attempt waited meanwhile; what was written since would be lost with it."""
     fetched, _ = make_copy(tmp_path / "copy")
-    engine = LmdbEngine(tmp_path / "store", CLOCK, CHANCE)
+    engine = LmdbEngine(tmp_path / "store", SYSTEM)
     keeper = keeper_of(engine, tmp_path / "store")
     attempts: list[int] = []
 

@@ -32,7 +32,7 @@ from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.messages import JoinRequest
@@ -52,7 +52,7 @@ class Shipped:
 
     def __init__(self, folder: Path, nodes: list[FakeDatanode], session: PeerSession) -> None:
         self.nodes = nodes
-        self.engine = LmdbEngine(folder / "store", CLOCK, CHANCE)
+        self.engine = LmdbEngine(folder / "store", SYSTEM)
         self.cluster = Cluster()
         self.cluster.opened("c1", 2, 1, None)
         self.registry = Registry(1e9, 1e9)
@@ -89,7 +89,7 @@ class Shipped:
     async def write_checkpoint(self, about: Header, path: Path) -> Header:
         """As a process that checks the store, whose check it is not."""
         await self.may_write.wait()
-        return await asyncio.to_thread(self.engine.read, lambda txn: write_snapshot(txn, about, path))
+        return await asyncio.to_thread(self.engine.read, lambda txn: write_snapshot(txn, about, path, DISK))
 
     def join(self, node: FakeDatanode) -> None:
         message = JoinRequest(node.name, "c1", 1, 1, node.url, "", 100, 0, 100, 0)

@@ -22,7 +22,7 @@ from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import Upcoming
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CLOCK, DISK, SYSTEM
 from tests.deadline import DEADLINE_S
 
 DIRECTORY = NewInode(type=FileType.DIRECTORY, mode=0o755)
@@ -34,8 +34,8 @@ class Process:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.now_s = 0.0
-        self.engine = LmdbEngine(folder / "db", CLOCK, CHANCE, opened=False)
-        self.feed = Feed(self.engine, folder / "events", lambda: self.now_s)
+        self.engine = LmdbEngine(folder / "db", SYSTEM, opened=False)
+        self.feed = Feed(self.engine, folder / "events", lambda: self.now_s, DISK)
         self.feed.resume()
         self.engine.open()
 
@@ -184,7 +184,7 @@ def test_what_is_not_all_there_is_not_gone_on_from(tmp_path: Path, harm: str, mo
         shutil.rmtree(left / "db")
         (tmp_path / "older").rename(left / "db")
     else:
-        engine = LmdbEngine(left / "db", CLOCK, CHANCE)
+        engine = LmdbEngine(left / "db", SYSTEM)
 
         async def change() -> None:
             if harm == "restored":

@@ -23,7 +23,8 @@ from dfslib.namenode.verification.marker import NAME as MARKER
 from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, REASON
 from dfslib.namenode.verification.store_check import Verdict
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.clocks import Clock
+from dfslib.runtime.system import DISK, SYSTEM
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store
 
@@ -46,7 +47,8 @@ class Store:
 
         told = Crashes(self.folder).told()
         checker = Checker(self.folder)
-        return Guard(self.folder, checker, told, count, lambda: TIME_NS, lambda: 0.0, has_others=has_others)
+        ports = SYSTEM._replace(clock=Clock(lambda: TIME_NS, lambda: 0.0))
+        return Guard(self.folder, checker, told, count, ports, has_others=has_others)
 
     def admit(self) -> Guard:
         """As a start does it."""
@@ -65,7 +67,7 @@ def store(tmp_path: Path) -> Store:
     """One that was opened before, and closed."""
     folder = tmp_path / "namenode"
     make_store(folder, 8)
-    write_marker(folder, Marker(CLUSTER, begun=True))
+    write_marker(folder, Marker(CLUSTER, begun=True), DISK)
     return Store(folder)
 
 
@@ -137,13 +139,13 @@ def test_the_store_of_another_cluster(store: Store, tmp_path: Path) -> None:
 
 def test_a_store_without_a_cluster(store: Store) -> None:
     (store.folder / DATA).unlink()
-    LmdbEngine(store.folder, CLOCK, CHANCE).close()
+    LmdbEngine(store.folder, SYSTEM).close()
     require_set_aside(store, store.admit(), "holds no cluster")
 
 
 @pytest.mark.parametrize("size", [0, 4096, 8192])
 def test_a_first_start_that_was_interrupted_begins_anew(tmp_path: Path, size: int) -> None:
-    write_marker(tmp_path, Marker())
+    write_marker(tmp_path, Marker(), DISK)
     (tmp_path / DATA).write_bytes(bytes(size))
     store = Store(tmp_path)
     assert (store.admit().remnant, store.opened, store.aside) == (None, 1, [])
@@ -151,7 +153,7 @@ def test_a_first_start_that_was_interrupted_begins_anew(tmp_path: Path, size: in
 
 
 def test_a_first_start_that_was_interrupted_after_its_commit_goes_on(store: Store) -> None:
-    write_marker(store.folder, Marker())
+    write_marker(store.folder, Marker(), DISK)
     before = (store.folder / DATA).read_bytes()
     assert (store.admit().remnant, store.opened) == (None, 1)
     assert (store.folder / DATA).read_bytes() == before
@@ -159,9 +161,9 @@ def test_a_first_start_that_was_interrupted_after_its_commit_goes_on(store: Stor
 
 def test_what_nobody_began_here_is_kept(store: Store) -> None:
     """An empty namenode waited here; then somebody put a store into its folder."""
-    change_store(engine := LmdbEngine(store.folder, CLOCK, CHANCE), 100, 100)
+    change_store(engine := LmdbEngine(store.folder, SYSTEM), 100, 100)
     engine.close()
-    write_marker(store.folder, Marker())
+    write_marker(store.folder, Marker(), DISK)
     harm_store(store.folder, HARMS["zero_the_metas"], 1)
     guard = store.admit()
     assert len(store.aside) == 1
@@ -213,7 +215,7 @@ def test_the_marker_is_damaged(store: Store) -> None:
 
 
 def _suspect(folder: Path) -> None:
-    write_marker(folder, Marker(CLUSTER, begun=True, suspect="a page"))
+    write_marker(folder, Marker(CLUSTER, begun=True, suspect="a page"), DISK)
 
 
 def _crashed(folder: Path) -> None:
@@ -221,7 +223,7 @@ def _crashed(folder: Path) -> None:
 
 
 def _never_checked(folder: Path) -> None:
-    write_marker(folder, Marker(CLUSTER, begun=True, starts=3))
+    write_marker(folder, Marker(CLUSTER, begun=True, starts=3), DISK)
 
 
 SUSPICIONS: list[tuple[Callable[[Path], None], str]] = [

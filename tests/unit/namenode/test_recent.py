@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint.recent import Recent, as_journals, last_kept
 from dfslib.namenode.checkpoint.restoring import mark
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import SYSTEM
 from tests.unit.namenode.stores import CLUSTER, go_on
 
 EPOCH = 3
@@ -42,7 +42,7 @@ class Store:
         self.start()
 
     def start(self) -> None:
-        self.engine = LmdbEngine(self.folder / "store", CLOCK, CHANCE)
+        self.engine = LmdbEngine(self.folder / "store", SYSTEM)
         self.journal = Journal(time.time_ns, Recent(self.recent))
         self.engine.journal(self.journal.committed)
 

@@ -41,7 +41,7 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import ClusterRecord
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.positions import Position
 from tests.unit.namenode.fake_datanode import FakeDatanode
@@ -67,7 +67,7 @@ class Source:
         self._open()
 
     def _open(self) -> None:
-        self.engine = LmdbEngine(self.folder / "store", CLOCK, CHANCE)
+        self.engine = LmdbEngine(self.folder / "store", SYSTEM)
         self.engine.journal(lambda number, writes: self._commits.append(commit_of(number, writes)))
 
     def begin(self) -> Source:
@@ -99,7 +99,7 @@ class Source:
 
     def checkpoint(self) -> str:
         path = self.folder / "file"
-        header = self.engine.read(lambda txn: write_snapshot(txn, self._about("checkpoint"), path))
+        header = self.engine.read(lambda txn: write_snapshot(txn, self._about("checkpoint"), path, DISK))
         self.files[str(name_of(header))] = path.read_bytes()
         return str(name_of(header))
 
@@ -135,7 +135,7 @@ class Restored:
     def __init__(self, session: PeerSession, nodes: list[FakeDatanode], folder: Path) -> None:
         self.session = session
         self.nodes = nodes
-        self.engine = LmdbEngine(folder / "restored", CLOCK, CHANCE)
+        self.engine = LmdbEngine(folder / "restored", SYSTEM)
         self.folder = folder
         self.here: dict[str, bytes] = {}
         """Files that lie here, of a store that was set aside."""
@@ -399,7 +399,7 @@ def test_a_checkpoint_whose_keys_do_not_add_up_is_damaged(tmp_path: Path, source
     name = source.checkpoint()
     state = source.state
     path = source.folder / "bad"
-    source.engine.read(lambda txn: write_snapshot(Lying(txn), Header("checkpoint", "c1", 0, 0, 0, 1), path))
+    source.engine.read(lambda txn: write_snapshot(Lying(txn), Header("checkpoint", "c1", 0, 0, 0, 1), path, DISK))
     bad = path.read_bytes()
     source.close()
 

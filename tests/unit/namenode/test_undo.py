@@ -21,6 +21,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.records import RestoringRecord, put_restoring
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.store_check import PROGRESS_KEYS, Verdict
+from dfslib.runtime.system import SYSTEM
 from tests.unit.namenode.stores import CLUSTER, everything
 
 END = b"\xff" * KEY_MAX
@@ -46,7 +47,7 @@ def numbered(count: int, value: bytes = b"old") -> Writes:
 
 @pytest.fixture
 def engine(tmp_path: Path) -> Iterator[LmdbEngine]:
-    with closing(LmdbEngine(tmp_path / "db")) as opened:
+    with closing(LmdbEngine(tmp_path / "db", SYSTEM)) as opened:
         yield opened
 
 
@@ -73,7 +74,7 @@ def test_a_long_read_sees_one_commit(first: dict[bytes, bytes], later: list[Writ
 
     with (
         tempfile.TemporaryDirectory() as folder,
-        closing(LmdbEngine(Path(folder))) as engine,
+        closing(LmdbEngine(Path(folder), SYSTEM)) as engine,
         pytest.MonkeyPatch.context() as patch,
     ):
         patch.setattr(undo, "SNAPSHOT_KEYS", 1)

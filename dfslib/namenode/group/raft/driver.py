@@ -14,7 +14,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
-from random import Random
 from typing import Any, Final
 
 import aiohttp
@@ -35,6 +34,7 @@ from dfslib.namenode.group.raft.sockets import Identity
 from dfslib.namenode.group.raft.store import Store
 from dfslib.namenode.group.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
 from dfslib.runtime.logs import event
+from dfslib.runtime.ports import Ports
 from dfslib.runtime.tasks import Tasks, staying_cancelled
 
 log = logging.getLogger("dfs.group")
@@ -54,29 +54,29 @@ class RaftLog:
         own: Peer,
         replica: Replica,
         keys: Callable[[], Sequence[bytes]],
-        clock: Callable[[], float],
-        chance: Random,
+        ports: Ports,
         tls: ssl.SSLContext | bool = True,
     ) -> None:
         """`folder`: where `begin` has been (log.py), for nothing else. `keys`: of all members, and nobody else; the
-        first is shown, each is accepted. `clock`: monotonic seconds. `tls`: as ClientTls.for_aiohttp. Raises OSError,
-        InputOutput where the log is not this member's."""
+        first is shown, each is accepted. `tls`: as ClientTls.for_aiohttp. Raises OSError, InputOutput where the log
+        is not this member's."""
+        chance = ports.chance
         self._own = own
-        self._clock = clock
+        self._clock = ports.lease_clock.monotonic_s
         self._tls = tls
-        self._files = LogFiles(folder, own.folder)
+        self._files = LogFiles(folder, own.folder, ports.disk)
         self._core = Core(
             own.folder,
             self._files.state,
             self._files.entries,
             lambda: chance.uniform(SILENCE_S, SILENCE_MAX_S),
             chance.getrandbits(62),
-            clock(),
+            self._clock(),
         )
         identity = Identity(own, keys, chance)
         self._connections = Connections(identity, self._receive)
         self._store = Store(self._core, replica)
-        self._snapshots = Snapshots(folder / "snapshots", identity, self._store.write_snapshot)
+        self._snapshots = Snapshots(folder / "snapshots", identity, self._store.write_snapshot, ports.disk)
         self._disk = DiskThread()
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
         """Appends, by their entries."""

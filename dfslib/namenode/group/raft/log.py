@@ -26,7 +26,7 @@ from dfslib.errors import InputOutput
 from dfslib.namenode.group.raft.core import HardState, Write
 from dfslib.namenode.group.raft.entries import Base, Entries, Entry
 from dfslib.namenode.group.raft.members import Member, Peer
-from dfslib.runtime.durable_files import sync_data, sync_directory, sync_file
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
 
@@ -67,7 +67,7 @@ def is_begun(folder: Path) -> bool:
     return any(folder.glob("*.log"))
 
 
-def begin(folder: Path, own: str, peers: Sequence[Peer]) -> None:
+def begin(folder: Path, own: str, peers: Sequence[Peer], disk: Disk) -> None:
     """Make the log of a new group, durably; all of it or none. `own`: this member's name (Peer.folder). `peers`: all
     members, with empty stores, or this one alone with any store; and who is expected. Without any: of a member that
     waits until a group adds it. Raises OSError, ValueError where there is a log."""
@@ -81,18 +81,19 @@ def begin(folder: Path, own: str, peers: Sequence[Peer]) -> None:
     with path.open("wb") as file:
         file.write(_framed(_mark(own), _Record(1, HardState(base.term), base, True, ())))
         file.flush()
-        sync_file(file.fileno())
+        disk.sync_file(file.fileno())
     path.rename(folder / _name(1))
-    sync_directory(folder)
-    sync_directory(folder.parent)
+    disk.sync_directory(folder)
+    disk.sync_directory(folder.parent)
 
 
 class LogFiles:
     """For one thread at a time."""
 
-    def __init__(self, folder: Path, own: str) -> None:
+    def __init__(self, folder: Path, own: str, disk: Disk) -> None:
         """Raises OSError, InputOutput where there is nothing to begin with."""
         self._folder = folder
+        self._disk = disk
         self._mark = _mark(own)
         self._files: list[_File] = []
         self._fd = -1
@@ -147,7 +148,7 @@ class LogFiles:
         self._append(_Record(self._number + 1, state, entries.base, True, entries.after(entries.base.index, 1 << 62)))
         for file in damaged:
             file.path.rename(file.path.with_suffix(".damaged"))
-        sync_directory(self._folder)
+        self._disk.sync_directory(self._folder)
 
     def _go_on(self) -> None:
         """In the last file. What was broken off behind its end goes."""
@@ -179,9 +180,9 @@ class LogFiles:
         while data:
             written = os.pwrite(self._fd, data, at)
             data, at = data[written:], at + written
-        sync_data(self._fd)
+        self._disk.sync_data(self._fd)
         if record.base is not None:
-            sync_directory(self._folder)
+            self._disk.sync_directory(self._folder)
         self._end, self._number = end, record.number
         # Not synced: it is on disk some time later, and never before the record is.
         os.pwrite(self._synced_fd, frame(record.number.to_bytes(8, "little")), 0)

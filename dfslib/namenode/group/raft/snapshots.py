@@ -18,7 +18,7 @@ from dfslib.errors import DfsError, InputOutput, Unavailable
 from dfslib.namenode.group.raft.entries import Base
 from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.group.raft.sockets import PIECE_BYTES, Identity, Sealed, accept, connect
-from dfslib.runtime.durable_files import sync_file
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire import routes
@@ -40,12 +40,13 @@ _decode = msgspec.msgpack.Decoder(_Head).decode
 
 
 class Snapshots:
-    def __init__(self, folder: Path, identity: Identity, make: Callable[[Path], Awaitable[Base]]) -> None:
+    def __init__(self, folder: Path, identity: Identity, make: Callable[[Path], Awaitable[Base]], disk: Disk) -> None:
         """`folder`: for what is under way, nothing else is in it. `make` writes a snapshot, and tells how far it goes;
         it raises DfsError, OSError."""
         self._folder = folder
         self._identity = identity
         self._make = make
+        self._disk = disk
         self._turn = asyncio.Lock()
         self._names = itertools.count()
         self.under_way = 0
@@ -111,7 +112,7 @@ class Snapshots:
         address = peer.url.rstrip("/") + routes.GROUP_SNAPSHOT
         try:
             async with connect(session, address, self._identity, peer, "snapshot") as sealed:
-                base = await _receive(sealed, path)
+                base = await _receive(sealed, path, self._disk)
                 await install(path, base)
         except TimeoutError:
             raise Unavailable(f"{peer.url} goes on with no snapshot") from None
@@ -119,7 +120,7 @@ class Snapshots:
             path.unlink(missing_ok=True)
 
 
-async def _receive(sealed: Sealed, path: Path) -> Base:
+async def _receive(sealed: Sealed, path: Path, disk: Disk) -> Base:
     """Raises DfsError, OSError, TimeoutError."""
     async with asyncio.timeout(_MADE_S):
         data = await sealed.receive()
@@ -141,5 +142,5 @@ async def _receive(sealed: Sealed, path: Path) -> Base:
         if left < 0:
             raise InputOutput("a snapshot is longer than it was said to be", str(path))
         await asyncio.to_thread(file.flush)
-        await asyncio.to_thread(sync_file, file.fileno())
+        await asyncio.to_thread(disk.sync_file, file.fileno())
     return head.base

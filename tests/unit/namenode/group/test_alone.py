@@ -21,7 +21,7 @@ from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.metadata.engine import Txn, Writes
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CHANCE, DISK, SYSTEM
 from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.namenodes import PeerBody
 
@@ -30,14 +30,14 @@ KEY = b"zz only in the log"
 
 
 def commit(folder: Path, change: Callable[[Txn], None], agree: Callable[[int, Writes], None] | None = None) -> None:
-    engine = LmdbEngine(folder, agree=agree)
+    engine = LmdbEngine(folder, SYSTEM, agree=agree)
     asyncio.run(engine.transact(change))
     engine.close()
 
 
 def a_member(folder: Path) -> Directory:
     """Whose store lacks the last commit of its log."""
-    directory = Directory.open(folder, CHANCE)
+    directory = Directory.open(folder, CHANCE, DISK)
     commit(folder, lambda txn: records.put_cluster(txn, records.ClusterRecord("c" * 32, 1, NEWEST_LEVEL)))
     entries: list[Entry] = []
     shutil.copytree(folder, folder.with_name("leader"))
@@ -47,8 +47,8 @@ def a_member(folder: Path) -> Directory:
         lambda number, writes: entries.append(Entry(2, 1, number, encode_writes(writes))),
     )
     own = Peer(OWN.id, OWN.url, directory.id)
-    begin(directory.log, directory.id, [own, *(Peer(one.id, one.url, one.folder) for one in OTHERS)])
-    files = LogFiles(directory.log, directory.id)
+    begin(directory.log, directory.id, [own, *(Peer(one.id, one.url, one.folder) for one in OTHERS)], DISK)
+    files = LogFiles(directory.log, directory.id, DISK)
     files.take(Write(HardState(1), files.entries.base, False, entries, ()))
     files.close()
     directory.lose(OTHERS)
@@ -74,16 +74,16 @@ def test_it_has_all_wherever_it_was_broken_off(
     with monkeypatch.context() as patched:
         patched.setattr(where, step, breaks_off)
         with pytest.raises(KeyboardInterrupt):
-            asyncio.run(go_on_alone(member, OWN, CLOCK, CHANCE))
-    again = Directory.open(member.path, CHANCE)
-    found = asyncio.run(go_on_alone(again, OWN, CLOCK, CHANCE))
+            asyncio.run(go_on_alone(member, OWN, SYSTEM))
+    again = Directory.open(member.path, CHANCE, DISK)
+    found = asyncio.run(go_on_alone(again, OWN, SYSTEM))
 
     assert found.id != member.id
     assert (found.lost, found.given_up) == ([], OTHERS)
-    files = LogFiles(found.log, found.id)
+    files = LogFiles(found.log, found.id, DISK)
     files.close()
     assert [one.name for one in files.entries.members] == [found.id]
-    engine = LmdbEngine(found.path)
+    engine = LmdbEngine(found.path, SYSTEM)
     cluster = engine.read(records.get_cluster)
     assert cluster is not None and cluster.epoch > 0
     assert engine.read(lambda txn: txn.get(KEY)) == b""

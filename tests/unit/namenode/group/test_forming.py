@@ -12,6 +12,7 @@ from aiohttp import web
 from dfslib.errors import AccessDenied
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
+from dfslib.runtime.system import DISK
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire import routes
 from dfslib.wire.namenodes import PeerBody
@@ -24,7 +25,7 @@ def test_an_answer_that_is_told_again_is_not_believed(tmp_path: Path) -> None:
     peers = [PeerBody(1, "http://127.0.0.1:9"), PeerBody(2, f"http://127.0.0.1:{port}")]
 
     def namenode(number: int) -> Forming:
-        directory = Directory.open(tmp_path / str(number), Random(number))
+        directory = Directory.open(tmp_path / str(number), Random(number), DISK)
         return Forming(
             number,
             peers,

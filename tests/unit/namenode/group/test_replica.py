@@ -23,7 +23,7 @@ from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.marker import Marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX
 from dfslib.namenode.verification.store_check import check_store
-from dfslib.runtime.system import CHANCE, CLOCK
+from dfslib.runtime.system import CLOCK, DISK, SYSTEM
 
 KEYS = [b"%d" % number for number in range(50)]
 State = tuple[Lineage, dict[bytes, bytes]]
@@ -40,7 +40,7 @@ class Leader:
         self.open()
 
     def open(self) -> None:
-        self.engine = LmdbEngine(self.folder, CLOCK, CHANCE, agree=self._agree)
+        self.engine = LmdbEngine(self.folder, SYSTEM, agree=self._agree)
         self.states[self.engine.history.head.number] = state_of(self.engine)
 
     def _agree(self, number: int, writes: Writes) -> None:
@@ -82,13 +82,13 @@ def folder(tmp_path: Path) -> Path:
 
 
 def replica_of(folder: Path) -> StoreReplica:
-    replica = StoreReplica(folder, CLOCK.wall_ns, has_log=True)
+    replica = StoreReplica(folder, CLOCK.wall_ns, DISK, has_log=True)
     asyncio.run(replica.open())
     return replica
 
 
 def state_in(folder: Path) -> State:
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     try:
         return state_of(engine)
     finally:
@@ -107,11 +107,11 @@ def test_a_replica_has_the_same_numbers_lineage_and_keys(
     asyncio.run(replica.apply(leader.commits[3:]))  # some of which are there
     assert replica.history == leader.engine.history
     with pytest.raises(Unavailable, match="in use"):
-        LmdbEngine(folder, CLOCK, CHANCE)
+        LmdbEngine(folder, SYSTEM)
     replica.close()
 
     monkeypatch.setattr(lineage, "scan_digest", None)  # it goes on without reading everything
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     assert state_of(engine) == state_of(leader.engine)
     asyncio.run(engine.transact(lambda txn: txn.put(b"led", b"")))
     assert engine.history.head.number == replica.number + 1
@@ -180,7 +180,7 @@ def test_commits_of_a_leader_whose_store_is_damaged_end_nobody_who_follows(leade
         replica.close()
     assert not list(folder.glob(f"{PREFIX}*"))
     assert state_in(folder)[0].chain == leader.engine.history.head.chain
-    verdict = check_store(folder, at_rest=True)
+    verdict = check_store(folder, DISK, at_rest=True)
     assert (verdict.damage, verdict.is_summed) == ("", True)
 
 
@@ -214,7 +214,7 @@ def test_a_snapshot_is_gone_on_from(leader: Leader, folder: Path, tmp_path: Path
     assert state_in(tmp_path / "third") == state_of(leader.engine)
 
     replica.close()
-    engine = LmdbEngine(folder, CLOCK, CHANCE)
+    engine = LmdbEngine(folder, SYSTEM)
     asyncio.run(engine.transact(lambda txn: txn.put(b"led", b"")))
     assert asyncio.run(replica.write_snapshot(snapshot)) == 5
     expected = state_of(engine)
@@ -246,7 +246,7 @@ def test_a_snapshot_that_is_not_whole_takes_nobodys_place(leader: Leader, folder
     with pytest.raises(InputOutput, match="ends with commit"):
         asyncio.run(replica.install(snapshot, number + 1))
     snapshot.write_bytes(data)
-    write_marker(folder, Marker("d" * 32, begun=True))
+    write_marker(folder, Marker("d" * 32, begun=True), DISK)
     with pytest.raises(InputOutput, match="cluster d"):
         asyncio.run(replica.install(snapshot, number))
     asyncio.run(replica.apply(leader.commits))

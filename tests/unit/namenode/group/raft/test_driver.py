@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from pathlib import Path
-from random import Random
 
 import pytest
 from aiohttp import web
@@ -21,6 +19,7 @@ from dfslib.namenode.group.raft.entries import Entry
 from dfslib.namenode.group.raft.log import begin
 from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.group.raft.messages import Append
+from dfslib.runtime.system import DISK, SYSTEM
 from tests.deadline import DEADLINE_S, until
 from tests.unit.namenode.group.raft.memory_replica import MemoryReplica
 
@@ -61,7 +60,7 @@ class Member:
         return response
 
     def start(self, key: bytes = KEY) -> None:
-        self.log = RaftLog(self.folder, self.peer, self.replica, lambda: [key], time.monotonic, Random())
+        self.log = RaftLog(self.folder, self.peer, self.replica, lambda: [key], SYSTEM)
         self.running = asyncio.create_task(self.log.run())
 
     async def stop(self) -> None:
@@ -98,7 +97,7 @@ async def group(folder: Path, count: int) -> AsyncIterator[list[Member]]:
             for member in members:
                 await member.listen()
             for member in members:
-                begin(member.folder, member.peer.folder, [one.peer for one in members])
+                begin(member.folder, member.peer.folder, [one.peer for one in members], DISK)
                 member.start()
             yield members
     finally:
@@ -170,7 +169,7 @@ async def test_a_single_one_becomes_three_and_one_again(tmp_path: Path) -> None:
             added = Member(tmp_path, id)
             members.append(added)
             await added.listen()
-            begin(added.folder, added.peer.folder, [])
+            begin(added.folder, added.peer.folder, [], DISK)
             added.start()
             await first.log.add(added.peer)
         await until(lambda: [one.role for one in first.log.standing()] == ["leader", "follower", "follower"])
@@ -189,7 +188,7 @@ async def test_who_is_expected_never_leads(tmp_path: Path) -> None:
     """Nor is it taken for the leader while there is none."""
     member = Member(tmp_path, 1)
     await member.listen()
-    begin(member.folder, member.peer.folder, [member.peer, Peer(2, "http://127.0.0.1:9/", "")])
+    begin(member.folder, member.peer.folder, [member.peer, Peer(2, "http://127.0.0.1:9/", "")], DISK)
     member.start()
     try:
         assert [one.role for one in member.log.standing()] == ["follower", "learner"]
@@ -307,7 +306,7 @@ async def test_who_hangs_keeps_nobody_waiting(tmp_path: Path) -> None:
             for member in members:
                 await member.listen()
             for member in members:
-                begin(member.folder, member.peer.folder, [*(one.peer for one in members), third])
+                begin(member.folder, member.peer.folder, [*(one.peer for one in members), third], DISK)
                 member.start()
             leader = await leader_of(members)
             await leader.put(*map(str, range(50)))

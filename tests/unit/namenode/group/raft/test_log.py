@@ -12,6 +12,7 @@ from dfslib.namenode.group.raft.core import HardState, Write
 from dfslib.namenode.group.raft.entries import Base, Entry
 from dfslib.namenode.group.raft.log import LogFiles, begin, is_begun
 from dfslib.namenode.group.raft.members import Peer
+from dfslib.runtime.system import DISK
 
 OWN = "some folder"
 PEERS = [Peer(2, "http://b/", "another"), Peer(1, "http://a/", OWN)]
@@ -19,7 +20,7 @@ PEERS = [Peer(2, "http://b/", "another"), Peer(1, "http://a/", OWN)]
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    begin(tmp_path / "log", OWN, PEERS)
+    begin(tmp_path / "log", OWN, PEERS, DISK)
     return tmp_path / "log"
 
 
@@ -41,7 +42,7 @@ def here(files: LogFiles) -> list[Entry]:
 
 
 def reopened(folder: Path) -> LogFiles:
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     files.close()
     return files
 
@@ -56,11 +57,11 @@ def test_a_new_group_has_its_members(folder: Path) -> None:
     assert files.state == HardState(1)
     assert [member.peer for member in files.entries.members] == PEERS[::-1]
     with pytest.raises(ValueError):
-        begin(folder, OWN, PEERS)
+        begin(folder, OWN, PEERS, DISK)
 
 
 def test_what_was_written_is_there(folder: Path) -> None:
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     add(files, 2, 4)
     add(files, 5, 5)
     add(files, 4, 6, term=3)
@@ -72,11 +73,11 @@ def test_what_was_written_is_there(folder: Path) -> None:
 
 def test_another_members_log_is_refused(folder: Path) -> None:
     with pytest.raises(InputOutput):
-        LogFiles(folder, "another")
+        LogFiles(folder, "another", DISK)
 
 
 def test_a_write_that_was_broken_off_is_passed_over(folder: Path) -> None:
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     add(files, 2, 2)
     before = paths(folder)[0].read_bytes()
     synced = (folder / "synced").read_bytes()
@@ -87,7 +88,7 @@ def test_a_write_that_was_broken_off_is_passed_over(folder: Path) -> None:
     (folder / "synced").write_bytes(synced)
     for torn in range(changed, changed + 60, 7):
         paths(folder)[0].write_bytes(after[:torn] + bytes(len(after) - torn))
-        files = LogFiles(folder, OWN)
+        files = LogFiles(folder, OWN, DISK)
         assert here(files) == entries(2, 2)
         assert not files.state.is_damaged
         add(files, 3, 4)
@@ -98,7 +99,7 @@ def test_a_write_that_was_broken_off_is_passed_over(folder: Path) -> None:
 
 @pytest.mark.parametrize("place", [b"commit 3 of", b"commit 6 of"], ids=["in its middle", "at its end"])
 def test_damage_is_noticed_until_all_is_there_again(folder: Path, place: bytes) -> None:
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     for index in range(2, 7):
         add(files, index, index)
     files.close()
@@ -109,7 +110,7 @@ def test_damage_is_noticed_until_all_is_there_again(folder: Path, place: bytes) 
         files = reopened(folder)
         assert here(files) == entries(2, last)
         assert files.state == HardState(2, OWN, is_damaged=True)
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     files.take(Write(HardState(2, OWN), files.entries.base_at(last), False, entries(last + 1, 9), ()))
     files.close()
     files = reopened(folder)
@@ -119,7 +120,7 @@ def test_damage_is_noticed_until_all_is_there_again(folder: Path, place: bytes) 
 
 def test_files_that_are_not_needed_go(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "_FILE_BYTES", 2000)
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     for index in range(2, 100):
         add(files, index, index)
     count = len(paths(folder))
@@ -135,7 +136,7 @@ def test_files_that_are_not_needed_go(folder: Path, monkeypatch: pytest.MonkeyPa
 
 def test_a_file_that_is_missing_is_damage(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "_FILE_BYTES", 2000)
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     for index in range(2, 100):
         add(files, index, index)
     files.close()
@@ -147,13 +148,13 @@ def test_a_file_that_is_missing_is_damage(folder: Path, monkeypatch: pytest.Monk
 
 def test_entries_that_are_replaced_may_be_in_an_earlier_file(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "_FILE_BYTES", 2000)
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     for index in range(2, 60):
         add(files, index, index)
     add(files, 10, 12, term=3)
     files.close()
     assert here(reopened(folder)) == [*entries(2, 9), *entries(10, 12, term=3)]
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     files.forget(11)
     files.close()
     files = reopened(folder)
@@ -162,7 +163,7 @@ def test_entries_that_are_replaced_may_be_in_an_earlier_file(folder: Path, monke
 
 
 def test_a_log_begins_anew_behind_a_snapshot(folder: Path) -> None:
-    files = LogFiles(folder, OWN)
+    files = LogFiles(folder, OWN, DISK)
     add(files, 2, 5)
     base = Base(40, 7, 39, files.entries.members)
     files.take(Write(HardState(7), base, True, entries(41, 42, term=7), ()))

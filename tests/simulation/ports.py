@@ -1,0 +1,63 @@
+"""The ports that a simulated process is given in place of the system's."""
+
+from __future__ import annotations
+
+import os
+import random
+from pathlib import Path
+from typing import Any, Final
+
+from dfslib.namenode.metadata.environment import DATA
+from dfslib.runtime import disk as port
+from dfslib.runtime.ports import Ports
+from dfslib.runtime.system import SYSTEM
+from tests.simulation import threads
+from tests.simulation.disk import Disk, Seen
+from tests.simulation.processes import Process
+
+SYNC_S: Final = 4e-3
+"""The longest that the disk usually takes for one."""
+_FREE_BLOCKS: Final = 1 << 24
+
+
+def ports_of(process: Process, chance: random.Random) -> Ports:
+    """`chance` is that of all hosts."""
+    return SYSTEM._replace(disk=DiskPort(process.disk, chance))
+
+
+class DiskPort(port.Disk):
+    """To the disk of a host; None: one that keeps nothing. It takes its time, and whether something is in memory is
+    left to chance."""
+
+    def __init__(self, disk: Disk | None, chance: random.Random) -> None:
+        self._disk = disk
+        self._chance = chance
+
+    def sync_file(self, fd: int) -> None:
+        if self._disk is not None:
+            self._sync(self._disk, self._disk.look(fd))
+
+    def sync_data(self, fd: int) -> None:
+        self.sync_file(fd)
+
+    def sync_filesystem(self, fd: int) -> None:
+        if self._disk is not None:
+            self._sync(self._disk, self._disk.look_at_all())
+
+    def _sync(self, disk: Disk, seen: list[Seen]) -> None:
+        threads.sleep(SYNC_S * self._chance.random() * disk.slowness)
+        disk.synced(seen)
+
+    def sync_store(self, env: Any) -> None:
+        if self._disk is not None and (store := Path(env.path()) / DATA).exists():
+            self._disk.synced_store(store)
+
+    def space(self, file: Path | str | int) -> os.statvfs_result:
+        os.statvfs(file)  # which raises where it is gone
+        free = 0 if self._disk is not None and self._disk.is_full else _FREE_BLOCKS
+        return os.statvfs_result((4096, 4096, _FREE_BLOCKS, free, free, *(_FREE_BLOCKS,) * 3, 0, 255))
+
+    def read_in_memory(self, fd: int, buffer: bytearray | memoryview, position: int) -> int:
+        if self._chance.random() < 0.5:
+            raise BlockingIOError
+        return os.preadv(fd, [buffer], position)
