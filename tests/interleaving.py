@@ -10,6 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
 
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.runtime.system import EXECUTOR
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -32,7 +33,7 @@ def chance() -> random.Random:
 
 def memory_engine() -> MemoryEngine:
     """With interleavings as an engine with a thread and a disk has them."""
-    return MemoryEngine(chance())
+    return MemoryEngine(EXECUTOR, chance())
 
 
 class _Here(ThreadPoolExecutor):

@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import queue
-import threading
 from dataclasses import dataclass
 from typing import Final
 
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.block_writer import NewBlock, Stored, write_batch
 from dfslib.errors import DfsError, InputOutput, Unavailable
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event, traceback_of
 
 log = logging.getLogger("dfs.store")
@@ -35,12 +35,12 @@ class _Waiting:
 class CommitQueue:
     """Owned by the event loop that makes it; `close` waits for what was accepted."""
 
-    def __init__(self, store: BlockStore) -> None:
+    def __init__(self, store: BlockStore, executor: Executor) -> None:
         self._store = store
         self._loop = asyncio.get_running_loop()
-        self._queue: queue.SimpleQueue[_Waiting | None] = queue.SimpleQueue()
+        self._queue: queue.SimpleQueue[_Waiting | None] = executor.queue()
         self._closed = False
-        self._thread = threading.Thread(target=self._run, name="commit-queue", daemon=True)
+        self._thread = executor.thread(self._run, "commit-queue", daemon=True)
         self._thread.start()
 
     async def store(self, new: NewBlock, data: bytes) -> Stored:

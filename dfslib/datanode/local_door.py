@@ -15,7 +15,6 @@ import os
 import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -29,6 +28,7 @@ from dfslib.datanode.web.relaying import relay_block
 from dfslib.errors import AccessDenied, DfsError, IncompleteBody, InputOutput, InvalidArgument
 from dfslib.model import BlockId
 from dfslib.runtime.audit import audit
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.local_sockets import listening, peer_user
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.tasks import Tasks
@@ -49,14 +49,14 @@ _PIECE_BYTES: Final = 1 << 20
 class LocalDoor:
     """For the event loop of the datanode."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Services, executor: Executor) -> None:
         self.services = services
         self._store = services.store
         self._loop = asyncio.get_running_loop()
         self.tasks = Tasks()
         self._guests: dict[Guest, int] = {}
         """With the user of each."""
-        self._copies = ThreadPoolExecutor(1, thread_name_prefix="copies")
+        self._copies = executor.pool(1, "copies")
         """One at a time: a large one takes as long as the disk does."""
 
     @contextlib.asynccontextmanager

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Mapping
 
 from dfslib.model import BlockId
+from dfslib.runtime.executor import Executor
 
 
 class Losses:
     """For any thread. A block may be lost, come back and be lost again while the namenode is being told."""
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
+    def __init__(self, executor: Executor) -> None:
+        self._lock = executor.lock()
         self._lost: dict[BlockId, int] = {}
         self._count = 0
 

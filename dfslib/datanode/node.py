@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -53,6 +52,8 @@ log = logging.getLogger("dfs.datanode")
 
 _DISK_THREADS: Final = 16
 """Enough requests in the disk's queue to keep an SSD busy; more would only take turns."""
+_STAYS_MAX: Final = _DISK_THREADS // 2
+"""Of those that stay with a connection: the others' work never waits for these."""
 
 
 @dataclass(frozen=True)
@@ -131,7 +132,7 @@ class DataNode:
 
     def connection(self, inner: asyncio.Protocol) -> asyncio.Protocol:
         """Short requests for blocks are answered before the framework sees them."""
-        return ShortRequests(inner, self._running_services, self._names)
+        return ShortRequests(inner, self._running_services, self._names, self._ports.executor)
 
     def _is_registered(self) -> bool:
         return self._registration is not None and self._registration.registered
@@ -170,12 +171,13 @@ class DataNode:
     @asynccontextmanager
     async def _services(self) -> AsyncIterator[Services]:
         settings, ports = self._settings, self._ports
+        clock, chance, disk, executor = ports.clock, ports.chance, ports.disk, ports.executor
         metrics = Metrics()
         async with AsyncExitStack() as stack:
-            volume = await asyncio.to_thread(Volume.open, settings.root, ports.chance, ports.disk)
+            volume = await asyncio.to_thread(Volume.open, settings.root, chance, disk)
             stack.callback(volume.close)
 
-            losses = Losses()
+            losses = Losses(executor)
             door: LocalDoor | None = None
 
             def on_finding(block: BlockId, finding: Finding) -> None:
@@ -188,22 +190,22 @@ class DataNode:
                     self._registration.report_soon()
 
             store = await asyncio.to_thread(
-                BlockStore, volume.root, settings.reserved_bytes, ports.clock.wall_ns, ports.disk, on_finding=on_finding
+                BlockStore, volume.root, settings.reserved_bytes, clock.wall_ns, disk, executor, on_finding=on_finding
             )
             stack.callback(store.close)
-            sync = VolumeSync(store, volume.root, ports.clock, is_told=losses.is_told)
+            sync = VolumeSync(store, volume.root, clock, executor, is_told=losses.is_told)
             stack.callback(sync.close)
             # Ended before the volume is unlocked: whatever still writes is waited for.
-            pool = stack.enter_context(ThreadPoolExecutor(_DISK_THREADS, thread_name_prefix="disk"))
+            pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
             usage = store.usage()
             log.info(event("volume open", root=volume.root, node=volume.node_id, blocks=usage.blocks, used=usage.used))
             metrics.watch(store)
-            commits = CommitQueue(store)
+            commits = CommitQueue(store, executor)
             stack.push_async_callback(commits.close)
-            ring = await asyncio.to_thread(KeyRing, volume.root, ports.disk)
-            trust = Trust(volume, ring, self._secret, ports.clock.monotonic_s, ports.chance)
+            ring = await asyncio.to_thread(KeyRing, volume.root, disk)
+            trust = Trust(volume, ring, self._secret, clock.monotonic_s, chance)
             peers = await stack.enter_async_context(open_peer_session(trust.headers, self._tls))
-            pace = Pace(settings.repair_bytes_per_s, ports.clock.monotonic_s)
+            pace = Pace(settings.repair_bytes_per_s, clock.monotonic_s)
             replication = Replication(store, sync, pool, peers, pace)
             await stack.enter_async_context(replication.running())
             namenode = NamenodeClient(peers, settings.namenode_urls, trust)
@@ -211,15 +213,16 @@ class DataNode:
                 MetadataFiles,
                 volume.root,
                 store.require_space,
-                ports.clock.wall_ns,
-                ports.disk,
+                clock.wall_ns,
+                disk,
+                executor,
                 on_bad=lambda _: metrics.bad_metadata.inc(),
             )
             second_log = await asyncio.to_thread(
-                SecondLog, volume.root, store.require_space, lambda: volume.epoch, ports.disk
+                SecondLog, volume.root, store.require_space, lambda: volume.epoch, disk, executor
             )
             stack.callback(second_log.close)
-            log_thread = stack.enter_context(ThreadPoolExecutor(1, thread_name_prefix="log"))
+            log_thread = stack.enter_context(executor.pool(1, "log"))
 
             def position() -> str:
                 known = metadata.position
@@ -233,8 +236,8 @@ class DataNode:
                 replication,
                 losses,
                 settings.addresses,
-                monotonic=ports.clock.monotonic_s,
-                chance=ports.chance,
+                monotonic=clock.monotonic_s,
+                chance=chance,
                 position=position,
                 traffic=metrics.traffic,
                 on_registered=lambda: metrics.registered.set(1),
@@ -244,8 +247,9 @@ class DataNode:
                 Scrubbed(store, metadata, volume.root / "scrub.json"),
                 settings.scrub_every_s,
                 metrics,
-                ports.clock,
-                ports.disk,
+                clock,
+                disk,
+                executor,
                 # What the namenode has been told one by one may have crossed with a change of its own.
                 on_finished=self._registration.report_soon,
             )
@@ -267,9 +271,10 @@ class DataNode:
                 trust=trust,
                 losses=losses,
                 is_member=self._is_registered,
-                new_boundary=lambda: ports.chance.randbytes(16).hex(),
+                new_boundary=lambda: chance.randbytes(16).hex(),
+                stays=executor.semaphore(_STAYS_MAX),
             )
-            door = LocalDoor(self._running)
+            door = LocalDoor(self._running, executor)
             await stack.enter_async_context(door.open_in(settings.local_folder))
             yield self._running
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Executor
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from typing import Final, TypeVar
 
@@ -62,7 +62,7 @@ class Registration:
         namenode: NamenodeClient,
         volume: Volume,
         store: BlockStore,
-        pool: Executor,
+        pool: ThreadPoolExecutor,
         replication: Replication,
         losses: Losses,
         addresses: Addresses,

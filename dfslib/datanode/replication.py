@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from concurrent.futures import Executor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import Final, NamedTuple, TypeVar
 
@@ -46,7 +46,9 @@ NO_OUTCOMES: Final = Outcomes({}, {})
 class Replication:
     """Owned by the event loop. Orders come in with `order`; `running` has them carried out meanwhile."""
 
-    def __init__(self, store: BlockStore, sync: VolumeSync, pool: Executor, peers: PeerSession, pace: Pace) -> None:
+    def __init__(
+        self, store: BlockStore, sync: VolumeSync, pool: ThreadPoolExecutor, peers: PeerSession, pace: Pace
+    ) -> None:
         """`pace`: what it reads from others keeps to."""
         self._store = store
         self._sync = sync

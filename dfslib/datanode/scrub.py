@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -29,6 +28,7 @@ from dfslib.errors import InputOutput, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.priority import give_way_at_disk
 from dfslib.transfer.block_file import BadBlock
@@ -81,11 +81,13 @@ class Scrubber:
         metrics: Metrics,
         clock: Clock,
         disk: Disk,
+        executor: Executor,
         *,
         on_finished: Callable[[], None] = lambda: None,
     ) -> None:
         """`on_finished` is called after each whole pass, from the thread."""
         self._disk = disk
+        self._executor = executor
         self._store: Final = volume.store
         self._metadata: Final = volume.metadata
         self._path: Final = volume.place
@@ -93,7 +95,7 @@ class Scrubber:
         self._metrics: Final = metrics
         self._on_finished = on_finished
         self._clock = clock
-        self._stop = threading.Event()
+        self._stop = executor.event()
         self._pace = Pace(_RATE_MIN, clock.monotonic_s)
         self._buffer: Final = new_buffer()
         self._place = self._load()
@@ -102,7 +104,7 @@ class Scrubber:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        thread = threading.Thread(target=self.run_forever, name="scrub")
+        thread = self._executor.thread(self.run_forever, "scrub", daemon=False)
         thread.start()
         try:
             yield

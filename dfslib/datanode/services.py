@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 import aiohttp
@@ -22,9 +22,6 @@ from dfslib.datanode.store.second_log import SecondLog
 from dfslib.datanode.store.volume_sync import VolumeSync
 from dfslib.datanode.trust import Trust
 from dfslib.model import NodeId
-
-_STAYS_MAX: Final = 8
-"""Half of the pool's threads, so that the others' work never waits for these."""
 
 
 @dataclass(frozen=True)
@@ -50,7 +47,7 @@ class Services:
     """Whether the cluster has this process for the datanode of that id."""
     new_boundary: Callable[[], str]
     """Makes what stands between the parts of an answer: not to be foreseen, or a stored file could end its own part."""
-    stays: threading.BoundedSemaphore = field(default_factory=lambda: threading.BoundedSemaphore(_STAYS_MAX))
+    stays: threading.BoundedSemaphore
     """Taken by threads of the pool that stay with a connection."""
 
 

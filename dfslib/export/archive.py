@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import tarfile
 from collections.abc import AsyncIterator
-from concurrent.futures import Executor
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
@@ -25,7 +25,7 @@ _PIECE_BYTES: Final = 1 << 20
 
 
 async def answer_archive(
-    request: web.Request, pool: Executor, export: Export, path: bytes, user: User | None
+    request: web.Request, pool: ThreadPoolExecutor, export: Export, path: bytes, user: User | None
 ) -> web.StreamResponse:
     """`path` ends in a slash, but for the folder itself. An archive that broke off has no end. Raises what keeps the
     directory from being read."""
@@ -53,7 +53,7 @@ async def answer_archive(
 
 
 async def _walk(
-    pool: Executor, folder: Folder, top: bytes, user: User | None, first: tuple[list[Entry], bool]
+    pool: ThreadPoolExecutor, folder: Folder, top: bytes, user: User | None, first: tuple[list[Entry], bool]
 ) -> AsyncIterator[tuple[bytes, Entry]]:
     """Each entry with its path below `top`, a directory before what is in it."""
     waiting = [b""]
@@ -75,7 +75,12 @@ async def _walk(
 
 
 async def _send_file(
-    response: web.StreamResponse, pool: Executor, folder: Folder, path: bytes, user: User | None, about: tarfile.TarInfo
+    response: web.StreamResponse,
+    pool: ThreadPoolExecutor,
+    folder: Folder,
+    path: bytes,
+    user: User | None,
+    about: tarfile.TarInfo,
 ) -> None:
     """As it is now; nothing where it was removed. Raises Stale where it changes meanwhile."""
     try:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import stat
-import threading
 import time
 from hashlib import blake2b
 from typing import Final
 
 from dfslib.model import FIRST_EXPORT_INODE, TYPE_BITS, Attr, FileType, InodeId
+from dfslib.runtime.executor import Executor
 
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
 _SECTOR: Final = 512
@@ -39,7 +39,7 @@ def disk_time_ns() -> int:
     return time.clock_gettime_ns(_DISK_CLOCK)
 
 
-def settled_stat(descriptor: int) -> os.stat_result:
+def settled_stat(descriptor: int, executor: Executor) -> os.stat_result:
     """Of a file whose version is going to be relied on: one that was changed in this very moment could change again,
     and look the same. What never comes to rest is told as it is."""
     for _ in range(_TURNS):
@@ -47,7 +47,7 @@ def settled_stat(descriptor: int) -> os.stat_result:
         found = os.fstat(descriptor)
         if is_settled(found, asked_ns):
             break
-        threading.Event().wait(_TICK_S)
+        executor.event().wait(_TICK_S)
     return found
 
 

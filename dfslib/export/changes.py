@@ -9,7 +9,6 @@ from __future__ import annotations
 import fcntl
 import os
 import stat
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -33,6 +32,7 @@ from dfslib.export.owners import NOTED, PREFIX, Owner, note_owner
 from dfslib.model import Attr, FileType, User
 from dfslib.runtime.beneath import open_beneath
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
 from dfslib.wire import exports as wire
 
@@ -53,10 +53,10 @@ class _Level(NamedTuple):
 class Changes:
     """Of one folder. For any thread."""
 
-    def __init__(self, folder: Folder, disk: Disk) -> None:
+    def __init__(self, folder: Folder, disk: Disk, executor: Executor) -> None:
         self.folder: Final = folder
         self._disk = disk
-        self._modes = threading.Lock()
+        self._modes = executor.lock()
         """Held while a mode or an owner is set, and while a mode is widened for a moment."""
 
     def run(self, asked: wire.Change, user: User | None) -> wire.Found | wire.Done:

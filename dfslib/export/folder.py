@@ -48,6 +48,7 @@ from dfslib.model import Attr, Entry, FileType, InodeId, User
 from dfslib.mount.mounted import FSTYPE, mount_id
 from dfslib.runtime.beneath import open_beneath, require_beneath
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.security.modes import LIST, READ, SEARCH, require
 from dfslib.wire.exports import Space
 
@@ -133,10 +134,11 @@ class OpenFile:
 class Folder:
     """For any thread. `close` gives its descriptor back."""
 
-    def __init__(self, path: bytes, disk: Disk, *, notes_owners: bool = False) -> None:
+    def __init__(self, path: bytes, disk: Disk, executor: Executor, *, notes_owners: bool = False) -> None:
         """`notes_owners`: see owners.py. Raises OSError where it is no directory, NotSupported where the system cannot
         keep others within it, and InvalidArgument in a mount of the tree."""
         self._disk = disk
+        self._executor = executor
         self.notes_owners: Final = notes_owners
         self._path = path
         self._is_there = True
@@ -154,7 +156,7 @@ class Folder:
         except BaseException:
             os.close(self._root)
             raise
-        self._listings = Listings()
+        self._listings = Listings(executor)
         self.ino = InodeId(0)
         """Its own in the tree, as the namenode has told; 0 before that."""
 
@@ -281,7 +283,7 @@ class Folder:
             descriptor = os.open(f"/proc/self/fd/{found}", os.O_RDONLY | os.O_CLOEXEC)
         try:
             with disk_errors():
-                attr = self.attr_of(descriptor, settled_stat(descriptor))
+                attr = self.attr_of(descriptor, settled_stat(descriptor, self._executor))
             require(user, attr, READ)
             return OpenFile(descriptor, attr)
         except BaseException:
@@ -373,7 +375,7 @@ class Folder:
         return Space(found.f_blocks * size, found.f_bfree * size, found.f_bavail * size, found.f_files, found.f_ffree)
 
     def attr(self, descriptor: int) -> Attr:
-        found = settled_stat(descriptor)
+        found = settled_stat(descriptor, self._executor)
         if stat.S_ISLNK(found.st_mode):
             return self._owned(found, descriptor, target=os.fsencode(os.readlink("", dir_fd=descriptor)))
         return self.attr_of(descriptor, found)

@@ -4,12 +4,12 @@ already, as long as the directory is the same."""
 from __future__ import annotations
 
 import os
-import threading
 from bisect import bisect_right
 from collections import OrderedDict
 from typing import Final
 
 from dfslib.export.attributes import disk_time_ns, is_settled
+from dfslib.runtime.executor import Executor
 
 _NAMES_KEPT: Final = 500_000
 """Of all directories together; some 40 MB."""
@@ -25,10 +25,10 @@ def names_in(directory: int) -> list[bytes]:
 class Listings:
     """For any thread."""
 
-    def __init__(self) -> None:
+    def __init__(self, executor: Executor) -> None:
         self._kept: OrderedDict[_Key, list[bytes]] = OrderedDict()
         self._count = 0
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
 
     def names(self, directory: int, after: bytes, limit: int) -> tuple[list[bytes], bool]:
         """Up to `limit` names behind `after`, and whether there are more. `directory`: open for reading."""

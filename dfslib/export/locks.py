@@ -20,6 +20,7 @@ from dfslib.errors import LockLost, TooManyLocks
 from dfslib.export.changes import Changes
 from dfslib.export.folder import disk_errors
 from dfslib.model import User
+from dfslib.runtime.executor import Executor
 from dfslib.wire import exports as wire
 from dfslib.wire.session import LOCK_END
 
@@ -38,11 +39,11 @@ class _Holder(NamedTuple):
 class Locks:
     """Of one client. For any thread."""
 
-    def __init__(self, room: threading.Semaphore) -> None:
+    def __init__(self, room: threading.Semaphore, executor: Executor) -> None:
         """`room`: for as many holders."""
         self._room = room
         self._files: dict[_Holder, int] = {}
-        self._turn = threading.Lock()
+        self._turn = executor.lock()
 
     @property
     def are_held(self) -> bool:
@@ -139,8 +140,9 @@ class _Client:
 class Clients:
     """Who may have locks. Used on the event loop alone."""
 
-    def __init__(self) -> None:
-        self._room = threading.Semaphore(_HOLDERS_MAX)
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._room = executor.semaphore(_HOLDERS_MAX)
         self._known: dict[str, _Client] = {}
 
     @contextmanager
@@ -151,7 +153,7 @@ class Clients:
         if client is None:
             if holds:
                 raise LockLost
-            client = self._known[name] = _Client(Locks(self._room))
+            client = self._known[name] = _Client(Locks(self._room, self._executor))
         if client.end is not None:
             client.end.cancel()
         client.connections += 1

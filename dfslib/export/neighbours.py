@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable
-from concurrent.futures import Executor, Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from itertools import islice
 from typing import Final
@@ -30,7 +30,7 @@ _AGAIN_S: Final = 1.0
 class Neighbours:
     """Used on the event loop alone. It takes one thread at most."""
 
-    def __init__(self, pool: Executor, monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, pool: ThreadPoolExecutor, monotonic_s: Callable[[], float]) -> None:
         self._pool = pool
         self._monotonic_s = monotonic_s
         self._directory: tuple[Folder, bytes] | None = None

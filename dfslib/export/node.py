@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -28,7 +27,7 @@ from dfslib.export.locks import Clients
 from dfslib.export.once import Once
 from dfslib.export.reading import Reading
 from dfslib.export.registration import Registration
-from dfslib.export.services import Export, Services
+from dfslib.export.services import Export, Services, Uploads
 from dfslib.export.watches import Watches
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.own_address import Addresses
@@ -185,22 +184,21 @@ class ExportNode:
     @asynccontextmanager
     async def _services(self) -> AsyncIterator[Services]:
         settings, ports = self._settings, self._ports
+        clock, chance, disk, executor = ports.clock, ports.chance, ports.disk, ports.executor
         async with AsyncExitStack() as stack:
-            identity = await asyncio.to_thread(
-                partial(Volume.open, settings.state, ports.chance, ports.disk, is_exporter=True)
-            )
+            identity = await asyncio.to_thread(partial(Volume.open, settings.state, chance, disk, is_exporter=True))
             stack.callback(identity.close)
             exports = []
             for root, path, is_writable in settings.folders:
                 notes_owners = is_writable and os.geteuid() != 0
-                folder = await asyncio.to_thread(Folder, os.fsencode(root), ports.disk, notes_owners=notes_owners)
+                folder = await asyncio.to_thread(Folder, os.fsencode(root), disk, executor, notes_owners=notes_owners)
                 stack.callback(folder.close)
-                exports.append(Export(path, folder, Changes(folder, ports.disk) if is_writable else None))
+                exports.append(Export(path, folder, Changes(folder, disk, executor) if is_writable else None))
             # Ended before the folders are closed: whatever still reads is waited for.
-            pool = stack.enter_context(ThreadPoolExecutor(_DISK_THREADS, thread_name_prefix="disk"))
-            ring = await asyncio.to_thread(KeyRing, identity.root, ports.disk)
-            trust = self._trust = Trust(identity, ring, self._secret, ports.clock.monotonic_s, ports.chance)
-            watches = Watches(ports.clock.monotonic_s)
+            pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
+            ring = await asyncio.to_thread(KeyRing, identity.root, disk)
+            trust = self._trust = Trust(identity, ring, self._secret, clock.monotonic_s, chance)
+            watches = Watches(clock.monotonic_s, executor)
             stack.callback(watches.close)
             session = await stack.enter_async_context(open_peer_session(tls=self._tls))
             namenode = NamenodeClient(session, settings.namenode_urls, trust)
@@ -211,26 +209,27 @@ class ExportNode:
                 identity,
                 exports,
                 settings.addresses,
-                ports.chance,
-                ports.clock.monotonic_s,
+                chance,
+                clock.monotonic_s,
                 watches.forget,
                 settings.relay,
                 lines.call,
             )
             once = Once()
             stack.push_async_callback(once.close)
-            clients = Clients()
+            clients = Clients(executor)
             stack.callback(clients.close)
-            reading = Reading(pool, ports.clock.monotonic_s, ports.disk)
+            reading = Reading(pool, clock.monotonic_s, disk)
             stack.callback(reading.close)
             yield Services(
                 exports,
                 trust,
-                ports.disk,
+                disk,
                 pool,
                 once,
+                Uploads(disk, executor),
                 reading,
                 clients,
                 watches,
-                lambda: ports.chance.randbytes(16).hex(),
+                lambda: chance.randbytes(16).hex(),
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from concurrent.futures import Executor
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -40,7 +40,7 @@ class _Kept:
 class Reading:
     """Used on the event loop alone."""
 
-    def __init__(self, pool: Executor, monotonic_s: Callable[[], float], disk: Disk) -> None:
+    def __init__(self, pool: ThreadPoolExecutor, monotonic_s: Callable[[], float], disk: Disk) -> None:
         self._pool = pool
         self._files: dict[_Key, _Kept] = {}
         self._looks = False

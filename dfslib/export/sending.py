@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import Executor
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
@@ -33,7 +33,7 @@ _SAMPLES_APART: Final = 128 << 10
 
 async def answer_file(
     request: web.Request,
-    pool: Executor,
+    pool: ThreadPoolExecutor,
     file: OpenFile,
     headers: Mapping[str, str],
     new_boundary: Callable[[], str],
@@ -59,12 +59,17 @@ async def answer_file(
     return response
 
 
-async def _part(pool: Executor, file: OpenFile, part: ByteRange | bytes) -> bytes:
+async def _part(pool: ThreadPoolExecutor, file: OpenFile, part: ByteRange | bytes) -> bytes:
     return part if isinstance(part, bytes) else await in_thread(pool, partial(file.read, *part))
 
 
 async def _send(
-    request: web.Request, response: web.StreamResponse, pool: Executor, file: OpenFile, planned: Planned, disk: Disk
+    request: web.Request,
+    response: web.StreamResponse,
+    pool: ThreadPoolExecutor,
+    file: OpenFile,
+    planned: Planned,
+    disk: Disk,
 ) -> None:
     windows = list(_windows(planned))
     for number, window in enumerate(windows, 1):
@@ -94,7 +99,12 @@ def _windows(planned: Planned) -> Iterator[ByteRange | bytes]:
 
 
 async def _send_window(
-    request: web.Request, response: web.StreamResponse, pool: Executor, file: OpenFile, window: ByteRange, disk: Disk
+    request: web.Request,
+    response: web.StreamResponse,
+    pool: ThreadPoolExecutor,
+    file: OpenFile,
+    window: ByteRange,
+    disk: Disk,
 ) -> None:
     transport = request.transport
     if transport is None or transport.is_closing():

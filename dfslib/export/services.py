@@ -19,6 +19,7 @@ from dfslib.export.reading import Reading
 from dfslib.export.watches import Watches
 from dfslib.model import User
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 
 
 class Export(NamedTuple):
@@ -39,6 +40,18 @@ class Export(NamedTuple):
         return self.changes
 
 
+class Uploads:
+    """What all uploads to an exporter share."""
+
+    def __init__(self, disk: Disk, executor: Executor) -> None:
+        self.disk: Final = disk
+        self.executor: Final = executor
+        self.appending: Final = executor.lock()
+        """Appends of several clients never overlap."""
+        self.taking_names: Final = executor.lock()
+        """Of several uploads on condition that a file is as it was, one succeeds."""
+
+
 @dataclass(frozen=True)
 class Services:
     exports: Sequence[Export]
@@ -47,6 +60,7 @@ class Services:
     pool: ThreadPoolExecutor
     """For whatever waits for the disk."""
     once: Once
+    uploads: Uploads
     reading: Reading
     clients: Clients
     watches: Watches

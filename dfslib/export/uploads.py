@@ -7,7 +7,6 @@ content or the new one.
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -19,10 +18,9 @@ from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import IncompleteBody, InvalidArgument, IsADirectory
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder, disk_errors
-from dfslib.export.services import Export, Services
+from dfslib.export.services import Export, Services, Uploads
 from dfslib.model import Attr, FileType, User, format_etag
 from dfslib.runtime.beneath import open_beneath
-from dfslib.runtime.disk import Disk
 from dfslib.security.modes import WRITE, require
 from dfslib.transfer.body import pieces
 from dfslib.wire import exports as wire
@@ -31,10 +29,6 @@ from dfslib.wire.conditions import NO_CONDITIONS, Conditions, Selected, parse_co
 _STALL_S: Final = 60.0
 _COPIED_BYTES: Final = 1 << 20
 _MODE: Final = 0o644
-_appending: Final = threading.Lock()
-"""Appends of several clients never overlap."""
-_taking_names: Final = threading.Lock()
-"""Of several uploads on condition that a file is as it was, one succeeds."""
 
 
 class Wanted(NamedTuple):
@@ -61,7 +55,7 @@ async def receive(
 ) -> web.Response:
     """`name`: of the request, as `Ask.request`. 201 where the file is new."""
     changes, conditions = export.require_changes(), parse_conditions(request.headers)
-    upload = _Upload(export.folder, changes, path, user, services.new_name(), services.disk)
+    upload = _Upload(export.folder, changes, path, user, services.new_name(), services.uploads)
     try:
         await in_thread(
             services.pool, partial(upload.write, b"")
@@ -83,15 +77,17 @@ async def receive(
 class _Upload:
     """`write`, then `end`, then `close` in any case; each waits for the disk."""
 
-    def __init__(self, folder: Folder, changes: Changes, path: bytes, user: User | None, part: str, disk: Disk) -> None:
+    def __init__(
+        self, folder: Folder, changes: Changes, path: bytes, user: User | None, part: str, uploads: Uploads
+    ) -> None:
         """`part`: what nothing else is called, for the time until the end. Opens nothing yet."""
-        self._disk = disk
+        self._uploads = uploads
         self._folder, self._changes, self._path, self._user = folder, changes, path, user
         self._part = f".{part}.dfs-part".encode()
         self._places = ExitStack()
         self._directory = self._file = -1
         self._name = b""
-        self._turn = threading.Lock()
+        self._turn = uploads.executor.lock()
         """A thread goes on with a step that nobody waits for any more."""
         self._is_closed = False
 
@@ -135,8 +131,8 @@ class _Upload:
         with disk_errors():
             if wanted.mtime_ns is not None:
                 os.utime(self._file, ns=(wanted.mtime_ns, wanted.mtime_ns))
-            self._disk.sync_file(self._file)
-        with _taking_names, disk_errors():
+            self._uploads.disk.sync_file(self._file)
+        with self._uploads.taking_names, disk_errors():
             if conditions != NO_CONDITIONS:  # another upload may have ended since
                 conditions.require(_selected(self._present()))
             if conditions.if_none_match is not None:  # nothing that somebody has made meanwhile is replaced
@@ -151,7 +147,7 @@ class _Upload:
         return None
 
     def _append(self, conditions: Conditions) -> Attr:
-        with _appending, disk_errors():
+        with self._uploads.appending, disk_errors():
             conditions.require(_selected(self._present()))
             # Not blocking: somebody may have put a FIFO there, and all other appends would wait for its reader.
             flags = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
@@ -164,7 +160,7 @@ class _Upload:
                     while data := os.pread(self._file, _COPIED_BYTES, at):
                         _write_all(file, data)
                         at += len(data)
-                    self._disk.sync_file(file)
+                    self._uploads.disk.sync_file(file)
                 except OSError:  # a full disk: it is as it was
                     os.truncate(file, size)
                     raise

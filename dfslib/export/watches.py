@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from dfslib.model import InodeId
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.inotify import Inotify
 from dfslib.wire.exports import WATCHED_S, Changed
 
@@ -49,13 +49,13 @@ class _Watched:
 class Watches:
     """`watch` is for any thread, all else for the event loop, in which it is made."""
 
-    def __init__(self, monotonic_s: Callable[[], float]) -> None:
+    def __init__(self, monotonic_s: Callable[[], float], executor: Executor) -> None:
         self._monotonic_s = monotonic_s
         self._loop = asyncio.get_running_loop()
         self._watched: OrderedDict[int, _Watched] = OrderedDict()
         """The one listed last at the end."""
         self._listeners: set[Listener] = set()
-        self._turn = threading.Lock()
+        self._turn = executor.lock()
         try:
             self._inotify: Inotify | None = Inotify()
         except OSError:  # the user has as many as he may have

@@ -15,12 +15,12 @@ import logging
 import os
 import queue
 import struct
-import threading
 from collections.abc import Collection, Sequence
 from typing import Final
 
 from dfslib.model import ROOT, InodeId
 from dfslib.mount import fuse_protocol as fuse
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.fuse")
@@ -61,6 +61,7 @@ class KernelNotifier:
         device: int,
         minor: int,
         known: Collection[InodeId],
+        executor: Executor,
         backings: KernelBackings | None = None,
         *,
         can_expire: bool = False,
@@ -71,8 +72,8 @@ class KernelNotifier:
         self._minor = minor
         self._known = known
         self._loop = asyncio.get_running_loop()
-        self._queue: queue.SimpleQueue[tuple[list[bytes], asyncio.Future[None]] | None] = queue.SimpleQueue()
-        self._thread = threading.Thread(target=self._run, name="fuse-notify", daemon=True)
+        self._queue: queue.SimpleQueue[tuple[list[bytes], asyncio.Future[None]] | None] = executor.queue()
+        self._thread = executor.thread(self._run, "fuse-notify", daemon=True)
         self._thread.start()
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:

@@ -22,8 +22,8 @@ import os
 import signal
 import subprocess
 import sys
-import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -32,6 +32,7 @@ from dfslib.model import ROOT, TYPE_BITS, Attr, InodeId
 from dfslib.mount import libfuse
 from dfslib.mount.filesystem import AttrUpdate, Caller, FileSystem, Handle, Lock, LockKind, LockOwner, Opened
 from dfslib.mount.fuse_mounting import unmount
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.fusepy")
@@ -95,7 +96,12 @@ class _NoNotifier:
 
 
 async def serve(
-    filesystem: FileSystem, mountpoint: Path, binding: str, options: dict[str, object], ready: Callable[[], None]
+    filesystem: FileSystem,
+    mountpoint: Path,
+    binding: str,
+    options: dict[str, object],
+    ready: Callable[[], None],
+    executor: Executor,
 ) -> None:
     """Mount, call `ready` when the kernel has, and serve until unmounted.
 
@@ -112,9 +118,7 @@ async def serve(
 
     operations = _Operations(filesystem, loop, fuse, mounted)
     ended: asyncio.Future[None] = loop.create_future()
-    thread = threading.Thread(
-        target=_run, args=(fuse, operations, mountpoint, options, loop, ended), name="fusepy", daemon=True
-    )
+    thread = executor.thread(partial(_run, fuse, operations, mountpoint, options, loop, ended), "fusepy", daemon=True)
     stops: set[asyncio.Task[None]] = set()
 
     async def stop() -> None:

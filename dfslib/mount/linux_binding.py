@@ -28,6 +28,7 @@ from dfslib.mount.fuse_protocol import Init, Op
 from dfslib.mount.fuse_requests import KernelAnswer, KernelRequest, Malformed, Owners, Requests
 from dfslib.mount.guard import Guard, open_abort
 from dfslib.runtime.eager_tasks import EagerTasks
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.fuse")
@@ -61,10 +62,13 @@ _TRY_AGAIN: Final = (errno.EAGAIN, errno.EINTR, errno.ENOENT)
 class LinuxBinding:
     """One mount. `serve` runs until it is taken off, or `stop` takes it off."""
 
-    def __init__(self, filesystem: FileSystem, mountpoint: Path, options: MountOptions, owners: Owners) -> None:
+    def __init__(
+        self, filesystem: FileSystem, mountpoint: Path, options: MountOptions, owners: Owners, executor: Executor
+    ) -> None:
         self._fs = filesystem
         self._mountpoint = mountpoint
         self._options = options
+        self._executor = executor
         self._requests = Requests(filesystem, owners)
         self._tasks = EagerTasks()
         self._device = -1
@@ -407,7 +411,12 @@ class LinuxBinding:
         self._reply(unique, [_init_out(self._minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])
         backings = KernelBackings(self._device) if Init.PASSTHROUGH in agreed else None
         self._notifier = KernelNotifier(
-            self._device, self._minor, self._references, backings, can_expire=Init.HAS_EXPIRE_ONLY in offered
+            self._device,
+            self._minor,
+            self._references,
+            self._executor,
+            backings,
+            can_expire=Init.HAS_EXPIRE_ONLY in offered,
         )
         self._fs.attach(self._notifier)
         log.info(event("mounted", mountpoint=self._mountpoint, protocol=f"{major}.{self._minor}", agreed=repr(agreed)))

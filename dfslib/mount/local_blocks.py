@@ -20,6 +20,7 @@ from dfslib.mount.filesystem import Buffer
 from dfslib.mount.local_files import LocalFile, LocalFiles
 from dfslib.mount.parts import is_part
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
@@ -83,8 +84,8 @@ class Lending(Reading):
 class LocalBlocks:
     """`folders`: where datanodes of this host have their sockets. `monotonic`: seconds. For one event loop."""
 
-    def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk) -> None:
-        self._files = LocalFiles(folders, monotonic, disk)
+    def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk, executor: Executor) -> None:
+        self._files = LocalFiles(folders, monotonic, disk, executor)
         self.neighbours: Final = self._files.neighbours
         self._monotonic = monotonic
         self._avoided: OrderedDict[BlockId, float] = OrderedDict()

@@ -7,7 +7,6 @@ import os
 import stat
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -16,6 +15,7 @@ from dfslib.errors import DfsError, InputOutput
 from dfslib.model import BlockId, NodeId
 from dfslib.mount.neighbours import Neighbours
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 
@@ -64,7 +64,7 @@ Use = Callable[[LocalFile | None], None]
 class LocalFiles:
     """`folders`: where datanodes of this host have their sockets. `monotonic`: seconds. For one event loop."""
 
-    def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk) -> None:
+    def __init__(self, folders: Sequence[Path], monotonic: Callable[[], float], disk: Disk, executor: Executor) -> None:
         self._disk = disk
         self.neighbours: Final = Neighbours(folders)
         self.neighbours.on_withdrawal(self._withdrawn)
@@ -74,7 +74,7 @@ class LocalFiles:
         self._asked: dict[BlockId, list[Use]] = {}
         self._unwanted: set[BlockId] = set()
         """Those of `_asked` that were withdrawn meanwhile."""
-        self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="local disk")
+        self._pool = executor.pool(_THREADS, "local disk")
         self._done: deque[tuple[LocalFile, Callable[[Any], None], Any]] = deque()
         """By threads."""
         self._is_woken = False

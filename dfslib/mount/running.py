@@ -105,10 +105,14 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
             raise NotSupported("this binding mounts the whole tree only", settings.subdir)
         from dfslib.mount import fusepy_binding  # needs libfuse, which the default does not
 
-        await fusepy_binding.serve(filesystem, settings.mountpoint, binding_name, _fusepy_options(settings), ready)
+        await fusepy_binding.serve(
+            filesystem, settings.mountpoint, binding_name, _fusepy_options(settings), ready, SYSTEM.executor
+        )
         return
     options = MountOptions(settings.source or settings.url, settings.kernel_options, settings.allow_other)
-    binding = LinuxBinding(filesystem, settings.mountpoint, options, Owners(settings.uid, settings.gid))
+    binding = LinuxBinding(
+        filesystem, settings.mountpoint, options, Owners(settings.uid, settings.gid), SYSTEM.executor
+    )
     loop = asyncio.get_running_loop()
     stops: set[asyncio.Task[None]] = set()
     narrowings: set[asyncio.Task[None]] = set()

@@ -107,7 +107,7 @@ class VFS:
         self._leaves = Leaves(self._session, self._tree, self._names)
         self._client = BlockClient(tls)
         parts = Parts()
-        self._local = LocalBlocks(options.local_folders, clock.monotonic_s, ports.disk)
+        self._local = LocalBlocks(options.local_folders, clock.monotonic_s, ports.disk, ports.executor)
         self._local_writes = LocalWrites(self._local.neighbours)
         self._datanodes = Datanodes(self._client, parts, options.timeout_s, clock.monotonic_s, self._local_writes)
         half = options.cache_bytes // 2

@@ -100,7 +100,7 @@ class NameNode:
         """Raises Unavailable where another namenode has the metadata, InputOutput, OSError. The application's start
         opens it, and raises what `Keeper.load` does."""
         settings, ports, shared = self._settings, self._ports, self._shared
-        stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S)
+        stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
         given = Given(settings, ports, stamps, Tasks(), shared)
         if shared is not None:
             forget_other_leaders(given.folder)

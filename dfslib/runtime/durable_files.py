@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import errno
 import os
-import threading
 from pathlib import Path
 
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 
 
 class FilesystemSync:
@@ -48,11 +48,11 @@ class DirectorySync:
     is durable because the next fsync finds nothing left to write.
     """
 
-    def __init__(self, path: Path, disk: Disk) -> None:
+    def __init__(self, path: Path, disk: Disk, executor: Executor) -> None:
         self._path = path
         self._disk = disk
-        self._turn = threading.Lock()
-        self._counting = threading.Lock()
+        self._turn = executor.lock()
+        self._counting = executor.lock()
         self._changes = 0
         self._synced = 0
         """Changes up to this one are durable."""

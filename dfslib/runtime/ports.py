@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 
 
 class Ports(NamedTuple):
@@ -18,3 +19,4 @@ class Ports(NamedTuple):
     chance: Random
     """For ids that have to be unique among all processes, and that nobody may guess."""
     disk: Disk
+    executor: Executor

@@ -7,10 +7,11 @@ told by samples of both clocks that this process has taken. What lies from befor
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from collections.abc import Callable
 from typing import Final
+
+from dfslib.runtime.executor import Executor
 
 SAMPLE_EVERY_S: Final = 1.0
 
@@ -18,12 +19,14 @@ SAMPLE_EVERY_S: Final = 1.0
 class Stamps:
     """For any thread: they are given in transactions, and asked for beside them."""
 
-    def __init__(self, wall_ns: Callable[[], int], monotonic_s: Callable[[], float], longest_s: float) -> None:
+    def __init__(
+        self, wall_ns: Callable[[], int], monotonic_s: Callable[[], float], longest_s: float, executor: Executor
+    ) -> None:
         """`longest_s`: the greatest age that is going to be asked for."""
         self._wall_ns = wall_ns
         self._monotonic_s = monotonic_s
         self._longest_s = longest_s
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
         self._last = wall_ns()
         self._samples: deque[tuple[float, int]] = deque([(monotonic_s(), self._last)])
         """At that time, no greater stamp had been given."""

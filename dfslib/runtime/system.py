@@ -8,12 +8,17 @@ from __future__ import annotations
 import ctypes
 import os
 import random
+import threading
 import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any, Final
 
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.ports import Ports
 
 _libc_syncfs: Final = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
@@ -50,7 +55,36 @@ class SystemDisk(Disk):
         return os.preadv(fd, [buffer], position, os.RWF_NOWAIT)
 
 
+class SystemExecutor(Executor):
+    """The standard library's own objects: nothing stands between them and who uses them."""
+
+    def thread(self, run: Callable[[], object], name: str, *, daemon: bool) -> threading.Thread:
+        return threading.Thread(target=run, name=name, daemon=daemon)
+
+    def pool(self, threads: int, name: str) -> ThreadPoolExecutor:
+        return ThreadPoolExecutor(threads, thread_name_prefix=name)
+
+    def lock(self) -> threading.Lock:
+        return threading.Lock()
+
+    def reentrant_lock(self) -> threading.RLock:
+        return threading.RLock()
+
+    def condition(self, lock: threading.RLock | None = None) -> threading.Condition:
+        return threading.Condition(lock)
+
+    def event(self) -> threading.Event:
+        return threading.Event()
+
+    def semaphore(self, holders: int) -> threading.BoundedSemaphore:
+        return threading.BoundedSemaphore(holders)
+
+    def queue(self) -> SimpleQueue[Any]:
+        return SimpleQueue()
+
+
 CLOCK: Final = Clock(time.time_ns, time.monotonic)
 CHANCE: Final[random.Random] = random.SystemRandom()
 DISK: Final[Disk] = SystemDisk()
-SYSTEM: Final = Ports(CLOCK, Clock(time.time_ns, _since_boot_s), CHANCE, DISK)
+EXECUTOR: Final[Executor] = SystemExecutor()
+SYSTEM: Final = Ports(CLOCK, Clock(time.time_ns, _since_boot_s), CHANCE, DISK, EXECUTOR)

@@ -1,4 +1,4 @@
-"""Time, chance and disks are handed in.
+"""Time, chance, threads and disks are handed in.
 
 So a test gives others, and a simulated cluster its own. The command line and the synchronous
 client are free.
@@ -19,16 +19,19 @@ SOURCES = {
     "uuid": {"uuid1", "uuid4"},
     "os": {"RWF_NOWAIT", "fdatasync", "fstatvfs", "fsync", "statvfs", "sync", "urandom"},
     "shutil": {"disk_usage"},
-    "dfslib.runtime.system": {"CHANCE", "CLOCK", "DISK", "SYSTEM", "SystemDisk"},
+    "dfslib.runtime.system": {"CHANCE", "CLOCK", "DISK", "EXECUTOR", "SYSTEM", "SystemDisk", "SystemExecutor"},
 }
+OF_THREADS = ("threading.", "_thread.", "queue.", "concurrent.futures.", "multiprocessing.")
+"""What these have may be named as a type. An executor makes it."""
+NO_WAITS = {"threading.get_ident", "threading.local"}
 OF_THE_SYSTEM = "runtime/system.py"
 COMPOSED_IN = {
-    "namenode/node.py": "SYSTEM",
-    "datanode/node.py": "SYSTEM",
-    "export/node.py": "SYSTEM",
-    "mount/running.py": "SYSTEM",
-    "mount/volumes/serving.py": "DISK",
-    "namenode/verification/child.py": "DISK",
+    "namenode/node.py": {"SYSTEM"},
+    "datanode/node.py": {"SYSTEM"},
+    "export/node.py": {"SYSTEM"},
+    "mount/running.py": {"SYSTEM"},
+    "mount/volumes/serving.py": {"DISK"},
+    "namenode/verification/child.py": {"DISK", "EXECUTOR"},
 }
 """Where a process begins, and which of the system's ports it hands on."""
 
@@ -54,7 +57,34 @@ def uses(module: ast.Module) -> Iterator[str]:
                 yield "LMDB's sync"
 
 
+def calls(module: ast.Module) -> Iterator[str]:
+    """What a module calls of what it imports, or hands to a call, by its full name."""
+    imported: dict[str, str] = {}
+    for node in ast.walk(module):
+        match node:
+            case ast.Import(names):
+                imported |= {one.asname or one.name: one.name for one in names}
+            case ast.ImportFrom(source, names):
+                imported |= {one.asname or one.name: f"{source}.{one.name}" for one in names}
+    for call in (node for node in ast.walk(module) if isinstance(node, ast.Call)):
+        for part in (call.func, *call.args, *(keyword.value for keyword in call.keywords)):
+            match part:
+                case ast.Name(name) if name in imported:
+                    yield imported[name]
+                case ast.Attribute(owner, name) if ast.unparse(owner) in imported:
+                    yield f"{imported[ast.unparse(owner)]}.{name}"
+
+
+def test_an_executor_makes_threads_and_what_they_wait_for() -> None:
+    makers = {
+        name
+        for name, module in servers_and_mount()
+        if any(called.startswith(OF_THREADS) for called in set(calls(module)) - NO_WAITS)
+    }
+    assert makers == {OF_THE_SYSTEM}
+
+
 def test_ports_are_handed_in() -> None:
     taken = {name: found for name, module in servers_and_mount() if (found := set(uses(module)))}
     del taken[OF_THE_SYSTEM]
-    assert taken == {name: {f"dfslib.runtime.system.{port}"} for name, port in COMPOSED_IN.items()}
+    assert taken == {name: {f"dfslib.runtime.system.{port}" for port in ports} for name, ports in COMPOSED_IN.items()}

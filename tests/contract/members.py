@@ -18,7 +18,7 @@ from dfslib.namenode.group.redis_log import RedisDatabase
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.metadata.engine import KEY_MAX, Writes
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 
 
 class Member:
@@ -35,7 +35,7 @@ class Member:
 
     async def __aenter__(self) -> Member:
         self._loop = asyncio.get_running_loop()
-        self.replica = StoreReplica(self.folder, CLOCK.wall_ns, DISK, has_log=False)
+        self.replica = StoreReplica(self.folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=False)
         await self.replica.open()
         self.log = DatabaseLog(
             self._database, self.replica, self.folder, self.url, CLOCK, CHANCE, DISK, begin_anew=self._begin_anew

@@ -23,7 +23,7 @@ from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.runtime.system import DISK, SYSTEM
+from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from tests.children import child
 
 PAGE = 4096
@@ -133,7 +133,7 @@ def test_without_power_a_store_goes_back_to_its_fixed_commit_and_on_by_the_log(
         folder.mkdir()
         (folder / DATA).write_bytes(on_the_disk(since, chance))
         (folder / FIXED).write_bytes(moment.fixed)
-        store = RepeatedStore(folder, DISK, Syncs.FIXED)
+        store = RepeatedStore(folder, DISK, EXECUTOR, Syncs.FIXED)
         store.open()
         number = store.history.head.number
         gone_back.add(number)
@@ -152,7 +152,7 @@ def test_without_power_a_store_goes_back_to_its_fixed_commit_and_on_by_the_log(
 def test_who_still_reads_the_store_that_went_back_does_no_harm(tmp_path: Path, leader: Leader) -> None:
     """As a check that outlives its namenode for a moment: LMDB would count on from the commit that it notes in its
     locks."""
-    store = RepeatedStore(tmp_path / "db", DISK, Syncs.FIXED)
+    store = RepeatedStore(tmp_path / "db", DISK, EXECUTOR, Syncs.FIXED)
     store.open()
     for commit in leader.log[: EVERY - 2]:
         store.repeat(*commit)
@@ -163,7 +163,7 @@ def test_who_still_reads_the_store_that_went_back_does_no_harm(tmp_path: Path, l
         reader.stdout.readline()
         store._has_failed = True  # else it would be closed in order
         store.close()
-        again = RepeatedStore(tmp_path / "db", DISK, Syncs.FIXED)
+        again = RepeatedStore(tmp_path / "db", DISK, EXECUTOR, Syncs.FIXED)
         again.open()
         assert again.history.head.number == 0
         for commit in leader.log:
@@ -177,7 +177,7 @@ def test_a_store_whose_fixed_commit_is_not_known_is_not_gone_on_with(tmp_path: P
     (tmp_path / DATA).write_bytes(leader.moments[-1].store)
     (tmp_path / FIXED).write_bytes(leader.moments[-1].fixed[:-1])
     with pytest.raises(InputOutput, match="is damaged"):
-        RepeatedStore(tmp_path, DISK, Syncs.FIXED).open()
+        RepeatedStore(tmp_path, DISK, EXECUTOR, Syncs.FIXED).open()
 
 
 def test_a_store_that_was_closed_has_all_of_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

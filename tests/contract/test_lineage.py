@@ -30,11 +30,11 @@ from dfslib.namenode.metadata.lineage import (
 )
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.system import EXECUTOR, SYSTEM
 from tests.interleaving import memory_engine
 
 ENGINES: dict[str, Callable[[Path], MetadataEngine]] = {
-    "memory": lambda _: MemoryEngine(),
+    "memory": lambda _: MemoryEngine(EXECUTOR),
     "memory by chance": lambda _: memory_engine(),
     "lmdb": lambda folder: LmdbEngine(folder, SYSTEM),
 }

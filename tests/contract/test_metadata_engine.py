@@ -25,7 +25,7 @@ from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.system import EXECUTOR, SYSTEM
 from tests.children import child
 from tests.interleaving import memory_engine
 
@@ -33,12 +33,12 @@ T = TypeVar("T")
 
 
 def seeded(seed: int) -> Callable[[Path], MetadataEngine]:
-    return lambda _: MemoryEngine(random.Random(seed))
+    return lambda _: MemoryEngine(EXECUTOR, random.Random(seed))
 
 
 ENGINES: dict[str, Callable[[Path], MetadataEngine]] = {
     "lmdb": lambda folder: LmdbEngine(folder, SYSTEM),
-    "memory": lambda _: MemoryEngine(),
+    "memory": lambda _: MemoryEngine(EXECUTOR),
     "memory by chance": lambda _: memory_engine(),
     **{f"memory by seed {seed}": seeded(seed) for seed in range(4)},
 }

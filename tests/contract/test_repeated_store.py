@@ -17,7 +17,7 @@ from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.runtime.system import DISK, SYSTEM
+from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 CALLS = ["close", "fsync", "open", "rename", "unlink"]
 
@@ -59,7 +59,7 @@ def test_a_store_or_the_one_that_takes_its_place_is_there_at_any_moment(
     found = []
     for calls in range(100):
         folder, incoming = tmp_path / f"{calls}", tmp_path / f"{calls}" / "incoming"
-        store = RepeatedStore(folder, DISK)
+        store = RepeatedStore(folder, DISK, EXECUTOR)
         store.open()
         for commit in commits[:3]:
             store.repeat(*commit)
@@ -83,7 +83,7 @@ def test_a_store_or_the_one_that_takes_its_place_is_there_at_any_moment(
                 is_broken_off = False
         store.close()
         verify_at_rest(folder)
-        again = RepeatedStore(folder, DISK)
+        again = RepeatedStore(folder, DISK, EXECUTOR)
         again.open()
         found.append(again.history.head.number)
         for commit in commits[found[-1] :]:

@@ -18,7 +18,7 @@ import requests
 
 from dfslib.namenode.metadata.history import Kinship, place_of_history
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 from http_client import HttpNameNode
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import Server, wait_until
@@ -307,7 +307,7 @@ def _check(group: Group, clients: Sequence[Client]) -> None:
         server.kill()
     histories = []
     for server in group.namenodes:
-        store = RepeatedStore(Path(server.env["DFS_DB_PATH"]), DISK)
+        store = RepeatedStore(Path(server.env["DFS_DB_PATH"]), DISK, EXECUTOR)
         store.open()
         histories.append(store.history)
         store.close()

@@ -44,7 +44,7 @@ from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.steps import Steps
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
-from dfslib.runtime.system import CHANCE
+from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.wire.messages import BlockBody, HeartbeatRequest, JoinRequest
@@ -76,9 +76,9 @@ class Parts:
         for node in self.nodes.values():
             request = JoinRequest(node.id, "", 1, 80, node.url, "", 1 << 40, 0, 1 << 40, 0)
             self.registry.join(request, node.url, 0.0, 0).reported = True
-        self.engine = MemoryEngine(random)
+        self.engine = MemoryEngine(EXECUTOR, random)
         self.orders, self.in_flight, self.tasks = Orders(), InFlight(self.monotonic), Tasks()
-        clocks = Clocks(self.now_ns, self.monotonic, Stamps(self.now_ns, self.monotonic, 600))
+        clocks = Clocks(self.now_ns, self.monotonic, Stamps(self.now_ns, self.monotonic, 600, EXECUTOR))
         new_id = map(BlockId, itertools.count(1)).__next__
         stand_in: Any = self
         discarding = Discarding(self.engine, self.orders, self.in_flight)
@@ -96,7 +96,7 @@ class Parts:
             self.service, self.writer, Receiver(self.writer, packer), self.deferral, lambda: self.random.random() < 0.7
         )
         stamp = clocks.stamps.now
-        self.sessions = Sessions(self.engine, self.writer, self.registry, 1e9, self.monotonic, stamp, CHANCE)
+        self.sessions = Sessions(self.engine, self.writer, self.registry, 1e9, self.monotonic, stamp, CHANCE, EXECUTOR)
         self.collector = GarbageCollector(self.engine, self.orders, self.in_flight, clocks, 0, self.sessions)
         asking = Asking(self.sessions.locks.check)
         self.writing = Writing(

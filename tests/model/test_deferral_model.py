@@ -24,6 +24,7 @@ from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.deferred import add_deferred, find_deferred, scan_deferred
+from dfslib.runtime.system import EXECUTOR
 from tests.interleaving import chance, memory_engine, run
 
 FILES = 3
@@ -282,7 +283,7 @@ def test_no_count_takes_back_what_is_admitted_while_it_is_under_way() -> None:
 
 async def count_and_admit(seed: int) -> None:
     random = Random(seed)
-    tree = Tree(MemoryEngine(random))
+    tree = Tree(MemoryEngine(EXECUTOR, random))
     await tree.begin()
 
     async def write(number: int) -> None:

@@ -24,7 +24,7 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, rmdir, unlink
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 
 NAMES = [b"a", b"b", b"c\n", b"\xff"]
 ROUNDS = 300
@@ -93,8 +93,8 @@ def follow(found: Tree, event: Event) -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> None:
     random = Random(seed)
-    engine = MemoryEngine(random if seed % 2 else None)
-    changes, kept = Changes(tmp_path / "changes", DISK), Kept(tmp_path / "kept", DISK)
+    engine = MemoryEngine(EXECUTOR, random if seed % 2 else None)
+    changes, kept = Changes(tmp_path / "changes", DISK, EXECUTOR), Kept(tmp_path / "kept", DISK, EXECUTOR)
     now = iter(range(1, 1 << 30))
 
     async def change() -> None:

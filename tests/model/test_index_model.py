@@ -27,7 +27,7 @@ from dfslib.namenode.namespace.records import NodeRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair.survey import Survey
-from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.system import EXECUTOR, SYSTEM
 from tests.interleaving import chance
 
 T = TypeVar("T")
@@ -131,7 +131,7 @@ class Store:
 def test_whatever_is_done_the_indexes_say_what_the_blocks_say(replication: int) -> None:
     async def run() -> None:
         for _ in range(15):
-            store = Store(MemoryEngine(), random, replication)
+            store = Store(MemoryEngine(EXECUTOR), random, replication)
             await store.begin()
             for _ in range(60):
                 await store.engine.transact(store.change())
@@ -185,7 +185,7 @@ def test_a_survey_goes_on_where_it_was(tmp_path: Path) -> None:
             txn.delete(key)
 
     async def run() -> None:
-        store = Store(MemoryEngine(), chance(), 2)
+        store = Store(MemoryEngine(EXECUTOR), chance(), 2)
         await store.engine.transact(lambda txn: make_root(txn, 1))
         for _ in range(50):
             await store.engine.transact(store.write)

@@ -34,6 +34,7 @@ from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import parse_target
+from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
 from tests.interleaving import chance
 
@@ -194,7 +195,7 @@ def one_of_all(random: Random, path: str, to: str) -> tuple[str, Operation, list
 
 def test_the_kernel_allows_the_same(tmp_path: Path) -> None:
     async def run() -> None:
-        engine, clock = MemoryEngine(), itertools.count(10 * NS, NS)
+        engine, clock = MemoryEngine(EXECUTOR), itertools.count(10 * NS, NS)
         await engine.transact(lambda txn: make_root(txn, 1))
         clients = Clients(engine, root_of(b"root"), lambda: 1, demanded=None)
         service = Service(engine, clock.__next__, lambda: 1, clients)

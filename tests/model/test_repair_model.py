@@ -24,6 +24,7 @@ from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair import looking
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
+from dfslib.runtime.system import EXECUTOR
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 from tests.interleaving import chance
 
@@ -39,7 +40,7 @@ class Cluster:
         self.replication = replication
         self.now_s = 0.0
         self.ids = itertools.count(1)
-        self.engine, self.registry, self.orders = MemoryEngine(), Registry(5, 60), Orders()
+        self.engine, self.registry, self.orders = MemoryEngine(EXECUTOR), Registry(5, 60), Orders()
         self.up: set[NodeId] = set()
         self.disks: dict[NodeId, set[BlockId]] = {node: set() for node in NODES}
         self.repair = Repair(

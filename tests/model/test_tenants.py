@@ -34,6 +34,7 @@ from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Nearest
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import AskedPath, parse_target
+from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
 from tests.interleaving import chance
 
@@ -89,7 +90,7 @@ def below(txn: ReadTxn, directory: InodeId) -> dict[InodeId, Attr]:
 
 def test_nothing_of_the_other_changes_or_is_told() -> None:
     async def run() -> Counter[str]:
-        engine, seen = MemoryEngine(), Counter[str]()
+        engine, seen = MemoryEngine(EXECUTOR), Counter[str]()
         clients = Clients(engine, root_of(b"root"), lambda: 1, demanded=None)
         service = Service(engine, itertools.count(1000).__next__, lambda: 1, clients)
         await engine.transact(lambda txn: make_root(txn, 1))

@@ -10,14 +10,11 @@ import inspect
 import os
 import random
 import shutil
-import sys
 import tempfile
-import time
-import types
 from collections.abc import Callable
 from functools import partial, partialmethod
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import aiohappyeyeballs
 import msgspec
@@ -29,7 +26,6 @@ from tests.simulation.network import Connected
 from tests.simulation.ports import SYNC_S, DiskPort
 from tests.simulation.processes import CURRENT
 
-T = TypeVar("T")
 _REPLAN_S: Final = 10.0
 """So often repair looks for what nobody has told it of: waiting for that costs as much as all that is done."""
 _DIRECTORIES: Final = 4
@@ -54,42 +50,12 @@ def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.
     masks = inspect.signature(WebSocketWriter.__init__).parameters["random"].default  # made when aiohttp is imported
     masks.seed(chance.random())
     vars(random)["SystemRandom"] = lambda: random.Random(chance.random())
-    time.sleep = threads.sleep  # type: ignore[assignment]
     aiohappyeyeballs.start_connection = _start_connection
-    _patch_threads()
     _patch_parts(chance)
 
 
 async def _start_connection(addr_infos: Any, **_: object) -> Any:
     return Connected(addr_infos[0][4][:2])
-
-
-def _patch_threads() -> None:
-    import concurrent.futures
-    import queue
-    import threading
-
-    threading_, queue_ = types.ModuleType("threading"), types.ModuleType("queue")
-    threading_.__dict__.update(threading.__dict__)
-    queue_.__dict__.update(queue.__dict__)
-    for name in ("Lock", "RLock", "Condition", "Event", "BoundedSemaphore", "Thread"):
-        setattr(threading_, name, getattr(threads, name))
-    queue_.SimpleQueue = threads.SimpleQueue  # type: ignore[attr-defined]
-    result = concurrent.futures.Future.result
-
-    def wait_for_result(future: concurrent.futures.Future[T], timeout: float | None = None) -> T:
-        threads.wait(future)
-        return result(future, 0)
-
-    concurrent.futures.Future.result = wait_for_result  # type: ignore[method-assign,assignment]
-    for name, module in list(sys.modules.items()):
-        if name.startswith("dfslib."):
-            for attribute, value in (
-                ("threading", threading_), ("queue", queue_), ("SimpleQueue", threads.SimpleQueue),
-                ("ThreadPoolExecutor", threads.ThreadPoolExecutor),
-            ):  # fmt: skip
-                if hasattr(module, attribute):
-                    setattr(module, attribute, value)
 
 
 def _patch_parts(chance: random.Random) -> None:

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import os
 import random
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.runtime import disk as port
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.system import SYSTEM
 from tests.simulation import threads
 from tests.simulation.disk import Disk, Seen
 from tests.simulation.processes import Process
+from tests.simulation.threads import ThreadPoolExecutor
 
 SYNC_S: Final = 4e-3
 """The longest that the disk usually takes for one."""
@@ -22,7 +25,35 @@ _FREE_BLOCKS: Final = 1 << 24
 
 def ports_of(process: Process, chance: random.Random) -> Ports:
     """`chance` is that of all hosts."""
-    return SYSTEM._replace(disk=DiskPort(process.disk, chance))
+    return SYSTEM._replace(disk=DiskPort(process.disk, chance), executor=SimulatedExecutor())
+
+
+class SimulatedExecutor(Executor):
+    """What it makes has the methods of the standard library's classes that DFS uses, and not their types."""
+
+    def thread(self, run: Callable[[], object], name: str, *, daemon: bool) -> Any:
+        return threads.Thread(target=run, name=name)
+
+    def pool(self, threads: int, name: str) -> Any:
+        return ThreadPoolExecutor(threads)
+
+    def lock(self) -> Any:
+        return threads.Lock()
+
+    def reentrant_lock(self) -> Any:
+        return threads.RLock()
+
+    def condition(self, lock: Any = None) -> Any:
+        return threads.Condition(lock)
+
+    def event(self) -> Any:
+        return threads.Event()
+
+    def semaphore(self, holders: int) -> Any:
+        return threads.BoundedSemaphore(holders)
+
+    def queue(self) -> Any:
+        return threads.SimpleQueue()
 
 
 class DiskPort(port.Disk):

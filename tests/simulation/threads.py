@@ -312,7 +312,7 @@ class BoundedSemaphore(_Waited):
 
 
 class Thread:
-    def __init__(self, *, target: Callable[..., object], name: str = "", daemon: bool = False) -> None:
+    def __init__(self, *, target: Callable[..., object], name: str = "") -> None:
         self._target = target
         self.name = name
         self._ended = Event()
@@ -335,9 +335,6 @@ class SimpleQueue(_Waited):
         super().__init__()
         self._items: deque[Any] = deque()
 
-    def __class_getitem__(cls, _: object) -> type[SimpleQueue]:
-        return cls
-
     def put(self, item: object) -> None:
         self._items.append(item)
         self.changed()
@@ -354,7 +351,7 @@ class SimpleQueue(_Waited):
 class ThreadPoolExecutor(RealPool):
     """`max_workers` jobs at a time."""
 
-    def __init__(self, max_workers: int = 32, thread_name_prefix: str = "", **_: object) -> None:
+    def __init__(self, max_workers: int = 32) -> None:
         super().__init__(1)  # of which nothing is used
         self._ended = _Waited()
         self._free = self._all = max_workers
@@ -387,10 +384,3 @@ class ThreadPoolExecutor(RealPool):
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         if wait:
             _scheduler.wait(lambda: not self._jobs and self._free == self._all, waits_for=self._ended)
-
-
-def wait(future: Future[Any]) -> None:
-    """In a thread."""
-    done = Event()
-    future.add_done_callback(lambda _: done.set())
-    done.wait()

@@ -14,7 +14,6 @@ import enum
 import logging
 import mmap
 import os
-import threading
 from array import array
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
@@ -31,6 +30,7 @@ from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
 from dfslib.model import BlockId, format_block, parse_block
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.durable_files import DirectorySync
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
@@ -80,6 +80,7 @@ class BlockStore:
         reserved_bytes: int,
         wall_ns: Callable[[], int],
         disk: Disk,
+        executor: Executor,
         *,
         on_finding: Callable[[BlockId, Finding], None] = lambda block, finding: None,
     ) -> None:
@@ -89,14 +90,15 @@ class BlockStore:
         """
         self.wall_ns = wall_ns
         self.disk: Final = disk
+        self.executor: Final = executor
         self.tmp: Final = root / "tmp"
         self._root: Final = root
         self._directories: Final = [root / "blocks" / f"{number:02x}" for number in range(DIRECTORIES)]
         self._quarantine: Final = root / "quarantine"
         self._reserved: Final = reserved_bytes
         self._on_finding = on_finding
-        self._names = threading.Lock()
-        self._tables = threading.Lock()
+        self._names = executor.lock()
+        self._tables = executor.lock()
         self._open: OrderedDict[BlockId, OpenBlock] = OrderedDict()
         self._pins: Counter[BlockId] = Counter()
         self._doomed: set[BlockId] = set()
@@ -104,14 +106,14 @@ class BlockStore:
         self._removals = 0
         """Counts names taken away: a block opened while one was is not kept open, it may be that one."""
         self._listings: list[Listing] = []
-        self.unsynced: Final = Unsynced()
+        self.unsynced: Final = Unsynced(executor)
         self._index = BlockIndex()
         for entry in self.tmp.iterdir():
             entry.unlink()  # not renamed, so nobody was told that it is stored
         for directory in self._directories:
             directory.mkdir(exist_ok=True)
         disk.sync_directory(root / "blocks")
-        self._directory_syncs: Final = [DirectorySync(directory, disk) for directory in self._directories]
+        self._directory_syncs: Final = [DirectorySync(directory, disk, executor) for directory in self._directories]
         for number in range(DIRECTORIES):
             self._index.fill(number, self._scan(number, with_sizes=True))
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -66,7 +65,7 @@ class IncomingBlock:
         self._store = store
         self._new = new
         self._sums = Checksums()
-        self._turn = threading.Lock()
+        self._turn = store.executor.lock()
         self.temporary: Final = store.tmp / f"{format_block(new.block)}.{next(_numbers)}"
         self._footer: Footer | None = None
         self._inode = 0

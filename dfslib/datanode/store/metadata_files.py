@@ -15,7 +15,6 @@ import logging
 import os
 import re
 import struct
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -29,6 +28,7 @@ from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.datanode.store.position import KeptPosition
 from dfslib.errors import ChecksumMismatch, InputOutput, InvalidArgument, NotFound
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.transfer.open_block import ROTTEN
 
@@ -75,6 +75,7 @@ class MetadataFiles:
         require_space: Callable[[int], None],
         wall_ns: Callable[[], int],
         disk: Disk,
+        executor: Executor,
         *,
         on_bad: Callable[[str], None] = lambda name: None,
     ) -> None:
@@ -82,13 +83,14 @@ class MetadataFiles:
         file that goes to the quarantine, from whichever thread found it."""
         self.require_space: Final = require_space
         self.disk: Final = disk
+        self.executor: Final = executor
         self.tmp: Final = root / "tmp"
         self._folder: Final = root / "metadata"
         self._quarantine: Final = root / "quarantine"
         self._wall_ns = wall_ns
         self._on_bad = on_bad
-        self.position: Final = KeptPosition(root, self._folder, disk)
-        self._names = threading.Lock()
+        self.position: Final = KeptPosition(root, self._folder, disk, executor)
+        self._names = executor.lock()
         """Held while a name changes, so that looking and changing are one step."""
 
     def all(self) -> list[MetadataFile]:
@@ -197,7 +199,7 @@ class OpenMetadataFile:
         self.described: Final = described
         self._files = files
         self._fd = fd
-        self._turn = threading.Lock()
+        self._turn = files.executor.lock()
         """Nobody closes the file while a thread reads it."""
 
     def check(self, paced: Callable[[int], None] = lambda count: None) -> None:
@@ -251,7 +253,7 @@ class MetadataWriter:
         self._expected = expected_crc32c
         self._position = position
         self._sum = 0
-        self._turn = threading.Lock()
+        self._turn = files.executor.lock()
         # The prefix keeps it apart from the blocks' temporary files.
         self._temporary = files.tmp / f"metadata-{name}.{next(_numbers)}"
         self._fd = -1

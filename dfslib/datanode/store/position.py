@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import logging
 import os
-import threading
 from pathlib import Path
 from typing import Final
 
 from dfslib.errors import InvalidArgument
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.positions import parse_position
 
@@ -26,11 +26,11 @@ _PREFIX: Final = "position-"
 class KeptPosition:
     """For any thread. Raises OSError where the folder cannot be read or written."""
 
-    def __init__(self, root: Path, copies: Path, disk: Disk) -> None:
+    def __init__(self, root: Path, copies: Path, disk: Disk, executor: Executor) -> None:
         """`copies` is the folder of the copies."""
         self._root = root
         self._disk = disk
-        self._turn = threading.Lock()
+        self._turn = executor.lock()
         names = sorted(entry.name for entry in root.iterdir() if _is_ours(entry.name))
         self._name = names.pop() if names else ""
         if self._name and _youngest_ns(copies) > (root / self._name).stat().st_mtime_ns:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
@@ -16,6 +15,7 @@ from typing import Final
 from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.errors import NotFound, Unavailable
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.wire.log import Append, Batch, log_frame, read_log
 
 _NAME: Final = re.compile(r"\d{6}-\d{20}-[0-9a-f]{8}", re.ASCII)
@@ -24,14 +24,16 @@ _NAME: Final = re.compile(r"\d{6}-\d{20}-[0-9a-f]{8}", re.ASCII)
 class SecondLog:
     """For any thread; all of it waits for the disk."""
 
-    def __init__(self, root: Path, require_space: Callable[[int], None], epoch: Callable[[], int], disk: Disk) -> None:
+    def __init__(
+        self, root: Path, require_space: Callable[[int], None], epoch: Callable[[], int], disk: Disk, executor: Executor
+    ) -> None:
         """`require_space` raises NoSpace unless so many more bytes fit; `epoch` is the latest one that this datanode
         has met. Raises OSError."""
         self._disk = disk
         self._folder = root / "log"
         self._require_space = require_space
         self._epoch = epoch
-        self._turn = threading.Lock()
+        self._turn = executor.lock()
         self._writer = 0
         """Number of the connection that writes."""
         self._open: dict[str, int] = {}

@@ -11,18 +11,18 @@ lost, until the namenode has been told
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 from dfslib.model import BlockId
+from dfslib.runtime.executor import Executor
 
 
 class Unsynced:
     """For any thread; never waits for the disk."""
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
+    def __init__(self, executor: Executor) -> None:
+        self._lock = executor.lock()
         self._unsynced: set[BlockId] = set()
         self._doubtful: set[BlockId] = set()
         self._lost: set[BlockId] = set()

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import logging
 import mmap
-import threading
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
@@ -24,6 +23,7 @@ from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.durable_files import FilesystemSync
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 
@@ -46,6 +46,7 @@ class VolumeSync:
         store: BlockStore,
         root: Path,
         clock: Clock,
+        executor: Executor,
         *,
         is_told: Callable[[BlockId], bool] = lambda block: True,
     ) -> None:
@@ -54,7 +55,7 @@ class VolumeSync:
         self._unsynced = store.unsynced
         self._is_told = is_told
         self._monotonic = clock.monotonic_s
-        self._turn = threading.Lock()
+        self._turn = executor.lock()
         self._filesystem = FilesystemSync(store.tmp, store.disk)
         self._mark = root / "sync-failed"
         self._opened_ns = clock.wall_ns()

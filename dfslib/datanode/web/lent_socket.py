@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import select
-import threading
 from typing import Final
+
+from dfslib.runtime.executor import Executor
 
 _RECEIVE_BYTES: Final = 64 << 10
 
@@ -13,10 +14,10 @@ _RECEIVE_BYTES: Final = 64 << 10
 class LentSocket:
     """Nothing here blocks but `receive`. What goes wrong ends the loan; the transport then finds out by itself."""
 
-    def __init__(self, fd: int) -> None:
+    def __init__(self, fd: int, executor: Executor) -> None:
         self._fd = fd
         # The number may be another connection's as soon as the transport has closed it.
-        self._turn = threading.Lock()
+        self._turn = executor.lock()
         self._poll = select.poll()
         self._poll.register(fd, select.POLLIN)
 

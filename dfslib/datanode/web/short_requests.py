@@ -23,6 +23,7 @@ from dfslib.datanode.web.receiving import receive_block
 from dfslib.datanode.web.sending import SMALL_BYTES as SMALL_ANSWER
 from dfslib.errors import DfsError, InputOutput, InvalidArgument
 from dfslib.model import BlockId, format_block
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.browsers import HostNames, is_on_loopback
@@ -84,10 +85,13 @@ class ShortRequests(asyncio.Protocol):
     what a peer can have this process keep and do is bounded, however much it sends and however little it reads.
     """
 
-    def __init__(self, inner: asyncio.Protocol, services: Callable[[], Services], names: HostNames) -> None:
+    def __init__(
+        self, inner: asyncio.Protocol, services: Callable[[], Services], names: HostNames, executor: Executor
+    ) -> None:
         self._inner = inner
         self._get_services = services
         self._names = names
+        self._executor = executor
         self._on_loopback = False
         self._transport: asyncio.Transport | None = None
         self._handed_over = False
@@ -108,7 +112,7 @@ class ShortRequests(asyncio.Protocol):
         self._transport = transport
         self._on_loopback = is_on_loopback(transport)
         if transport.get_extra_info("ssl_object") is None:
-            self._socket = LentSocket(transport.get_extra_info("socket").fileno())
+            self._socket = LentSocket(transport.get_extra_info("socket").fileno(), self._executor)
         self._inner.connection_made(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import Executor
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from aiohttp import web
@@ -17,11 +17,11 @@ STALL_S: Final = 300
 """A client that takes less than a piece in this time is cut off."""
 
 
-async def in_thread(pool: Executor, function: Callable[[], T]) -> T:
+async def in_thread(pool: ThreadPoolExecutor, function: Callable[[], T]) -> T:
     return await asyncio.get_running_loop().run_in_executor(pool, function)
 
 
-async def send_file(pool: Executor, read: Callable[[], bytes], response: web.StreamResponse) -> None:
+async def send_file(pool: ThreadPoolExecutor, read: Callable[[], bytes], response: web.StreamResponse) -> None:
     """Send what `read` gives, in threads, until that is empty; it raises InputOutput. Raises ConnectionAbortedError:
     once the headers are out, the end of the connection alone tells the client that something is missing."""
     try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Callable, Mapping
 from itertools import dropwhile
 from typing import Final, NamedTuple
@@ -12,6 +11,7 @@ from dfslib.namenode.checkpoint.format import Commit, commit_of, lineage_in, run
 from dfslib.namenode.checkpoint.recent import Recent, begins_empty
 from dfslib.namenode.metadata.history import History, Lineage
 from dfslib.namenode.namespace import keys
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.features import LevelNumber
 
@@ -33,11 +33,11 @@ class Pending(NamedTuple):
 
 
 class Journal:
-    def __init__(self, wall_ns: Callable[[], int], recent: Recent) -> None:
+    def __init__(self, wall_ns: Callable[[], int], recent: Recent, executor: Executor) -> None:
         """`recent` keeps on disk what waits here, and what is shipped and has not arrived."""
         self._wall_ns = wall_ns
         self._recent = recent
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
         self._commits: list[Commit] = []
         self._bytes = 0
         self._lost = False

@@ -5,12 +5,12 @@ Filled by whoever writes the files beside the store, emptied on the event loop.
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from typing import Final
 
 from dfslib.errors import Unavailable
 from dfslib.namenode.checkpoint.format import Commit, lineage_in
+from dfslib.runtime.executor import Executor
 from dfslib.wire.log import BATCH_BYTES, Append, Change, Keep
 from dfslib.wire.positions import Position
 
@@ -20,10 +20,10 @@ _BYTES_MAX: Final = 64 << 20
 class LogQueue:
     """A `recent.Mirror`. `bytes`: of the records that wait."""
 
-    def __init__(self, connection: str) -> None:
+    def __init__(self, connection: str, executor: Executor) -> None:
         """Files of a connection have its name in theirs, and are no other one's."""
         self._connection = connection
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
         self._waiting: deque[tuple[Change, int]] = deque()
         """With the number of the commit that it brings, or 0."""
         self._broken = ""

@@ -13,7 +13,6 @@ from __future__ import annotations
 import logging
 import os
 import re
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
@@ -34,6 +33,7 @@ from dfslib.namenode.checkpoint.format import (
 from dfslib.namenode.metadata.history import History, Run
 from dfslib.namenode.metadata.lineage import RUNS, decode_runs
 from dfslib.namenode.namespace import keys, records
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.features import LevelNumber
 from dfslib.wire.frames import frame, read_frames
@@ -97,10 +97,10 @@ class Mirror(Protocol):
 class Recent:
     """For the thread that commits and the one that ships, at the same time."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, executor: Executor) -> None:
         """`folder` is this object's own."""
         self._folder = folder
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
         self._about: _About | None = None
         self._file: int | None = None
         """Descriptor of the file that is appended to."""

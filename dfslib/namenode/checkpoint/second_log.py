@@ -19,6 +19,7 @@ from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.log_queue import LogQueue
 from dfslib.namenode.checkpoint.recent import Recent, Written, read_written
 from dfslib.namenode.membership.registry import Datanode
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import staying_cancelled
 from dfslib.transfer.log_connection import LogConnection, open_log
@@ -51,6 +52,7 @@ class SecondLog:
         epoch: Callable[[], int],
         monotonic: Callable[[], float],
         chance: Random,
+        executor: Executor,
         *,
         copies: int | None,
     ) -> None:
@@ -61,6 +63,7 @@ class SecondLog:
         self._epoch = epoch
         self._monotonic = monotonic
         self._chance = chance
+        self._executor = executor
         self._copies = copies
         self._failed_s: dict[NodeId, float] = {}
         self._is_awaited = False
@@ -121,7 +124,7 @@ class SecondLog:
 
     async def _bring(self, node: Datanode) -> None:
         """All that there is, and what comes to it. Raises what goes wrong."""
-        queue = LogQueue(self._chance.randbytes(4).hex())
+        queue = LogQueue(self._chance.randbytes(4).hex(), self._executor)
         async with open_log(self._session, node.url, _PATIENCE_S) as connection:
             there = self._recent.follow(queue)
             if there is None:

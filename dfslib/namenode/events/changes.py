@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import os
 import struct
-import threading
 from collections import deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -25,6 +24,7 @@ from dfslib.namenode.metadata.engine import Upcoming, Writes
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.namespace import keys
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 
 WAITING_MAX_BYTES: Final = 64 << 20
 """Of commits that have not become events yet: some 100,000 changes. Past that all are given up."""
@@ -66,11 +66,11 @@ _decode: Final = msgspec.msgpack.Decoder(Commit).decode
 class Changes:
     """Filled by the thread that commits, emptied by another one. Does nothing before `begin` or `resume`."""
 
-    def __init__(self, folder: Path, disk: Disk) -> None:
+    def __init__(self, folder: Path, disk: Disk, executor: Executor) -> None:
         """`folder` is this object's own."""
         self._folder = folder
         self._disk = disk
-        self._lock = threading.Condition()
+        self._lock = executor.condition()
         self._active = False
         self._resumed: list[_Encoded] | None = None
         """Found at the start; the last one may be missing in the store."""

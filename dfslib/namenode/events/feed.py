@@ -14,6 +14,7 @@ import logging
 import shutil
 import threading
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +28,7 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.events")
@@ -45,24 +47,27 @@ _ENDED: Final = "ended in order"
 
 
 class Feed:
-    def __init__(self, engine: MetadataEngine, folder: Path, monotonic_s: Callable[[], float], disk: Disk) -> None:
+    def __init__(
+        self, engine: MetadataEngine, folder: Path, monotonic_s: Callable[[], float], disk: Disk, executor: Executor
+    ) -> None:
         """`folder` is this object's own."""
         self._engine = engine
         self._folder = folder
         self._disk = disk
+        self._executor = executor
         self._mark = folder / "boot"
         """By which boot of the machine the rest was written, or that it is all on the disk."""
         self._monotonic_s = monotonic_s
-        self._changes = Changes(folder / "changes", disk)
+        self._changes = Changes(folder / "changes", disk, executor)
         self._kept: Kept | None = None
         self._thread: threading.Thread | None = None
         self._begins: asyncio.Task[None] | None = None
-        self._ends = threading.Lock()
+        self._ends = executor.lock()
         """Held while all is given up, or closed."""
         self._resumed = False
         self._is_running = False
         self._stopping = False
-        self._rest = threading.Event()
+        self._rest = executor.event()
         """Is set to cut a rest short."""
         self._watchers = 0
         self._watched_s = monotonic_s()
@@ -95,7 +100,7 @@ class Feed:
         if self._resumed and not self._is_running:
             self._resumed = False
             try:
-                kept = Kept(self._folder / "kept", self._disk)
+                kept = Kept(self._folder / "kept", self._disk, self._executor)
                 self._kept = kept
                 if kept.done is None or kept.done > self._changes.settle(self._engine.history.head):
                     raise Lost("the index of names was not ready, or the metadata is older")
@@ -199,7 +204,7 @@ class Feed:
         """`began` is done when the names are being indexed; None: they are."""
         self._loop = asyncio.get_running_loop()
         self._is_running = True
-        self._thread = threading.Thread(target=self._run, args=(kept, began), name="events", daemon=True)
+        self._thread = self._executor.thread(partial(self._run, kept, began), "events", daemon=True)
         self._thread.start()
 
     def _run(self, kept: Kept, began: asyncio.Future[None] | None) -> None:
@@ -257,7 +262,7 @@ class Feed:
         self._folder.mkdir(parents=True, exist_ok=True)
         self._mark.write_text(_boot())
         self._changes.begin()
-        return Kept(self._folder / "kept", self._disk)
+        return Kept(self._folder / "kept", self._disk, self._executor)
 
     def _give_up(self) -> None:
         """End the thread, and delete what was kept."""

@@ -13,7 +13,6 @@ end of the process, and costs no write of the metadata an fsync. All of a round 
 from __future__ import annotations
 
 import struct
-import threading
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -26,6 +25,7 @@ from dfslib.namenode.events.changes import Commit
 from dfslib.namenode.events.names import Names, key_of
 from dfslib.namenode.events.telling import Event, tell
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 
 KEEP_BYTES: Final = 64 << 20
 """Of events: some 500,000."""
@@ -89,10 +89,10 @@ class _Index:
 class Kept:
     """One thread writes, any may read. Raises OSError, and lmdb's errors, where the disk fails."""
 
-    def __init__(self, folder: Path, disk: Disk) -> None:
+    def __init__(self, folder: Path, disk: Disk, executor: Executor) -> None:
         self._disk = disk
         folder.mkdir(parents=True, exist_ok=True)
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
         """Held while it is read and closed."""
         self._closed = False
         self._env = lmdb.open(str(folder), map_size=_MAP_BYTES, sync=False, metasync=False, max_spare_txns=8)

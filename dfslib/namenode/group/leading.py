@@ -13,13 +13,14 @@ from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.group.commits import encode_writes
 from dfslib.namenode.group.port import Commit, Deposed, SharedLog
 from dfslib.namenode.metadata.engine import Writes
+from dfslib.runtime.executor import Executor
 
 
-def agreeing(shared: SharedLog) -> Callable[[int, Writes], None]:
+def agreeing(shared: SharedLog, executor: Executor) -> Callable[[int, Writes], None]:
     """For LmdbEngine's `agree`. To be called in the event loop in which the log works; what it returns, in another
     thread."""
     loop = asyncio.get_running_loop()
-    outcomes: SimpleQueue[asyncio.Future[None]] = SimpleQueue()
+    outcomes: SimpleQueue[asyncio.Future[None]] = executor.queue()
     """Of one commit: it takes half as long as `asyncio.run_coroutine_threadsafe`, and each one waits for that."""
 
     def append(commit: Commit) -> None:

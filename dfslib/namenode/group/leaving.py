@@ -20,7 +20,6 @@ from dfslib.namenode.group.raft.log import LogFiles, is_begun
 from dfslib.namenode.group.raft.members import present
 from dfslib.namenode.metadata.environment import Syncs
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 
@@ -54,7 +53,7 @@ def give_up_log(folder: Path, ports: Ports) -> bool:
         group.rename(left)
         ports.disk.sync_directory(folder)
     if is_there := left.exists():
-        _complete_store(folder, _entries(left, Directory.open(folder, ports.chance, ports.disk)), ports.disk)
+        _complete_store(folder, _entries(left, Directory.open(folder, ports.chance, ports.disk)), ports)
         shutil.rmtree(gone, ignore_errors=True)
         left.rename(gone)  # at once: a part of a log is none
         ports.disk.sync_directory(folder)
@@ -68,9 +67,9 @@ def _entries(path: Path, directory: Directory) -> Entries:
     return files.entries
 
 
-def _complete_store(folder: Path, entries: Entries, disk: Disk) -> None:
+def _complete_store(folder: Path, entries: Entries, ports: Ports) -> None:
     """Also with what nobody has said to be there for ever: it may have been acknowledged."""
-    store = RepeatedStore(folder, disk, Syncs.FIXED)
+    store = RepeatedStore(folder, ports.disk, ports.executor, Syncs.FIXED)
     try:
         store.open()
         for entry in entries.after(entries.base.index, 1 << 62):

@@ -159,7 +159,7 @@ class GroupMember:
     async def _life(self, _: web.Application) -> AsyncIterator[None]:
         await self._group.open(self._folder)
         self._replica = StoreReplica(
-            self._folder, self._ports.clock.wall_ns, self._ports.disk, has_log=self._group.has_log
+            self._folder, self._ports.clock.wall_ns, self._ports.disk, self._ports.executor, has_log=self._group.has_log
         )
         self._relay = Relay(
             self._leader_url, lambda: self._keys()[0], self._credentials.tls, self._settings["DFS_BODY_TIMEOUT"]

@@ -28,6 +28,7 @@ from dfslib.namenode.verification.marker import read_marker
 from dfslib.namenode.verification.set_aside import set_aside
 from dfslib.namenode.verification.store_check import Verdict, check_store
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.group")
@@ -42,13 +43,16 @@ _CHECK_AGAIN_S: Final = 60.0
 class StoreReplica:
     """Raises Unavailable where another process has the folder, OSError. It is to be opened first."""
 
-    def __init__(self, folder: Path, wall_ns: Callable[[], int], disk: Disk, *, has_log: bool) -> None:
+    def __init__(
+        self, folder: Path, wall_ns: Callable[[], int], disk: Disk, executor: Executor, *, has_log: bool
+    ) -> None:
         """`has_log`: whether the group's log is in this folder, too, and not elsewhere."""
         self._folder = folder
         self._wall_ns = wall_ns
         self._disk = disk
+        self._executor = executor
         self._incoming = folder / _INCOMING
-        self._store = RepeatedStore(folder, disk, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
+        self._store = RepeatedStore(folder, disk, executor, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
         self._checker = Checker(folder, self._store.forget_dead_readers)
         self._is_doubted = asyncio.Event()
         self._installed = 0
@@ -151,7 +155,7 @@ class StoreReplica:
         await asyncio.to_thread(shutil.rmtree, self._incoming, ignore_errors=True)
 
     async def _go_on(self, read: ReadCommits) -> None:
-        store = RepeatedStore(self._incoming, self._disk, Syncs.NONE)
+        store = RepeatedStore(self._incoming, self._disk, self._executor, Syncs.NONE)
         try:
             await asyncio.to_thread(store.open)
             while commits := await read(store.history.head.number):

@@ -13,7 +13,6 @@ was, whatever the disk has of the commits behind it.
 
 from __future__ import annotations
 
-import threading
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
@@ -22,6 +21,7 @@ import lmdb
 
 from dfslib.errors import NoSpace
 from dfslib.runtime.disk import NO_ROOM, Disk
+from dfslib.runtime.executor import Executor
 from dfslib.wire.frames import frame, read_frames
 
 FIXED: Final = "commit.fixed"
@@ -41,17 +41,18 @@ _BYTES_MAX: Final = 64 << 20
 class FixedCommit:
     """For the thread that commits."""
 
-    def __init__(self, store: Path, env: Any, disk: Disk) -> None:
+    def __init__(self, store: Path, env: Any, disk: Disk, executor: Executor) -> None:
         """`env` has this file, and does not sync by itself. Raises lmdb.Error, NoSpace, OSError."""
         self._store = store
         self._env = env
         self._disk = disk
+        self._executor = executor
         self._commits = self._bytes = 0
         """Behind the one that was to be fixed last."""
         self._next: _Fixing | None = None
         self._failure: lmdb.Error | None = None
         """Of a sync: another one may succeed, and not have written what this one was to write."""
-        self._fixed = _Fixing(store, env, disk)
+        self._fixed = _Fixing(store, env, disk, executor)
         self._fixed.run()
         self._fixed.finish()
 
@@ -74,7 +75,7 @@ class FixedCommit:
             self._adopt(self._next)
         if self._next is None and (self._commits >= _COMMITS or self._bytes >= _BYTES):
             self._commits = self._bytes = 0
-            self._next = _Fixing(self._store, self._env, self._disk)
+            self._next = _Fixing(self._store, self._env, self._disk, self._executor)
             if waits:
                 self._next.run()
                 self._adopt(self._next)
@@ -117,8 +118,9 @@ class FixedCommit:
 class _Fixing:
     """The last commit is going to be fixed."""
 
-    def __init__(self, store: Path, env: Any, disk: Disk) -> None:
+    def __init__(self, store: Path, env: Any, disk: Disk, executor: Executor) -> None:
         self._disk = disk
+        self._executor = executor
         self._path = store.with_name(FIXED)
         self._env = env
         self._reader = env.begin()
@@ -126,10 +128,10 @@ class _Fixing:
         with store.open("rb") as file:
             self._metas = file.read(_METAS * env.stat()["psize"])
         self._error: Exception | None = None
-        self._is_done = threading.Event()
+        self._is_done = executor.event()
 
     def start(self) -> None:
-        threading.Thread(target=self.run, name="metadata sync", daemon=True).start()
+        self._executor.thread(self.run, "metadata sync", daemon=True).start()
 
     def run(self) -> None:
         try:

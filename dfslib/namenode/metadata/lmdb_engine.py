@@ -16,7 +16,6 @@ import logging
 import os
 import queue
 import struct
-import threading
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -137,10 +136,10 @@ class LmdbEngine:
         self._lock = own_folder(path)
         self._env: Any = None
         self._recorder: Recorder
-        self._queue: queue.SimpleQueue[_Request | None] = queue.SimpleQueue()
-        self._turn = threading.RLock()
+        self._queue: queue.SimpleQueue[_Request | None] = ports.executor.queue()
+        self._turn = ports.executor.reentrant_lock()
         """Guards the four below, and that nothing is queued behind the mark that ends the writer."""
-        self._state = threading.Condition(self._turn)
+        self._state = ports.executor.condition(self._turn)
         """Told of the last reader once this is closed."""
         self._opened = False
         self._closed = False
@@ -151,11 +150,11 @@ class LmdbEngine:
         self._written_ns: int | None = None
         """When this engine has written last; None while it writes, and once somebody else has."""
         self._listeners = Listeners()
-        self.undo: Final = UndoLog(path)
+        self.undo: Final = UndoLog(path, ports.executor)
         """For long reads of other processes, too."""
         self._full = False
         """The writer's: whether the last commit found no room."""
-        self._writer = threading.Thread(target=self._write_loop, name="metadata-writer", daemon=True)
+        self._writer = ports.executor.thread(self._write_loop, "metadata-writer", daemon=True)
         if opened:
             self.open()
 
@@ -166,7 +165,7 @@ class LmdbEngine:
             shared = Syncs.ALL_BUT_LAST if self._on_fixed is None else Syncs.FIXED
             self._env = open_durably(self._path, self._ports.disk, Syncs.ALL if self._agree is None else shared)
             if self._on_fixed is not None:
-                self._fixed = FixedCommit(self._path / DATA, self._env, self._ports.disk)
+                self._fixed = FixedCommit(self._path / DATA, self._env, self._ports.disk, self._ports.executor)
                 self._on_fixed(self._fixed.number)
             with self._env.begin() as txn:
                 run = self._ports.chance.randbytes(RUN_BYTES)

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-import threading
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -23,6 +22,7 @@ from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import RUN_BYTES, Recorder
 from dfslib.namenode.metadata.listeners import Listeners
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
+from dfslib.runtime.executor import Executor
 
 T = TypeVar("T")
 
@@ -85,9 +85,9 @@ _runs: Final = itertools.count(1)
 class MemoryEngine:
     """`chance`: decides when commits and answers come; None: at once."""
 
-    def __init__(self, chance: random.Random | None = None) -> None:
+    def __init__(self, executor: Executor, chance: random.Random | None = None) -> None:
         self._chance = chance
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
         """Guards the fields below. The state is changed in place unless someone reads it."""
         self._state = _State({})
         self._recorder = Recorder.load(self._state, next(_runs).to_bytes(RUN_BYTES, "big"), lambda: 0)

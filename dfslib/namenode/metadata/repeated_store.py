@@ -4,7 +4,6 @@ have the same numbers, lineage and keys, and an engine can go on with either. Fo
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -20,6 +19,7 @@ from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.executor import Executor
 
 T = TypeVar("T")
 
@@ -27,14 +27,15 @@ _DAMAGE: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError
 
 
 class RepeatedStore:
-    def __init__(self, path: Path, disk: Disk, syncs: Syncs = Syncs.ALL_BUT_LAST) -> None:
+    def __init__(self, path: Path, disk: Disk, executor: Executor, syncs: Syncs = Syncs.ALL_BUT_LAST) -> None:
         """`path` is a folder as `LmdbEngine` has it, which is this object's until `close`; `open` comes first. Raises
         Unavailable where another process has the folder, OSError."""
         self._syncs = syncs
         self._path = path
         self._disk = disk
+        self._executor = executor
         self._lock = own_folder(path)
-        self._turn = threading.Lock()
+        self._turn = executor.lock()
         """Held while a commit is repeated, while the store is read, and while it is opened or closed."""
         self._env: Any = None
         self._fixed: FixedCommit | None = None
@@ -152,7 +153,7 @@ class RepeatedStore:
         try:
             self._env = open_durably(self._path, self._disk, self._syncs)
             if self._syncs is Syncs.FIXED:
-                self._fixed = FixedCommit(self._path / DATA, self._env, self._disk)
+                self._fixed = FixedCommit(self._path / DATA, self._env, self._disk, self._executor)
             with self._env.begin() as txn:
                 self._recorder = Recorder.load(LmdbTxn(txn), b"", lambda: 0)
         except (lmdb.Error, DamagedMetadata) as error:

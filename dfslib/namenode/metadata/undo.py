@@ -14,7 +14,6 @@ import io
 import logging
 import os
 import tempfile
-import threading
 from bisect import bisect_left
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -28,6 +27,7 @@ import msgspec
 from dfslib.namenode.metadata.engine import ReadTxn, Upcoming
 from dfslib.namenode.metadata.lineage import OWN_KEYS, lineage_of
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
 
@@ -56,9 +56,9 @@ _decode = msgspec.msgpack.Decoder(_Undo).decode
 class UndoLog:
     """The engine's side. For the thread that commits and for readers, at the same time."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, executor: Executor) -> None:
         self._folder = folder
-        self._lock = threading.Lock()
+        self._lock = executor.lock()
         self._room: dict[int, int] = {}
         """The files that are appended to, by their descriptors, and how many bytes each may still take."""
 

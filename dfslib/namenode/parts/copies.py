@@ -31,11 +31,12 @@ class Copies:
     def __init__(self, given: Given, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
         """`on_open` is called when the metadata is served from then on."""
         settings, folder, clock, shared = given.settings, given.folder, given.ports.clock, given.shared
+        disk, executor = given.ports.disk, given.ports.executor
         engine, registry = store.engine, peers.registry
-        recent = Recent(folder / RECENT)
-        journal = Journal(clock.wall_ns, recent)
+        recent = Recent(folder / RECENT, executor)
+        journal = Journal(clock.wall_ns, recent, executor)
         engine.journal(journal.committed)
-        self.feed: Final = Feed(engine, folder / EVENTS, clock.monotonic_s, given.ports.disk)
+        self.feed: Final = Feed(engine, folder / EVENTS, clock.monotonic_s, disk, executor)
         self.feed.resume()
 
         def go_on() -> None:
@@ -55,7 +56,7 @@ class Copies:
             folder,
             clock,
             given.ports.chance,
-            given.ports.disk,
+            disk,
             # an empty log is a new cluster's, unless an operator has said that it was lost
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             is_newest=shared is not None,
@@ -80,6 +81,7 @@ class Copies:
             lambda: self.keeper.cluster.epoch,
             clock.monotonic_s,
             given.ports.chance,
+            executor,
             copies=settings["DFS_LOG_COPIES"] if shared is None else 0,
         )
         self.chores: Final = (

@@ -55,6 +55,7 @@ class Files:
             monotonic_s,
             stamp,
             chance,
+            given.ports.executor,
             trust.reading,
             clients.is_good,
             clients.heard_by,

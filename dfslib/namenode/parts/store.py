@@ -46,7 +46,7 @@ class Store:
             opened=False,
             on_damage=self.guard.met,
             on_failed=failed,
-            agree=None if shared is None else agreeing(shared),
+            agree=None if shared is None else agreeing(shared, ports.executor),
             on_fixed=None if shared is None else shared.on_fixed,
             may_read=None if shared is None else may_read,
             when_copied=when_copied,

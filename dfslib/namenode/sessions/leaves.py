@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from threading import Lock
 from typing import Final
 
 from dfslib.model import InodeId
@@ -24,6 +23,7 @@ from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Change, Held, Told
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import Session
+from dfslib.runtime.executor import Executor
 from dfslib.wire.session import Recall
 
 _AGAIN_S: Final = 2.0
@@ -40,12 +40,13 @@ class Leaves:
         delegations: Delegations,
         monotonic: Callable[[], float],
         is_late: Callable[[Session], object],
+        executor: Executor,
     ) -> None:
         self._sessions = sessions
         self._delegations = delegations
         self._monotonic = monotonic
         self._is_late = is_late
-        self._lock = Lock()
+        self._lock = executor.lock()
         self._changing: Counter[Told] = Counter()
         """By how many requests."""
         self._free: dict[Told, set[str]] = {}

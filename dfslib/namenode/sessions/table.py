@@ -31,6 +31,7 @@ from dfslib.namenode.sessions.lock_waits import LockWaits
 from dfslib.namenode.sessions.reserves import reserve
 from dfslib.namenode.sessions.session import HeardBy, Session
 from dfslib.namenode.sessions.unsure_opens import UnsureOpens
+from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.session import Node, Nodes
 
@@ -44,7 +45,8 @@ class Sessions:
 
     def __init__(
         self, engine: MetadataEngine, writer: BlockWriter, registry: Registry, grace_s: float,
-        monotonic: Callable[[], float], stamp: Callable[[], int], chance: Random, reading: Callable[[], str] = str,
+        monotonic: Callable[[], float], stamp: Callable[[], int], chance: Random, executor: Executor,
+        reading: Callable[[], str] = str,
         is_good: Callable[[Principal], bool] = lambda _: True,
         heard_by: HeardBy = lambda who, names, asked: names, room: Callable[[], int | None] = lambda: None,
     ) -> None:  # fmt: skip
@@ -71,7 +73,7 @@ class Sessions:
         self.locks = LockWaits(stamp)
         self.unsure_opens = UnsureOpens(monotonic)
         self.delegations = Delegations(self._sessions, monotonic)
-        self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight)
+        self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight, executor)
 
     def load(self) -> None:
         """Find the sessions of before, once the metadata is open: their grace begins now. Does nothing the second

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -19,7 +18,7 @@ import msgspec
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.verification.store_check import Verdict, check_store, copy_store, look_at_store
 from dfslib.runtime.disk import Disk
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 
 _NICE: Final = 10
 """Requests come first."""
@@ -62,7 +61,7 @@ Line = Progress | Done | Refused
 
 def main() -> None:
     order = msgspec.json.decode(_read_line(), type=Order)
-    threading.Thread(target=_end_with_the_parent, daemon=True).start()
+    EXECUTOR.thread(_end_with_the_parent, "parent", daemon=True).start()
     if order.in_turn:
         with contextlib.suppress(OSError):
             os.nice(_NICE)

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -91,7 +90,7 @@ class Guard:
         self._marker = Marker()
         self._is_saved = True
         """Whether the marker that is beside the store is this one."""
-        self._lock = threading.Lock()
+        self._lock = ports.executor.lock()
         """Guards the marker and what is met: several threads read the store."""
         self._met = ""
         self._loop: asyncio.AbstractEventLoop | None = None

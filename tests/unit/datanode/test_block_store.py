@@ -17,7 +17,7 @@ from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, Stored, write_batch
 from dfslib.errors import ChecksumMismatch, Exists, FileTooLarge, NoSpace, NotFound, Unavailable
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
-from dfslib.runtime.system import CLOCK, DISK
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 from dfslib.transfer.block_file import SLICE_BYTES, BadBlock
 from tests.unit.datanode.fake_cluster import block_path
 
@@ -28,7 +28,7 @@ _stores: list[BlockStore] = []
 
 
 def new_store(root: Path, reserved: int, wall_ns: Callable[[], int] = CLOCK.wall_ns, **more: Any) -> BlockStore:
-    store = BlockStore(root, reserved, wall_ns, DISK, **more)
+    store = BlockStore(root, reserved, wall_ns, DISK, EXECUTOR, **more)
     _stores.append(store)
     return store
 

@@ -19,7 +19,7 @@ from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, write_ba
 from dfslib.datanode.store.volume import Volume
 from dfslib.errors import NotFound
 from dfslib.model import BlockId
-from dfslib.runtime.system import CHANCE, CLOCK, DISK
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
 from dfslib.transfer.block_file import BadBlock
 
 PAGE = 4096
@@ -184,7 +184,7 @@ def reopened(tmp_path: Path, recorded: Path, state: State, number: int, blocks: 
         target = root / path.relative_to(recorded)
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(data)
-    store = BlockStore(root, 0, CLOCK.wall_ns, DISK)
+    store = BlockStore(root, 0, CLOCK.wall_ns, DISK, EXECUTOR)
     assert list((root / "tmp").iterdir()) == []
     found: dict[int, bytes] = {}
     for block, data in blocks.items():
@@ -208,4 +208,4 @@ def volume_of(root: Path) -> None:
 
 def new_store(root: Path) -> BlockStore:
     volume_of(root)
-    return BlockStore(root, 0, CLOCK.wall_ns, DISK)
+    return BlockStore(root, 0, CLOCK.wall_ns, DISK, EXECUTOR)

@@ -20,7 +20,7 @@ from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, Extent
-from dfslib.runtime.system import CLOCK, DISK
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 from dfslib.transfer.block_file import BadBlock
 from dfslib.wire import routes
 from dfslib.wire.messages import CopyOrder
@@ -55,7 +55,9 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
 
 def new_store(root: Path) -> tuple[BlockStore, list[Finding]]:
     findings: list[Finding] = []
-    return BlockStore(root, 0, CLOCK.wall_ns, DISK, on_finding=lambda _, finding: findings.append(finding)), findings
+    return BlockStore(
+        root, 0, CLOCK.wall_ns, DISK, EXECUTOR, on_finding=lambda _, finding: findings.append(finding)
+    ), findings
 
 
 def put(store: BlockStore, block: int, data: bytes) -> None:
@@ -141,7 +143,7 @@ def test_a_directory_that_has_vanished_refuses_nothing(volume_root: Path) -> Non
 
 
 def test_losses_that_happen_again_while_they_are_told() -> None:
-    losses = Losses()
+    losses = Losses(EXECUTOR)
     losses.add(BlockId(1))
     losses.add(BlockId(2))
     telling = losses.untold()

@@ -26,7 +26,7 @@ from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.store.volume_sync import GIVE_UP_S, VolumeSync
 from dfslib.errors import DfsError, Exists, InputOutput
 from dfslib.model import BlockId
-from dfslib.runtime.system import CHANCE, CLOCK, DISK
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
 from tests.unit.datanode.failing_disk import FailingDisk
 
 DIRECTORY = 1 << 30
@@ -46,10 +46,10 @@ class Datanode:
     def start(self) -> None:
         """A process, after the one before it was killed: what it knew is gone, what the kernel has is not."""
         Volume.open(self.root, CHANCE, DISK).close()
-        self.losses = Losses()
-        self.store = BlockStore(self.root, 0, CLOCK.wall_ns, DISK, on_finding=self._found)
+        self.losses = Losses(EXECUTOR)
+        self.store = BlockStore(self.root, 0, CLOCK.wall_ns, DISK, EXECUTOR, on_finding=self._found)
         clock = CLOCK._replace(monotonic_s=lambda: self.now_s)
-        self.sync = VolumeSync(self.store, self.root, clock, is_told=self.losses.is_told)
+        self.sync = VolumeSync(self.store, self.root, clock, EXECUTOR, is_told=self.losses.is_told)
 
     def end(self) -> None:
         self.sync.close()

@@ -11,7 +11,7 @@ from crc32c import crc32c
 
 from dfslib.datanode.store.metadata_files import PIECE_BYTES, MetadataFile, MetadataFiles, MetadataWriter
 from dfslib.errors import ChecksumMismatch, InputOutput, InvalidArgument, NoSpace, NotFound
-from dfslib.runtime.system import CLOCK, DISK
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 
 
 def no_limit(_: int) -> None:
@@ -33,14 +33,14 @@ def get(files: MetadataFiles, name: str) -> bytes:
 
 @pytest.fixture
 def files(volume_root: Path) -> MetadataFiles:
-    return MetadataFiles(volume_root, no_limit, CLOCK.wall_ns, DISK)
+    return MetadataFiles(volume_root, no_limit, CLOCK.wall_ns, DISK, EXECUTOR)
 
 
 @pytest.mark.parametrize("size", [0, 1, PIECE_BYTES, PIECE_BYTES + 1, (5 << 20) + 77])
 def test_what_goes_in_comes_out(files: MetadataFiles, volume_root: Path, size: int) -> None:
     data = random.Random(size).randbytes(size)
     assert put(files, "a.b-c", data)
-    again = MetadataFiles(volume_root, no_limit, CLOCK.wall_ns, DISK)
+    again = MetadataFiles(volume_root, no_limit, CLOCK.wall_ns, DISK, EXECUTOR)
     assert again.all() == [MetadataFile("a.b-c", size, crc32c(data))]
     assert get(again, "a.b-c") == data
     with again.opened("a.b-c") as opened:
@@ -79,7 +79,7 @@ def test_what_is_refused_leaves_what_was_there(volume_root: Path) -> None:
         if size > room[0]:
             raise NoSpace
 
-    files = MetadataFiles(volume_root, require, CLOCK.wall_ns, DISK)
+    files = MetadataFiles(volume_root, require, CLOCK.wall_ns, DISK, EXECUTOR)
     put(files, "a" * 128, b"here")
     writer = MetadataWriter(files, "a" * 128, 1)
     writer.write([b"other"])
@@ -102,7 +102,7 @@ def test_what_is_refused_leaves_what_was_there(volume_root: Path) -> None:
 
 def test_damage_at_every_byte_is_found_and_never_given_out(volume_root: Path) -> None:
     bad: list[str] = []
-    files = MetadataFiles(volume_root, no_limit, CLOCK.wall_ns, DISK, on_bad=bad.append)
+    files = MetadataFiles(volume_root, no_limit, CLOCK.wall_ns, DISK, EXECUTOR, on_bad=bad.append)
     data = b"some metadata"
     path = volume_root / "metadata" / "x"
     put(files, "x", data)

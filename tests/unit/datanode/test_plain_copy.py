@@ -14,7 +14,7 @@ from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.plain_copy import plain_copy
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import BlockId
-from dfslib.runtime.system import CLOCK, DISK
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 from dfslib.transfer.block_file import BadBlock
 from dfslib.wire.local import WholeBlock
 from tests.unit.datanode.fake_cluster import block_path
@@ -34,7 +34,9 @@ def findings() -> list[Finding]:
 def store(tmp_path: Path, findings: list[Finding]) -> Iterator[BlockStore]:
     for name in ("blocks", "tmp", "quarantine"):
         (tmp_path / name).mkdir()
-    store = BlockStore(tmp_path, 0, CLOCK.wall_ns, DISK, on_finding=lambda _, finding: findings.append(finding))
+    store = BlockStore(
+        tmp_path, 0, CLOCK.wall_ns, DISK, EXECUTOR, on_finding=lambda _, finding: findings.append(finding)
+    )
     for block, data in (WHOLE, DATA), (BEHIND, MORE):
         writer = IncomingBlock(store, NewBlock(block.block), len(data))
         writer.write([data])
@@ -80,7 +82,7 @@ def test_nothing_is_copied_for_who_has_gone(store: BlockStore) -> None:
 
 def test_a_full_disk_is_for_blocks(store: BlockStore, tmp_path: Path) -> None:
     disk = os.statvfs(tmp_path)
-    full = BlockStore(tmp_path, disk.f_blocks * disk.f_frsize, CLOCK.wall_ns, DISK)
+    full = BlockStore(tmp_path, disk.f_blocks * disk.f_frsize, CLOCK.wall_ns, DISK, EXECUTOR)
     with pytest.raises(NoSpace):
         plain_copy([WHOLE], full, is_wanted)
     full.close()

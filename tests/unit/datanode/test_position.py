@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.datanode.store.position import KeptPosition
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.wire.positions import Position
 
 
@@ -27,7 +27,7 @@ def root(tmp_path: Path) -> Path:
 
 
 def opened(root: Path) -> KeptPosition:
-    return KeptPosition(root, root / "metadata", DISK)
+    return KeptPosition(root, root / "metadata", DISK, EXECUTOR)
 
 
 def stored(root: Path, name: str) -> None:

@@ -12,7 +12,7 @@ from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.block_writer import NewBlock, write_batch
 from dfslib.datanode.web.reads import read_together
 from dfslib.model import BlockId
-from dfslib.runtime.system import CLOCK, DISK
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 from dfslib.transfer.block_file import SLICE_BYTES
 from dfslib.wire.reads import BlockRange
 from tests.unit.datanode.fake_cluster import block_path
@@ -22,7 +22,7 @@ DATA = random.Random(1).randbytes(300 * SLICE_BYTES + 5)
 
 @pytest.fixture
 def store(volume_root: Path) -> Iterator[BlockStore]:
-    store = BlockStore(volume_root, 0, CLOCK.wall_ns, DISK)
+    store = BlockStore(volume_root, 0, CLOCK.wall_ns, DISK, EXECUTOR)
     write_batch(store, [(NewBlock(BlockId(block)), DATA) for block in (1, 2)])
     yield store
     store.close()

@@ -20,7 +20,7 @@ from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.metadata_files import MetadataFiles, MetadataWriter
 from dfslib.model import BlockId, InodeId, Origin
-from dfslib.runtime.system import CLOCK, DISK
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 from tests.deadline import DEADLINE_S
 from tests.unit.datanode.fake_cluster import block_file_bytes, block_path
 
@@ -34,8 +34,12 @@ class Disk:
         self.root = root
         self.findings: list[tuple[int, Finding]] = []
         self.bad_metadata: list[str] = []
-        self.store = BlockStore(root, 0, CLOCK.wall_ns, DISK, on_finding=lambda *found: self.findings.append(found))
-        self.metadata = MetadataFiles(root, lambda _: None, CLOCK.wall_ns, DISK, on_bad=self.bad_metadata.append)
+        self.store = BlockStore(
+            root, 0, CLOCK.wall_ns, DISK, EXECUTOR, on_finding=lambda *found: self.findings.append(found)
+        )
+        self.metadata = MetadataFiles(
+            root, lambda _: None, CLOCK.wall_ns, DISK, EXECUTOR, on_bad=self.bad_metadata.append
+        )
         self.metrics = Metrics()
         self.finished = threading.Event()
         self.now = 1000.0
@@ -43,7 +47,7 @@ class Disk:
     def scrubber(self, every_s: float = 1e-3) -> Scrubber:
         volume = Scrubbed(self.store, self.metadata, self.root / "scrub.json")
         clock = CLOCK._replace(wall_ns=lambda: int(self.now * 1e9))
-        return Scrubber(volume, every_s, self.metrics, clock, DISK, on_finished=self.finished.set)
+        return Scrubber(volume, every_s, self.metrics, clock, DISK, EXECUTOR, on_finished=self.finished.set)
 
     def put(self, block: int, data: bytes, origins: list[Origin] | None = None) -> None:
         writer = IncomingBlock(self.store, NewBlock(BlockId(block), origins or []), len(data))

@@ -14,9 +14,10 @@ import pytest
 from dfslib.errors import AccessDenied, DfsError, Exists, InvalidArgument, NotFound, NotPermitted, Stale
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
+from dfslib.export.services import Uploads
 from dfslib.export.uploads import Wanted, _Upload
 from dfslib.model import FileType, User
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.wire import exports as wire
 from dfslib.wire.conditions import NO_CONDITIONS
 
@@ -36,8 +37,8 @@ def root(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def changes(root: Path) -> Iterator[Changes]:
-    folder = Folder(os.fsencode(root), DISK)
-    yield Changes(folder, DISK)
+    folder = Folder(os.fsencode(root), DISK, EXECUTOR)
+    yield Changes(folder, DISK, EXECUTOR)
     folder.close()
 
 
@@ -152,7 +153,7 @@ def test_appends_of_all_are_whole(root: Path, changes: Changes) -> None:
 
 
 def upload(changes: Changes, path: bytes, *, append: bool) -> None:
-    with closing(_Upload(changes.folder, changes, path, None, "part", DISK)) as made:
+    with closing(_Upload(changes.folder, changes, path, None, "part", Uploads(DISK, EXECUTOR))) as made:
         made.write(b"theirs")
         made.end(Wanted(append), NO_CONDITIONS)
 

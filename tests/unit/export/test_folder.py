@@ -24,7 +24,7 @@ from dfslib.errors import (
 )
 from dfslib.export.folder import Folder
 from dfslib.model import FileType, User
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 from tests.deadline import DEADLINE_S
 
 GIB = 1 << 30
@@ -40,7 +40,7 @@ def root(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def folder(root: Path) -> Iterator[Folder]:
-    folder = Folder(os.fsencode(root), DISK)
+    folder = Folder(os.fsencode(root), DISK, EXECUTOR)
     yield folder
     folder.close()
 

@@ -11,7 +11,7 @@ import pytest
 
 from dfslib.export.folder import Folder
 from dfslib.export.neighbours import Neighbours
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 
 
 @pytest.mark.parametrize(("opens", "expected"), [(3, []), (100, ["short"])])
@@ -27,7 +27,7 @@ def test_short_files_are_fetched_once_for_who_reads_many(
     monkeypatch.setattr(
         os, "posix_fadvise", lambda file, *_: fetched.append(Path(f"/proc/self/fd/{file}").readlink().name)
     )
-    with closing(Folder(os.fsencode(root), DISK)) as folder, ThreadPoolExecutor(1) as pool:
+    with closing(Folder(os.fsencode(root), DISK, EXECUTOR)) as folder, ThreadPoolExecutor(1) as pool:
         folder.is_local = True
         neighbours = Neighbours(pool, lambda: 0.0)
         for number in range(opens):

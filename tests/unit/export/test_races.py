@@ -13,7 +13,7 @@ from dfslib.errors import DfsError
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
 from dfslib.model import FileType
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.wire import exports as wire
 
 ALL_EVENTS = 0xFFF
@@ -41,8 +41,8 @@ def test_nothing_outside_is_opened(tmp_path: Path) -> None:
 
     racing = threading.Thread(target=exchange)
     racing.start()
-    shared = Folder(os.fsencode(root), DISK)
-    changes = Changes(shared, DISK)
+    shared = Folder(os.fsencode(root), DISK, EXECUTOR)
+    changes = Changes(shared, DISK, EXECUTOR)
     read, refused = set(), 0
     try:
         for turn in range(TURNS):

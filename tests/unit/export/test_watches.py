@@ -11,7 +11,7 @@ import pytest
 
 from dfslib.export.watches import Listener, Watches
 from dfslib.model import InodeId
-from dfslib.runtime.system import CLOCK
+from dfslib.runtime.system import CLOCK, EXECUTOR
 from dfslib.wire.exports import Changed
 
 NUMBER = InodeId(7)
@@ -38,7 +38,7 @@ class Client:
 
 def run(check: Callable[[Watches, Client], Awaitable[None]]) -> None:
     async def begin() -> None:
-        watches = Watches(CLOCK.monotonic_s)
+        watches = Watches(CLOCK.monotonic_s, EXECUTOR)
         client = Client(watches)
         try:
             with watches.listening(client.listener):

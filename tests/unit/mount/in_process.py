@@ -37,7 +37,7 @@ from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import Steps
-from dfslib.runtime.system import CHANCE, SYSTEM
+from dfslib.runtime.system import CHANCE, EXECUTOR, SYSTEM
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.wire import routes
@@ -114,7 +114,7 @@ class Door:
 
 class InProcess:
     def __init__(self, chance: random.Random) -> None:
-        self.engine = MemoryEngine(chance)
+        self.engine = MemoryEngine(EXECUTOR, chance)
         self._stamps = itertools.count(1)
         self._deferral: Any = _Deferral()
         self._tasks = Tasks()
@@ -140,7 +140,7 @@ class InProcess:
         unsynced: Any = _Unsynced()
         stamp = self._stamps.__next__
         self.sessions = Sessions(
-            self.engine, cast(BlockWriter, blocks), Registry(1e9, 1e9), 1e9, time.monotonic, stamp, CHANCE
+            self.engine, cast(BlockWriter, blocks), Registry(1e9, 1e9), 1e9, time.monotonic, stamp, CHANCE, EXECUTOR
         )
         self.sessions.load()
         service, asking = (

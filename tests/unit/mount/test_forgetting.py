@@ -8,6 +8,7 @@ from pathlib import Path
 from dfslib.model import ROOT
 from dfslib.mount.fuse_notify import KernelNotifier
 from dfslib.mount.vfs import VFS
+from dfslib.runtime.system import EXECUTOR
 from tests.unit.mount.in_process import InProcess
 from tests.unit.mount.test_leaves import PROGRAM, with_mounts, write
 
@@ -17,7 +18,7 @@ def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_na
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         ino = await write(other, b"x", b"old")
-        notifier = KernelNotifier(device, 45, [ino])
+        notifier = KernelNotifier(device, 45, [ino], EXECUTOR)
         one.attach(notifier)
         try:
             await one.lookup(PROGRAM, ROOT, b"x")

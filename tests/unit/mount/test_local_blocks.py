@@ -27,7 +27,7 @@ from dfslib.mount.filesystem import Buffer
 from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.local_writes import LocalWrites
 from dfslib.runtime import local_sockets
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import local
 from dfslib.wire.session import Grant, Node, Target
@@ -47,7 +47,7 @@ class Here:
 
     def __init__(self, folder: Path, node: str, reading: str = "") -> None:
         self.holders = [NodeId(node)]
-        self.blocks = LocalBlocks([folder], time.monotonic, DISK)
+        self.blocks = LocalBlocks([folder], time.monotonic, DISK, EXECUTOR)
         self.blocks.use([Node(NodeId("another"), "http://nowhere"), Node(NodeId(node), "http://nowhere", reading)])
 
     async def connected(self) -> None:

@@ -22,7 +22,7 @@ from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.parts import Parts
 from dfslib.mount.reader import Reader
 from dfslib.mount.session import SessionClient
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import DISK, EXECUTOR
 from tests.unit.mount.block_source import Source
 
 MIB = 1 << 20
@@ -46,7 +46,7 @@ class Reading:
         no_session = cast(SessionClient, None)  # nothing here may ask the namenode
         cache = BlockCache(16 * MIB, self.source.begin)
         self.reader = Reader(
-            no_session, Parts(), Invalidations(), cache, LocalBlocks((), time.monotonic, DISK), 16 * MIB
+            no_session, Parts(), Invalidations(), cache, LocalBlocks((), time.monotonic, DISK, EXECUTOR), 16 * MIB
         )
         self.handle = OpenFile(File(InodeId(5), Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)))
         self.file.layouts.learn_whole(KnownExtents(EXTENTS, {}, {DEFERRED: b""}))

@@ -15,7 +15,7 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.runtime.system import CLOCK
+from dfslib.runtime.system import CLOCK, EXECUTOR
 from dfslib.security.keys import root_of
 from dfslib.wire.features import NEWEST_LEVEL
 
@@ -28,7 +28,7 @@ def test_an_approval_that_is_repeated_takes_no_key_away() -> None:
 
 
 async def _approve_twice() -> None:
-    engine, registry, cluster = MemoryEngine(chance=random.Random(1)), Registry(2, 5), Cluster()
+    engine, registry, cluster = MemoryEngine(EXECUTOR, chance=random.Random(1)), Registry(2, 5), Cluster()
     cluster.known("c" * 32, 0, NEWEST_LEVEL)
     cluster.state = State.OPEN
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.standings.accepts, has_secret=True)

@@ -28,7 +28,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
-from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
+from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.positions import Position
@@ -296,7 +296,7 @@ def test_what_is_committed_after_an_opening_by_force_is_kept_in_the_epoch_that_i
     recent = tmp_path / "recent"
 
     async def scenario(namenode: Namenode) -> None:
-        journal = Journal(time.time_ns, Recent(recent))
+        journal = Journal(time.time_ns, Recent(recent, EXECUTOR), EXECUTOR)
         namenode.engine.journal(journal.committed)
 
         def keep() -> None:

@@ -14,6 +14,7 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.runtime.system import EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.fan_out import FanOutResult
 from dfslib.wire.messages import JoinRequest
@@ -43,7 +44,7 @@ def registry() -> Registry:
 @pytest.fixture
 def writer(registry: Registry) -> BlockWriter:
     in_flight = InFlight(time.monotonic)
-    discarding = Discarding(MemoryEngine(), Orders(), in_flight)
+    discarding = Discarding(MemoryEngine(EXECUTOR), Orders(), in_flight)
     return BlockWriter(
         NOBODY, registry, in_flight, discarding, Tasks(), iter(map(BlockId, range(1, 9))).__next__, lambda: 0.0,
         replication=-1, min_replicas=1, stall_timeout_s=1.0,

@@ -10,6 +10,7 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.create import make_directories, make_root
 from dfslib.namenode.namespace.lookup import TreePath, find
+from dfslib.runtime.system import EXECUTOR
 
 DEPTH = 1000
 
@@ -35,7 +36,7 @@ class Counting:
 
 def test_a_deep_path_is_not_climbed_for_each_of_its_names() -> None:
     """One request for it kept the namenode busy for 15 s, and all datanodes were lost meanwhile."""
-    engine = MemoryEngine()
+    engine = MemoryEngine(EXECUTOR)
     path = [b"a", *[b"d"] * DEPTH]
 
     async def make() -> None:

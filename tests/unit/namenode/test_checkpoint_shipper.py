@@ -32,7 +32,7 @@ from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
-from dfslib.runtime.system import DISK, SYSTEM
+from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.messages import JoinRequest
@@ -65,7 +65,7 @@ class Shipped:
         self.start()
 
     def start(self) -> None:
-        self.journal = Journal(time.time_ns, Recent(self.recent))
+        self.journal = Journal(time.time_ns, Recent(self.recent, EXECUTOR), EXECUTOR)
         self.journal.keep("c1", self.cluster.epoch, 1, self.engine.history)
         self.engine.journal(self.journal.committed)
         self.may_write = asyncio.Event()

@@ -11,6 +11,7 @@ from dfslib.namenode.membership.deaths import Deaths, newly_dead
 from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import holders, records
+from dfslib.runtime.system import EXECUTOR
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 ALIVE, SUSPECT, DRAINING, DEAD = NodeState.ALIVE, NodeState.SUSPECT, NodeState.DRAINING, NodeState.DEAD
@@ -32,7 +33,7 @@ def test_half_have_to_be_there_to_call_the_others_dead() -> None:
 class Watched:
     def __init__(self) -> None:
         self.now_s = 0.0
-        self.engine = MemoryEngine()
+        self.engine = MemoryEngine(EXECUTOR)
         self.registry = Registry(5, 60)
         self.deaths = Deaths(self.engine, self.registry, lambda: self.now_s)
 

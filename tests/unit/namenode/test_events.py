@@ -22,7 +22,7 @@ from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import Upcoming
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.runtime.system import CLOCK, DISK, SYSTEM
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.deadline import DEADLINE_S
 
 DIRECTORY = NewInode(type=FileType.DIRECTORY, mode=0o755)
@@ -35,7 +35,7 @@ class Process:
         self.folder = folder
         self.now_s = 0.0
         self.engine = LmdbEngine(folder / "db", SYSTEM, opened=False)
-        self.feed = Feed(self.engine, folder / "events", lambda: self.now_s, DISK)
+        self.feed = Feed(self.engine, folder / "events", lambda: self.now_s, DISK, EXECUTOR)
         self.feed.resume()
         self.engine.open()
 

@@ -14,6 +14,7 @@ from dfslib.namenode.checkpoint.finding import Finder
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.create import make_root
+from dfslib.runtime.system import EXECUTOR
 from dfslib.transfer.block_source import BlockDescription
 from tests.interleaving import chance, run
 from tests.unit.namenode.nobody import NOBODY
@@ -40,7 +41,7 @@ def test_a_disk_that_is_full_or_a_datanode_that_is_away_only_puts_it_off(monkeyp
         return BlockDescription(10, 0, [Origin(b"/f%d" % block, InodeId(0), 0, 10)])
 
     async def scenario() -> None:
-        engine = FullEngine(chance())
+        engine = FullEngine(EXECUTOR, chance())
         await engine.transact(lambda txn: make_root(txn, 1))
         finder = Finder(NOBODY, engine, lambda nodes: ["http://n/"], lambda: 5)  # `describe` stands in for datanodes
         finder.found([1, 2, 3], NODE)

@@ -14,6 +14,7 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import extents, records
+from dfslib.runtime.system import EXECUTOR
 from tests.interleaving import chance, memory_engine, run
 
 BLOCK, NODE = BlockId(7), NodeId("n")
@@ -33,7 +34,7 @@ def test_a_report_deletes_nothing_that_is_about_to_be_entered() -> None:
     """Its page is looked at before the transaction that enters the block; the writer has gone away by then."""
 
     async def scenario(random: Random) -> tuple[bool, list[int]]:
-        engine, orders, in_flight = MemoryEngine(random), Orders(), InFlight(time.monotonic)
+        engine, orders, in_flight = MemoryEngine(EXECUTOR, random), Orders(), InFlight(time.monotonic)
         in_flight.hold(BLOCK)
         reported = asyncio.create_task(report(engine, in_flight, BLOCK))
         await asyncio.sleep(0)

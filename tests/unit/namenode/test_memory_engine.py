@@ -9,11 +9,12 @@ from collections.abc import Callable
 
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.runtime.system import EXECUTOR
 
 
 def trace(seed: int) -> list[str]:
     """What happens to three tasks with a few transactions each."""
-    engine = MemoryEngine(random.Random(seed))
+    engine = MemoryEngine(EXECUTOR, random.Random(seed))
     happened: list[str] = []
 
     def change(name: str) -> Callable[[Txn], None]:

@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint.recent import Recent, as_journals, last_kept
 from dfslib.namenode.checkpoint.restoring import mark
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.system import EXECUTOR, SYSTEM
 from tests.unit.namenode.stores import CLUSTER, go_on
 
 EPOCH = 3
@@ -43,7 +43,7 @@ class Store:
 
     def start(self) -> None:
         self.engine = LmdbEngine(self.folder / "store", SYSTEM)
-        self.journal = Journal(time.time_ns, Recent(self.recent))
+        self.journal = Journal(time.time_ns, Recent(self.recent, EXECUTOR), EXECUTOR)
         self.engine.journal(self.journal.committed)
 
     def keep(self) -> None:

@@ -13,6 +13,7 @@ from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import holders
 from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.worker import Repair
+from dfslib.runtime.system import EXECUTOR
 from dfslib.wire.messages import JoinRequest
 
 HOLDER, TARGET = NodeId("holder"), NodeId("target")
@@ -36,7 +37,7 @@ def test_a_datanode_that_comes_anew_is_given_its_orders_again() -> None:
     """The answer that had them may not have come."""
 
     async def run() -> None:
-        engine, registry, orders = MemoryEngine(), _registry(), Orders()
+        engine, registry, orders = MemoryEngine(EXECUTOR), _registry(), Orders()
         await engine.transact(lambda txn: holders.put_block(txn, BLOCKS[0], BlockRecord(10, 0, 1, (HOLDER,))))
         now_s = itertools.count()
         repair = Repair(engine, registry, orders, lambda txn, block: 2, lambda: next(now_s) / 1000)
@@ -56,7 +57,7 @@ def test_a_datanode_that_comes_anew_is_given_its_orders_again() -> None:
 
 def test_a_block_that_somebody_waits_for_goes_before_all_that_are_short() -> None:
     async def run() -> None:
-        engine, registry, orders = MemoryEngine(), _registry(), Orders()
+        engine, registry, orders = MemoryEngine(EXECUTOR), _registry(), Orders()
         await engine.transact(_enter)
         repair = Repair(engine, registry, orders, lambda txn, block: 2, lambda: 0.0)
         await repair.run_once()

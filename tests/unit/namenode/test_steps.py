@@ -20,6 +20,7 @@ from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import LIMITS, Steps
+from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
 
 T = TypeVar("T")
@@ -79,7 +80,7 @@ def fill(txn: Txn) -> InodeId:
 
 def scenario(test: Callable[[CountingEngine, InodeId], Coroutine[Any, Any, None]]) -> None:
     async def run() -> None:
-        engine = CountingEngine()
+        engine = CountingEngine(EXECUTOR)
         ino = await engine.transact(fill)
         engine.most = 0
         await test(engine, ino)

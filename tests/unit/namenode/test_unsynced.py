@@ -21,6 +21,7 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.runtime.system import EXECUTOR
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.messages import JoinRequest, encode_error
 from tests.deadline import DEADLINE_S
@@ -56,7 +57,7 @@ class Namenode:
         self.datanodes: list[Datanode] = []
         self.make_up: Callable[[Mapping[BlockId, int], Collection[NodeId]], None] = lambda blocks, without: None
         self.now_s = 0.0
-        self.engine, self.registry, self.in_flight = MemoryEngine(), Registry(5, 60), InFlight(time.monotonic)
+        self.engine, self.registry, self.in_flight = MemoryEngine(EXECUTOR), Registry(5, 60), InFlight(time.monotonic)
         self.unsynced = Unsynced(
             session, self.engine, self.registry, self.in_flight, lambda: self.now_s, lambda: 2,
             lambda blocks, without: self.make_up(blocks, without), patience_s=0,

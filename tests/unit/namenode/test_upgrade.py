@@ -22,7 +22,7 @@ from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.upgrade.finalize import Upgrade
 from dfslib.namenode.upgrade.level import Level
 from dfslib.namenode.upgrade.standing import of_datanode, of_mount, refusal
-from dfslib.runtime.system import CHANCE
+from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire.features import LEVELS, NEWEST_LEVEL, OLDEST_LEVEL, Role, named
 from dfslib.wire.messages import JoinRequest
@@ -88,7 +88,7 @@ class Engine(MemoryEngine):
     """Commits when it is told to, and fails when it is told to."""
 
     def __init__(self) -> None:
-        super().__init__()
+        super().__init__(EXECUTOR)
         self.may_commit = asyncio.Event()
         self.may_commit.set()
         self.full = False
@@ -101,7 +101,9 @@ class Engine(MemoryEngine):
 
 
 def sessions(engine: MemoryEngine, registry: Registry) -> Sessions:
-    return Sessions(engine, cast(BlockWriter, None), registry, 60.0, lambda: 0.0, itertools.count(1).__next__, CHANCE)
+    return Sessions(
+        engine, cast(BlockWriter, None), registry, 60.0, lambda: 0.0, itertools.count(1).__next__, CHANCE, EXECUTOR
+    )
 
 
 class Namenode:

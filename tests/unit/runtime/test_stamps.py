@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.runtime.stamps import SAMPLE_EVERY_S, Stamps
+from dfslib.runtime.system import EXECUTOR
 
 HOUR_S = 3600.0
 AGE_S = 600.0
@@ -26,7 +27,7 @@ class Clock:
         self.monotonic_s += seconds
 
     def stamps(self, at_least: int = 0) -> Stamps:
-        stamps = Stamps(self.wall_ns, lambda: self.monotonic_s, AGE_S)
+        stamps = Stamps(self.wall_ns, lambda: self.monotonic_s, AGE_S, EXECUTOR)
         stamps.go_on_from(at_least)
         return stamps
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable
 from queue import SimpleQueue
 from typing import NamedTuple
+
+from dfslib.runtime.executor import Executor
 
 
 class _Work(NamedTuple):
@@ -17,10 +18,10 @@ class _Work(NamedTuple):
 class DiskThread:
     """Does one thing after the other."""
 
-    def __init__(self) -> None:
+    def __init__(self, executor: Executor) -> None:
         self._loop = asyncio.get_running_loop()
-        self._queue: SimpleQueue[_Work | None] = SimpleQueue()
-        self._thread = threading.Thread(target=self._run, name="group log", daemon=True)
+        self._queue: SimpleQueue[_Work | None] = executor.queue()
+        self._thread = executor.thread(self._run, "group log", daemon=True)
         self._thread.start()
 
     def do(self, function: Callable[[], object], done: Callable[[Exception | None], None]) -> None:

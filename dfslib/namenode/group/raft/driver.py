@@ -77,7 +77,7 @@ class RaftLog:
         self._connections = Connections(identity, self._receive)
         self._store = Store(self._core, replica)
         self._snapshots = Snapshots(folder / "snapshots", identity, self._store.write_snapshot, ports.disk)
-        self._disk = DiskThread()
+        self._disk_thread = DiskThread(ports.executor)
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
         """Appends, by their entries."""
         self._tasks = Tasks()
@@ -131,7 +131,7 @@ class RaftLog:
                 self._end(Deposed("this namenode takes part in its group no more"))
                 await self._tasks.close()
                 await self._connections.close()
-                await asyncio.to_thread(self._disk.end)
+                await asyncio.to_thread(self._disk_thread.end)
                 self._files.close()
         assert self._failure is not None
         raise self._failure
@@ -301,9 +301,9 @@ class RaftLog:
         if ready.write is not None:
             write = partial(self._files.take, ready.write)
             if ready.messages:  # they go first: others have to write that, too, and then to answer
-                asyncio.get_running_loop().call_soon(self._disk.do, write, self._written)
+                asyncio.get_running_loop().call_soon(self._disk_thread.do, write, self._written)
             else:
-                self._disk.do(write, self._written)
+                self._disk_thread.do(write, self._written)
         committed = core.log.committed
         while self._waiting and self._waiting[0][0] <= committed:
             _, durable = self._waiting.popleft()
@@ -399,4 +399,4 @@ class RaftLog:
         index = min(entries.excess(KEPT_BYTES), self._store.kept)
         if index > entries.base.index:
             entries.forget(index)
-            self._disk.do(partial(self._files.forget, index), self._check)
+            self._disk_thread.do(partial(self._files.forget, index), self._check)

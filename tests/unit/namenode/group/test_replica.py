@@ -23,7 +23,7 @@ from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.marker import Marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX
 from dfslib.namenode.verification.store_check import check_store
-from dfslib.runtime.system import CLOCK, DISK, SYSTEM
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 
 KEYS = [b"%d" % number for number in range(50)]
 State = tuple[Lineage, dict[bytes, bytes]]
@@ -82,7 +82,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 def replica_of(folder: Path) -> StoreReplica:
-    replica = StoreReplica(folder, CLOCK.wall_ns, DISK, has_log=True)
+    replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
     asyncio.run(replica.open())
     return replica
 

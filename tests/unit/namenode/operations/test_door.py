@@ -26,6 +26,7 @@ from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.requested import Follow, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import parse_target
+from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
 
 T = TypeVar("T")
@@ -84,7 +85,7 @@ class Refusing:
 
 
 async def prepared() -> MemoryEngine:
-    engine = MemoryEngine()
+    engine = MemoryEngine(EXECUTOR)
     await engine.transact(lambda txn: make_root(txn, 1))
     service = Service(engine, itertools.count(1000).__next__, lambda: 1)
     for operation in PREPARED:

@@ -24,7 +24,7 @@ from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
-from dfslib.runtime.system import CHANCE
+from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.version import VERSION
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, Role, named
@@ -67,9 +67,9 @@ class Namenode:
 
     def __init__(self) -> None:
         self.cluster, self.tasks = Cluster(), Tasks()
-        engine = MemoryEngine()
+        engine = MemoryEngine(EXECUTOR)
         writer, stamp = cast(BlockWriter, None), itertools.count(1).__next__
-        self.sessions = SlowSessions(engine, writer, Registry(5, 60), 60.0, lambda: 0.0, stamp, CHANCE)
+        self.sessions = SlowSessions(engine, writer, Registry(5, 60), 60.0, lambda: 0.0, stamp, CHANCE, EXECUTOR)
         self.requests = SimpleNamespace(
             done=Done(), look=lambda session, operation: None, in_the_way=lambda session, operation: []
         )

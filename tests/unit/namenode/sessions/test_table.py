@@ -41,7 +41,7 @@ from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.steps import Steps
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.stamps import Stamps
-from dfslib.runtime.system import CHANCE
+from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.wire import session as wire
@@ -75,14 +75,14 @@ class FakeSocket:
 def table(engine: MemoryEngine, registry: Registry | None = None) -> Sessions:
     registry = Registry(1e9, 1e9) if registry is None else registry  # an empty one is false
     in_flight = InFlight(time.monotonic)
-    clocks = Clocks(time.time_ns, time.monotonic, Stamps(time.time_ns, time.monotonic, 600))
+    clocks = Clocks(time.time_ns, time.monotonic, Stamps(time.time_ns, time.monotonic, 600, EXECUTOR))
     discarding = Discarding(engine, Orders(), in_flight)
     ids = itertools.count(1)
     writer = BlockWriter(
         NOBODY, registry, in_flight, discarding, Tasks(), lambda: BlockId(next(ids)), time.monotonic,
         replication=1, min_replicas=1, stall_timeout_s=1,
     )  # fmt: skip
-    return Sessions(engine, writer, registry, 60, time.monotonic, clocks.stamps.now, CHANCE)
+    return Sessions(engine, writer, registry, 60, time.monotonic, clocks.stamps.now, CHANCE, EXECUTOR)
 
 
 def test_a_mount_that_cannot_be_told_is_cut_off_and_the_others_are_told(
@@ -206,7 +206,7 @@ def test_what_a_session_held_is_given_to_others_behind_what_it_asked_for() -> No
 
 def test_a_mount_that_goes_away_while_its_session_begins_leaves_nothing() -> None:
     async def scenario(random: Random) -> None:
-        engine = MemoryEngine(random)
+        engine = MemoryEngine(EXECUTOR, random)
         await engine.transact(lambda txn: make_root(txn, 1))
         sessions = table(engine)
         beginning = asyncio.create_task(sessions.begin("mount"))
@@ -318,7 +318,7 @@ def test_what_comes_on_a_connection_that_another_one_has_replaced_is_not_done() 
 
 def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     """Where there are no datanodes."""
-    service = Service(engine, time.time_ns, Stamps(time.time_ns, time.monotonic, 600).now)
+    service = Service(engine, time.time_ns, Stamps(time.time_ns, time.monotonic, 600, EXECUTOR).now)
     asking, nobody = Asking(sessions.locks.check), cast(Any, SimpleNamespace(shared=lambda *_: None))
     writing = Writing(service, asking, sessions, nobody, nobody, nobody, nobody)
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
@@ -394,7 +394,7 @@ def test_a_session_whose_end_fails_holds_what_it_has_until_it_succeeds() -> None
             return await super().transact(fn, by)
 
     async def scenario() -> None:
-        engine = Failing(chance())
+        engine = Failing(EXECUTOR, chance())
         await engine.transact(lambda txn: make_root(txn, 1))
         sessions = table(engine)
         session = await sessions.begin("mount")
