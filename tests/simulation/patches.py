@@ -1,6 +1,6 @@
-"""What DFS takes from the system without being given it, replaced in one place: clocks, chance, threads.
+"""What no port reaches (ports.py), replaced in one place: the chance of libraries, limits, and a few parts of DFS.
 
-For a process that does nothing else. What is handed in one day needs nothing here.
+For a process that does nothing else.
 """
 
 from __future__ import annotations

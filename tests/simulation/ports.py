@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.runtime import disk as port
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.ports import Ports
-from dfslib.runtime.system import SYSTEM
-from tests.simulation import threads
+from tests.simulation import threads, virtual_time
 from tests.simulation.disk import Disk, Seen
 from tests.simulation.processes import Process
 from tests.simulation.threads import ThreadPoolExecutor
@@ -25,7 +26,8 @@ _FREE_BLOCKS: Final = 1 << 24
 
 def ports_of(process: Process, chance: random.Random) -> Ports:
     """`chance` is that of all hosts."""
-    return SYSTEM._replace(disk=DiskPort(process.disk, chance), executor=SimulatedExecutor())
+    clock = Clock(partial(virtual_time.wall_ns, process), partial(virtual_time.monotonic_s, process))
+    return Ports(clock, clock, chance, DiskPort(process.disk, chance), SimulatedExecutor())
 
 
 class SimulatedExecutor(Executor):
