@@ -21,6 +21,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 # Some pages of them, so that there is a page that leads to the others.
 RECORDS = {b"key%03d" % number: b"value%03d" % number + bytes(400) for number in range(0, 60, 2)}
@@ -77,7 +78,7 @@ def outcomes(txn: ReadTxn) -> set[str]:
 @pytest.mark.parametrize(("has_checksums", "worst"), [(True, "refused"), (False, "wrong")])
 def test_a_bit_of_a_key_or_a_value_changes(tmp_path: Path, has_checksums: bool, worst: str) -> None:
     """Also of the keys in the page that leads to the others."""
-    with closing(LmdbEngine(tmp_path)) as engine:
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
         commit(engine, RECORDS | ({CHECKSUMS: b""} if has_checksums else {}))
     data = (tmp_path / DATA).read_bytes()
     keys = list(re.finditer(rb"key\d\d\d", data))
@@ -100,7 +101,8 @@ def test_what_has_changed_is_neither_read_nor_replaced_nor_given_to_others(tmp_p
         told.append(reason)
         return False
 
-    with closing(LmdbEngine(tmp_path, on_damage=on_damage, agree=lambda number, _: agreed.append(number))) as engine:
+    engine = LmdbEngine(tmp_path, SYSTEM, on_damage=on_damage, agree=lambda number, _: agreed.append(number))
+    with closing(engine):
         commit(engine, RECORDS | {CHECKSUMS: b""})
         with flipped(tmp_path, (tmp_path / DATA).read_bytes().index(b"value010")):
             with pytest.raises(Unavailable, match="damaged"):
@@ -119,14 +121,14 @@ def test_checksums_come_and_go_with_their_key_and_change_nothing_else(tmp_path: 
         (records, 0),
         ({CHECKSUMS: b"", b"key001": b"with it"}, 4),
         ({b"key002": None, b"key004": b"changed"}, 4),
-        ({CHECKSUMS: None} | fills_its_pages, 0),
+        ({CHECKSUMS: None, **fills_its_pages}, 0),
     ]
     wanted: dict[bytes, bytes] = {}
     for writes, longer in steps:
         wanted = {key: value for key, value in {**wanted, **writes}.items() if value is not None}
-        with closing(RepeatedStore(tmp_path / "repeats")) as repeats:
+        with closing(RepeatedStore(tmp_path / "repeats", DISK, EXECUTOR)) as repeats:
             repeats.open()
-            with closing(LmdbEngine(tmp_path / "leads", agree=repeats.repeat)) as engine:
+            with closing(LmdbEngine(tmp_path / "leads", SYSTEM, agree=repeats.repeat)) as engine:
                 commit(engine, writes)
                 assert engine.read(everything) == repeats.read(everything) == wanted
                 assert engine.read(scan_digest) == engine.history.head.digest
