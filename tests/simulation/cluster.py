@@ -233,8 +233,10 @@ class Mount:
         self._world = world
 
     async def start(self) -> None:
-        """Again and again, where the namenode is away."""
+        """Again and again, where the namenode is away. Raises AssertionError where it stays away."""
+        end_s = self._world.loop.time() + _HANGS_S
         while True:
+            assert self._world.loop.time() < end_s, f"{self.name} has not begun for {_HANGS_S:g} s"
             self._world.tell(f"{self.name} starts")
             self.process = Process(self.name, self.process.ip)
             self._world.network.host_answers(self.process)

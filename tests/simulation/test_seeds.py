@@ -10,7 +10,7 @@ from typing import Final
 from dfslib.runtime.checkout import command_of
 from tests.deadline import DEADLINE_S
 
-_NEW_SEEDS_S: Final = 60
+_NEW_SEEDS_S: Final = 120
 """No other is begun after that."""
 
 
