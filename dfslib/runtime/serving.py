@@ -334,11 +334,13 @@ async def serve_in_loop(
             await runner.cleanup()
         except Exception as error:
             log.exception(event("stopped badly", reason=error, action="the process begins anew all the same"))
-        raise
+        if not stop.is_set():  # SIGTERM may have come while requests were waited for
+            raise
     except BaseException:
         await runner.cleanup()
         raise
-    await runner.cleanup()
+    else:
+        await runner.cleanup()
     log.info(event("stopped", node=type(node).__name__))
 
 
