@@ -213,6 +213,10 @@ class GroupMember:
         """The application of who leads; once it does."""
         shared = await asyncio.shield(self._log)
         await shared.until_leading()
+        try:
+            await self._replica.require_sound()
+        except DamagedMetadata as error:
+            raise StartAgain(str(error)) from error
         await asyncio.to_thread(self._replica.close)  # which waits for the disk, and the others for this one's beats
         self._leader = self._lead(shared, self._group.members)
         app = self._leader.app()

@@ -93,16 +93,22 @@ class StoreReplica:
 
     async def apply(self, commits: Sequence[Commit]) -> None:
         doubts = self._store.doubts
-        try:
-            if self._damage:
-                raise DamagedMetadata(self._damage)
-            await asyncio.to_thread(_repeat, self._store, commits)
-        except DamagedMetadata as error:  # at the next start, nobody might find it in a large store
-            self._store.close()
-            await self._set_aside(str(error))
-            raise
+        if not self._damage:
+            try:
+                await asyncio.to_thread(_repeat, self._store, commits)
+            except DamagedMetadata as error:
+                self._damage = str(error)
+        await self.require_sound()
         if self._store.doubts > doubts:
             self._is_doubted.set()
+
+    async def require_sound(self) -> None:
+        """Raise DamagedMetadata where the store is known to be damaged. It is set aside then: at the next start, nobody
+        might find that in a large one."""
+        if self._damage:
+            self._store.close()
+            await self._set_aside(self._damage)
+            raise DamagedMetadata(self._damage)
 
     async def check_when_doubted(self) -> None:
         """Wait until a commit has shown that the store may be damaged, and have all of it checked. That takes minutes

@@ -184,7 +184,8 @@ def test_commits_of_a_leader_whose_store_is_damaged_end_nobody_who_follows(leade
     assert (verdict.damage, verdict.is_summed) == ("", True)
 
 
-def test_a_store_that_a_commit_shows_to_be_damaged_is_set_aside(leader: Leader, folder: Path) -> None:
+@pytest.mark.parametrize("is_to_lead", [False, True])
+def test_a_store_that_a_commit_shows_to_be_damaged_is_set_aside(leader: Leader, folder: Path, is_to_lead: bool) -> None:
     asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"as written")))
     replica = replica_of(folder)
     asyncio.run(replica.apply(leader.commits))
@@ -195,7 +196,7 @@ def test_a_store_that_a_commit_shows_to_be_damaged_is_set_aside(leader: Leader, 
     asyncio.run(replica.apply(leader.commits))
     asyncio.run(replica.check_when_doubted())
     with pytest.raises(DamagedMetadata):
-        asyncio.run(replica.apply(leader.commits))
+        asyncio.run(replica.require_sound() if is_to_lead else replica.apply(leader.commits))
     assert len(list(folder.glob(f"{PREFIX}*"))) == 1
 
 
