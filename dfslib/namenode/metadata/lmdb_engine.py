@@ -425,7 +425,7 @@ class LmdbEngine:
                     step = self._recorder.step(number, written, before)
                     for key, record in step.records.items():
                         base.write(key, record)
-                    rewritten = base.finish()
+                    rewritten = os.fstat(self._file).st_size if base.finish() else 0
                     transactions = [writes for _, writes in each]
                     upcoming = Upcoming(self.history.head, step.history.head, transactions, before)
                     self.undo.note(upcoming)

@@ -55,19 +55,18 @@ class LmdbTxn:
         stored = self._txn.pop(key) if value is None else self._txn.replace(key, _with_checksum(key, value))
         return None if stored is None else _checked(key, stored)
 
-    def finish(self) -> int:
+    def finish(self) -> bool:
         """Behind the last write. Where the key CHECKSUMS has come or gone, all values are written anew, with their
-        checksums or without; returns how many bytes that were."""
+        checksums or without; returns whether they were."""
         if (self._txn.get(CHECKSUMS) is not None) == self._has_checksums:
-            return 0
-        convert, size = _checked if self._has_checksums else _with_checksum, 0
+            return False
+        convert = _checked if self._has_checksums else _with_checksum
         with self._txn.cursor() as cursor:
             for key, stored in cursor:
                 if self._has_checksums:  # else a long value might keep a page that it needs no more (lmdb_engine.py)
                     cursor.delete()
                 cursor.put(key, convert(key, stored))
-                size += len(key) + len(stored)
-        return size
+        return True
 
 
 def _get(txn: Any, key: bytes) -> bytes | None:
