@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -40,6 +41,7 @@ class Accesses:
         self._is_unsure = is_unsure
         self._times: dict[InodeId, int] = {}
         """Of which the namenode has not heard."""
+        self._telling = asyncio.Lock()
 
     def note(self, handle: OpenFile) -> None:
         """It is read. As mount(8) has relatime: once a day, or once after each change."""
@@ -53,9 +55,12 @@ class Accesses:
         file.attr = replace(attr, atime_ns=now_ns)
         self._times[file.ino] = now_ns
 
-    def is_set(self, ino: InodeId) -> None:
-        """The time of access is going to be set: what was read before does not count any more."""
-        self._times.pop(ino, None)
+    async def before_setting(self, ino: InodeId) -> None:
+        """The time of access is going to be set: what was read before does not count any more. Waits where that is
+        being told, since it would come behind what is set."""
+        if ino in self._times:
+            async with self._telling:
+                self._times.pop(ino, None)
         if (file := self._files.get(ino)) is not None:
             for handle in file.handles:
                 handle.read_from = False
@@ -67,9 +72,12 @@ class Accesses:
         return replace(attr, atime_ns=max(attr.atime_ns, atime_ns))
 
     async def tell(self) -> None:
-        waiting = list(self._times.items())
+        waiting = list(self._times)
         for first in range(0, len(waiting), _AT_ONCE):
-            await self._tell(waiting[first : first + _AT_ONCE])
+            async with self._telling:
+                some = waiting[first : first + _AT_ONCE]
+                if times := [(ino, self._times[ino]) for ino in some if ino in self._times]:
+                    await self._tell(times)
 
     async def _tell(self, times: list[tuple[InodeId, int]]) -> None:
         mark = self._invalidations.now()

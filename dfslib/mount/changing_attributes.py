@@ -59,7 +59,7 @@ class ChangingAttributes:
         elif update.mode is not None and update.mode & (stat.S_ISUID | stat.S_ISGID):
             await self._files.written(ino)  # a commit behind it would clear them again
         if atime_ns is not None:
-            self._files.accesses.is_set(ino)
+            await self._files.accesses.before_setting(ino)
         self._invalidations.changed(ino)
         mark = self._invalidations.now()
         self._has_changed()

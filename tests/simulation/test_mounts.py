@@ -1,11 +1,16 @@
-"""What programs see through a mount that loses its namenode for a while."""
+"""What programs see through a mount whose namenode answers late, or not for a while."""
 
 from __future__ import annotations
 
-from asyncio import gather, sleep
+import os
+from asyncio import create_task, gather, sleep
 
-from tests.simulation.clients import Missing, MountFiles
+from dfslib.model import ROOT
+from dfslib.mount.filesystem import AttrUpdate
+from dfslib.mount.vfs import VFS
+from tests.simulation.clients import Missing, MountFiles, close
 from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
@@ -25,3 +30,23 @@ async def test_two_programs_open_a_name_that_went_while_their_mount_was_cut_off(
     await sleep(8)
     scene.world.network.mend()
     assert [type(one) for one in await reading] == [Missing, Missing]
+
+
+@scenario(2)
+async def test_a_time_of_access_that_is_set_stays_while_the_read_before_it_is_told(scene: Scene) -> None:
+    async def work(vfs: VFS) -> None:
+        directory = await vfs.mkdir(caller(), ROOT, b"own", 0o777)
+        attr, opened = await vfs.create(caller(), directory.ino, b"file", 0o644, os.O_RDWR | os.O_CREAT)
+        await vfs.write(caller(), opened.handle, 0, b"content", append=False)
+        await vfs.fsync(opened.handle, data_only=False)
+        await vfs.read(opened.handle, 0, 1)
+        telling = create_task(vfs._files.accesses.tell())
+        await sleep(0)
+        await vfs.setattr(caller(), attr.ino, AttrUpdate(atime_ns=5), None)
+        await telling
+        await close(vfs, opened.handle)
+        assert (await vfs.getattr(caller(), attr.ino, None)).atime_ns == 5
+
+    mount = Mount(scene.world, 0, completes=True)
+    await mount.start()
+    await scene.world.run(mount.process, work(mount.vfs))
