@@ -60,7 +60,8 @@ class Accesses:
         being told, since it would come behind what is set."""
         if ino in self._times:
             async with self._telling:
-                self._times.pop(ino, None)
+                if ino in self._times:  # else it has been told meanwhile
+                    del self._times[ino]
         if (file := self._files.get(ino)) is not None:
             for handle in file.handles:
                 handle.read_from = False

@@ -97,7 +97,7 @@ class StoreReplica:
             try:
                 await asyncio.to_thread(_repeat, self._store, commits)
             except DamagedMetadata as error:
-                self._damage = str(error)
+                self._damage = self._damage or str(error)
         await self.require_sound()
         if self._store.doubts > doubts:
             self._is_doubted.set()
