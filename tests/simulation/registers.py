@@ -40,8 +40,20 @@ def check(histories: dict[str, list[Operation]]) -> list[str]:
     return [
         f"/{folder}: no order of the operations explains {describe(wrong)}\n" + explain(history, wrong)
         for folder, history in histories.items()
-        if (wrong := first_wrong(history, ("",) * len(NAMES), do)) is not None
+        if (wrong := first_wrong(_in_one_step(history), ("",) * len(NAMES), do)) is not None
     ]
+
+
+def _in_one_step(history: Sequence[Operation]) -> list[Operation]:
+    """Without the reads that cannot be taken for one step. A program on a mount opens a file and then reads it, and a
+    PUT keeps the inode: so it gets what was put under another name, where the file was moved there in between."""
+    puts = {one.arguments[1]: one for one in history if one.name == "put" and one.by.startswith("client")}
+
+    def is_overtaken(one: Operation) -> bool:
+        put = puts.get(str(one.result)) if one.name == "get" and one.by.startswith("mount") else None
+        return put is not None and put.arguments[0] != one.arguments[0] and put.returned > one.called
+
+    return [one for one in history if not is_overtaken(one)]
 
 
 def explain(history: Sequence[Operation], wrong: Operation) -> str:

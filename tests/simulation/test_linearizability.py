@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from tests.simulation import registers
 from tests.simulation.linearizability import Operation, first_wrong
 from tests.simulation.registers import MISSING, NAMES, do
 
@@ -51,3 +52,16 @@ def test_it_names_the_operation_that_cannot_be() -> None:
 def test_it_names_a_slow_operation_that_cannot_be_and_not_the_last_one_meanwhile() -> None:
     wrong = get(0, 9, "written by nobody")
     assert first_wrong([wrong, put(1, 2, "1"), get(3, 4, "1")], EMPTY, do) == wrong
+
+
+def test_only_a_program_that_was_overtaken_reads_what_was_put_under_another_name() -> None:
+    def may_read(called: float, by: str) -> bool:
+        history = [
+            Operation(0, 1, "put", ("a", "old"), None, "client0"),
+            Operation(3, 4, "rename", ("a", "b"), None, "client0"),
+            Operation(5, 6, "put", ("b", "new"), None, "client0"),
+            Operation(called, 9, "get", ("a",), "new", by),
+        ]
+        return not registers.check({"folder": history})
+
+    assert (may_read(2, "mount0"), may_read(7, "mount0"), may_read(2, "client1")) == (True, False, False)
