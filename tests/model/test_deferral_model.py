@@ -10,11 +10,12 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
+import pytest
 from crc32c import crc32c
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfslib.errors import NotEnoughDatanodes
+from dfslib.errors import NoSpace, NotEnoughDatanodes
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId, Origin
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.moving import Mover
@@ -104,6 +105,7 @@ class Datanodes:
         self.meanwhile: list[Change] = []
         self.away = False
         self.has_datanodes = True
+        self.capacity_bytes = 1 << 40
 
     def copies(self, replication: int) -> int:
         return 2
@@ -111,14 +113,17 @@ class Datanodes:
     def check_space(self, copies: int, size: int = 0) -> None:
         if self.away:
             raise NotEnoughDatanodes("0 datanodes are alive")
+        if sum(map(len, self.blocks.values())) + size > self.capacity_bytes:
+            raise NoSpace(f"{size} bytes do not fit")
 
     async def write(self, data: bytes, origins: Sequence[Origin], copies: int) -> BlockRef:
         self.check_space(copies)
         assert sum(origin.length for origin in origins) == len(data)
+        ref = self.store(data)
         meanwhile, self.meanwhile = self.meanwhile, []
         for change in meanwhile:
             await self._tree.change(change)
-        return self.store(data)
+        return ref
 
     def store(self, data: bytes) -> BlockRef:
         block = next(self._tree.numbers)
@@ -270,6 +275,32 @@ def test_what_is_deferred_has_a_bound() -> None:
             admitted += 64 << 10
         assert admitted == 64 << 20
         assert tree.deferral.admit(tree.inodes[0], (64 << 10) + 1, 2) is None
+
+    run(whole())
+
+
+@pytest.mark.parametrize("when", ["while they are moved", "before they are counted", "afterwards"])
+def test_bytes_that_datanodes_have_taken_count_once_against_their_room(when: str) -> None:
+    async def whole() -> None:
+        tree = Tree()
+        await tree.begin()
+        await tree.deferral.run_once()
+        tree.datanodes.capacity_bytes = 100
+        await tree.change(Write(0, None, b"a" * 60))
+        rest = Write(1, None, b"b" * 40)
+        if when == "while they are moved":
+            tree.datanodes.meanwhile = [rest]
+            await tree.deferral.run_once()
+        elif when == "before they are counted":
+            async with tree.deferral.none_of(tree.inodes[0]):
+                await tree.change(rest)
+        else:
+            await tree.deferral.run_once()
+            await tree.change(rest)
+        tree.audit()
+        assert tree.model[1] == rest.data
+        with pytest.raises(NoSpace):
+            await tree.change(Write(2, None, b"c"))
 
     run(whole())
 

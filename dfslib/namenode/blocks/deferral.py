@@ -59,10 +59,12 @@ class _Plan(NamedTuple):
 
 
 class _Counted(NamedTuple):
-    """`size_bytes` were deferred when everything was seen that had been settled of `settled` bytes in all."""
+    """`size_bytes` were deferred when everything was seen that had been settled of `settled` bytes in all, and moved of
+    `moved`."""
 
     size_bytes: int
     settled: int
+    moved: int
 
 
 class Admission:
@@ -102,6 +104,10 @@ class Deferral:
         """Bytes that were admitted, and whose transactions may be still to be asked for."""
         self._settled = 0
         """Bytes of all transactions that were asked for, whatever became of them. Only ever grows."""
+        self._moved = 0
+        """Bytes that datanodes have taken, and that are deferred no more. Only ever grows."""
+        self._in_transit = 0
+        """Bytes of the block that is being written."""
         self._counted: _Counted | None = None
         """The last count; none yet, where an earlier process may have left some."""
         self._refused: Counter[InodeId] = Counter()
@@ -119,7 +125,7 @@ class Deferral:
         if not 0 < size <= DEFERRED_MAX or ino in self._refused or self._bytes + size > TOTAL_MAX:
             return None
         if copies is not None:
-            self.check_space(copies, self._bytes + size)
+            self.check_space(copies, self._unsent_bytes + size)
         self._open += size
         return Admission(partial(self._settle, size), partial(self._take, ino, path, self.is_alone))
 
@@ -231,12 +237,19 @@ class Deferral:
             return max(1, self._open + self._settled)
         return self._counted.size_bytes + self._settled - self._counted.settled + self._open
 
+    @property
+    def _unsent_bytes(self) -> int:
+        """Those of `_bytes` that no datanode has been sent. A heartbeat may tell of the others at once, and then they
+        are missing from the free space already."""
+        moved = self._moved - (0 if self._counted is None else self._counted.moved)
+        return max(0, self._bytes - moved - self._in_transit)
+
     async def _count(self) -> None:
         """Transactions run in the order in which they are asked for: this one sees what was settled before it, and
         whatever comes meanwhile is added to what it finds. So no count, however many are under way, takes away what
         it has not seen."""
-        settled = self._settled
-        found = _Counted(await self._engine.transact(_count_bytes), settled)
+        settled, moved = self._settled, self._moved
+        found = _Counted(await self._engine.transact(_count_bytes), settled, moved)
         if self._counted is None or found.settled >= self._counted.settled:
             self._counted = found
 
@@ -245,7 +258,12 @@ class Deferral:
         if plan.unused:
             await self._engine.transact(lambda txn: _drop(txn, plan.unused))
         for batch in plan.batches:
-            ref = await self._mover.move(batch.pieces, batch.data, batch.copies, plan.paths)
+            self._in_transit = len(batch.data)
+            try:
+                ref = await self._mover.move(batch.pieces, batch.data, batch.copies, plan.paths)
+            finally:
+                self._in_transit = 0
+            self._moved += len(batch.data)
             for piece in batch.pieces:
                 self._paths.pop(piece.ino, None)
             log.debug(event("deferred writes moved", pieces=len(batch.pieces), block=format_block(ref.block)))
