@@ -410,10 +410,6 @@ class LmdbEngine:
                         outcomes.append(_Outcome(request.future, None, error))
                         continue
                     for key, value in buffer.writes.items():
-                        if key in before:
-                            # A long value that this transaction has written keeps all of its pages when a shorter one
-                            # is written over it: LMDB reads that, and its verifier takes it for damage.
-                            txn.delete(key)
                         old = base.write(key, value)
                         before.setdefault(key, old)
                         changed |= value is not None or old is not None

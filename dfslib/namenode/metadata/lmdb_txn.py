@@ -29,6 +29,7 @@ class LmdbTxn:
     def __init__(self, txn: Any) -> None:
         self._txn = txn
         self._has_checksums = bool(txn.get(CHECKSUMS))  # its value is empty, but for its own checksum
+        self._written: set[bytes] = set()
         # No method of this object: in a cycle the transaction would outlive its use, with one of LMDB's 126 readers.
         self.get: Callable[[bytes], bytes | None] = partial(_get, txn) if self._has_checksums else txn.get
 
@@ -49,11 +50,19 @@ class LmdbTxn:
 
     def write(self, key: bytes, value: bytes | None) -> bytes | None:
         """Give the key this value, or delete it; return what it had."""
-        if not self._has_checksums:
-            old: bytes | None = self._txn.pop(key) if value is None else self._txn.replace(key, value)
-            return old
-        stored = self._txn.pop(key) if value is None else self._txn.replace(key, _with_checksum(key, value))
-        return None if stored is None else _checked(key, stored)
+        stored: bytes | None
+        new = _with_checksum(key, value) if self._has_checksums and value is not None else value
+        if new is None:
+            stored = self._txn.pop(key)
+        elif key in self._written:
+            # A long value that this transaction has written keeps all of its pages when a shorter one is written over
+            # it: LMDB reads that, and its verifier takes it for damage.
+            stored = self._txn.pop(key)
+            self._txn.put(key, new)
+        else:
+            stored = self._txn.replace(key, new)
+            self._written.add(key)
+        return _checked(key, stored) if self._has_checksums and stored is not None else stored
 
     def finish(self) -> bool:
         """Behind the last write. Where the key CHECKSUMS has come or gone, all values are written anew, with their
@@ -63,7 +72,7 @@ class LmdbTxn:
         convert = _checked if self._has_checksums else _with_checksum
         with self._txn.cursor() as cursor:
             for key, stored in cursor:
-                if self._has_checksums:  # else a long value might keep a page that it needs no more (lmdb_engine.py)
+                if self._has_checksums:  # it gets shorter: see `write`
                     cursor.delete()
                 cursor.put(key, convert(key, stored))
         return True
