@@ -256,7 +256,7 @@ def test_who_has_his_share_of_the_lines_waits_and_others_do_not(cluster: Cluster
         async with client_at("127.0.0.5", cluster) as greedy, client_at("127.0.0.6", cluster) as other:
             sockets = await asyncio.gather(*(greedy.ws_connect(url) for _ in range(LINES_MAX // 2)))
             asked: list[Any] = [greedy.ws_connect(url), greedy.get("/fs/nat/a/long"), greedy.put("/fs/nat/u", data="x")]
-            more = list(map(asyncio.ensure_future, asked))
+            more = list(map(asyncio.ensure_future, [*asked, greedy.post("/fs/nat/a/long?op=copy&to=/copied")]))
             assert not (await asyncio.wait(more, timeout=0.2))[0]
             async with other.ws_connect(url), other.get("/fs/nat/a/long") as answer:
                 assert await answer.read() == LONG

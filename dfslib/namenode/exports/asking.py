@@ -120,12 +120,14 @@ class ExportedFiles:
         return f"{self.location(below, who)}&{routes.ARCHIVE}=tar"
 
     @asynccontextmanager
-    async def content(self, place: Elsewhere, who: Principal, etag: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """All bytes of a file of this version. Raises ConditionFailed where it has another one; ExporterAway and
-        Stale, also while they are read."""
+    async def content(
+        self, place: Elsewhere, who: Principal, client: str, etag: str
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """All bytes of a file of this version. `client`: as for `turn`. Raises ConditionFailed where it has another
+        one; ExporterAway and Stale, also while they are read."""
         way = self.way(place)
         address = self._trust.exported(place.exporter, place.export, place.path, who.numbers)
-        async with self.turn(way, who.token):
+        async with self.turn(way, client):
             with answering():
                 url = URL(way.url + address, encoded=True)
                 response = await way.session.get(url, headers={"If-Match": etag}, timeout=READING)

@@ -205,7 +205,8 @@ class Changing:
             if elsewhere is None:  # it is the other one that lies in an export
                 raise
         context = _context(request, target, _identified(request, target, params))
-        return answer_change(await self._fetcher.copy(elsewhere, attr, place, parents, context), to.raw)
+        done = await self._fetcher.copy(elsewhere, attr, place, parents, context, payer_of(request))
+        return answer_change(done, to.raw)
 
     async def _link(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         to = to_of(params)

@@ -25,9 +25,10 @@ class Fetcher:
         self._writer = writer
 
     async def copy(
-        self, source: Elsewhere, attr: Attr, target: ByPath, parents: Sequence[bytes], context: Context
+        self, source: Elsewhere, attr: Attr, target: ByPath, parents: Sequence[bytes], context: Context, payer: str
     ) -> Done:
-        """As operations.contents.Copy. `attr`: of the source; raises ConditionFailed where that has changed since."""
+        """As operations.contents.Copy. `attr`: of the source; raises ConditionFailed where that has changed since.
+        `payer`: whose share of the exporter's lines it takes."""
         if attr.type is not FileType.FILE:
             raise not_a_file(attr)
         asking = Context(who=context.who)
@@ -38,7 +39,7 @@ class Fetcher:
             change = AttrChange() if present else AttrChange(mode=attr.mode, uid=attr.uid, gid=attr.gid)
             copies = self._writer.copies(nearest.replication)
             async with (
-                self._exported.content(source, context.who, format_etag(attr)) as body,
+                self._exported.content(source, context.who, payer, format_etag(attr)) as body,
                 self._receiver.receive(body, attr.size, origin, copies) as received,
             ):
                 operation = Put(target, received.size, received.pieces, received.blocks, None, change, parents)
