@@ -42,7 +42,7 @@ _REASON_MAX = 200
 _MOMENT_S: Final = 0.1
 """For requests to end that are told to; the framework takes 0 for no limit."""
 _LAST_S: Final = 2.0
-"""For short requests, where `before_stop` has taken all the time."""
+"""For short requests, where others have taken all the time."""
 _DISCARD_S = 30.0
 """What a refused request still sends is read for so long, and dropped: a client that sends all before it reads would
 find its connection reset, and never see the answer (RFC 9112, 9.6)."""
@@ -176,6 +176,19 @@ class _Connection(web.RequestHandler):
             finally:
                 self._close, self._force_close = closing
 
+    async def shutdown(self, timeout: float | None = 15.0) -> None:
+        """The framework waits so long for a handler, ends its request's body, and waits as long again: a handler that
+        reads no body, as that of a download, would have twice the time."""
+        handler = self._task_handler
+        if handler is None or timeout is None:
+            await super().shutdown(timeout)
+            return
+        overdue = asyncio.get_running_loop().call_later(timeout + _MOMENT_S, handler.cancel)
+        try:
+            await super().shutdown(timeout)
+        finally:
+            overdue.cancel()
+
     def handle_error(
         self,
         request: web.BaseRequest,
@@ -236,11 +249,14 @@ class _Runner(web.AppRunner):
             self.next.hurry(within_s)
 
     async def cleanup(self) -> None:
-        """The application that came last ends first, once there are no new connections."""
+        """The application that came last ends first, once there are no new connections. Both share the time."""
+        now = asyncio.get_running_loop().time
+        end_s = now() + self._shutdown_timeout
         for site in list(self.sites):
             await site.stop()
         if self.next is not None:
             await self.next.cleanup()
+            self.hurry(max(end_s - now(), _LAST_S))
         await super().cleanup()
 
 

@@ -37,7 +37,7 @@ _AGAIN_S: Final = 0.5
 """An orchestrator starts what has ended after so long."""
 _AGAIN_MAX_S: Final = 4.0
 """And waits twice as long each time, up to this, for what was told that another one has its place."""
-_STOP_S: Final = 5.0
+STOP_S: Final = 5.0
 _DRIFT_MAX: Final = 0.005
 """Of servers' clocks: ten times what those of machines have."""
 _HANGS_S: Final = 300.0
@@ -155,7 +155,7 @@ class Server:
 
     async def _run(self) -> None:
         environment = {name: value.replace("FOLDER", str(self.folder)) for name, value in self._settings.items()}
-        stop_s = float(environment.setdefault("DFS_STOP_TIMEOUT", str(_STOP_S)))
+        stop_s = float(environment.setdefault("DFS_STOP_TIMEOUT", str(STOP_S)))
         node = self._class.from_env(
             {"DFS_HOST": self.process.ip, "DFS_PORT": str(PORT), "DFS_LOCAL_SOCKET": "off", **environment},
             self._world.ports_of(self.process),

@@ -1,11 +1,14 @@
-"""What happens to a file while its reader is on his way from the namenode to a datanode."""
+"""What happens to a file while its reader is on his way from the namenode to a datanode, or takes his time there."""
 
 from __future__ import annotations
 
 import json
 from urllib.parse import quote, urlsplit
 
+import aiohttp
+
 from tests.cluster.plain_http import Answer
+from tests.simulation.cluster import PORT, STOP_S
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
@@ -47,3 +50,16 @@ async def test_a_reader_never_gets_what_was_written_under_another_path(scene: Sc
         assert (await arrive(scene, address)).status == 410
         await scene.write(path, OLD)
         assert (await arrive(scene, address)).status == 410, "the path leads to another file"
+
+
+@scenario()
+async def test_a_reader_who_takes_nothing_holds_a_datanode_for_the_time_to_stop_and_no_longer(scene: Scene) -> None:
+    await scene.write("/folder/long", OLD * 100)
+    http = aiohttp.ClientSession()
+    scene.world.users.append(http)
+    answer = await http.get(f"http://{scene.namenode.process.ip}:{PORT}/fs/folder/?archive=tar")
+    (datanode,) = (one for one in scene.datanodes if one.process.ip == answer.url.host)
+    began_s = scene.world.loop.time()
+    await scene.stop(datanode)
+    assert STOP_S <= scene.world.loop.time() - began_s < 1.5 * STOP_S
+    answer.close()
