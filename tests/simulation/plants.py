@@ -31,7 +31,7 @@ from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import Session
-from dfslib.runtime.durable_files import FilesystemSync
+from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import GaveBack, Invalidate

@@ -29,9 +29,9 @@ from dfslib.datanode.store.unsynced import Unsynced
 from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
 from dfslib.model import BlockId, format_block, parse_block
 from dfslib.runtime.disk import Disk
-from dfslib.runtime.durable_files import DirectorySync
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.shared_syncs import DirectorySync
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 

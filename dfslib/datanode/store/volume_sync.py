@@ -22,9 +22,9 @@ from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
-from dfslib.runtime.durable_files import FilesystemSync
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer.block_file import BadBlock
 
 log = logging.getLogger("dfs.store")
