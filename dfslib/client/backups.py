@@ -67,8 +67,7 @@ def save(transport: Transport, target: LocalFile, progress: Progress | None, *, 
         with contextlib.suppress(FileNotFoundError):
             os.unlink(part)
         raise
-    if os.name == "posix":  # elsewhere directories cannot be opened
-        DISK.sync_directory(folder)
+    DISK.sync_directory(folder)
     return found
 
 

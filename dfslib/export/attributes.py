@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import stat
-import time
 from hashlib import blake2b
 from typing import Final
 
 from dfslib.model import FIRST_EXPORT_INODE, TYPE_BITS, Attr, FileType, InodeId
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
 _TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
@@ -18,8 +18,6 @@ _VERSION_BYTES: Final = 7
 _APART: Final = 0x1E3779B97F4A7C15
 _VOLUMES_APART: Final = 0x12E5BE3D98C4A1F7
 """Any large odd numbers."""
-_DISK_CLOCK: Final = 5
-"""CLOCK_REALTIME_COARSE of Linux, by which files get their times. It moves every 1 to 10 ms."""
 _TICK_S: Final = 0.004
 _TURNS: Final = 5
 
@@ -31,19 +29,15 @@ def version_of(found: os.stat_result) -> int:
 
 
 def is_settled(found: os.stat_result, asked_ns: int) -> bool:
-    """Whether any later change shows in its times. `asked_ns`: what `disk_time_ns` said before."""
+    """Whether any later change shows in its times. `asked_ns`: what `Disk.time_ns` said before."""
     return found.st_ctime_ns < asked_ns
 
 
-def disk_time_ns() -> int:
-    return time.clock_gettime_ns(_DISK_CLOCK)
-
-
-def settled_stat(descriptor: int, executor: Executor) -> os.stat_result:
+def settled_stat(descriptor: int, disk: Disk, executor: Executor) -> os.stat_result:
     """Of a file whose version is going to be relied on: one that was changed in this very moment could change again,
     and look the same. What never comes to rest is told as it is."""
     for _ in range(_TURNS):
-        asked_ns = disk_time_ns()
+        asked_ns = disk.time_ns()
         found = os.fstat(descriptor)
         if is_settled(found, asked_ns):
             break

@@ -40,7 +40,7 @@ from dfslib.errors import (
     TooManySymlinks,
     WouldBlock,
 )
-from dfslib.export.attributes import attr_of, disk_time_ns, is_settled, settled_stat
+from dfslib.export.attributes import attr_of, is_settled, settled_stat
 from dfslib.export.listings import Listings
 from dfslib.export.owners import NOTED, PREFIX, noted_owner
 from dfslib.export.quick_reads import QuickReads
@@ -156,7 +156,7 @@ class Folder:
         except BaseException:
             os.close(self._root)
             raise
-        self._listings = Listings(executor)
+        self._listings = Listings(disk, executor)
         self.ino = InodeId(0)
         """Its own in the tree, as the namenode has told; 0 before that."""
 
@@ -260,7 +260,7 @@ class Folder:
             yield None
             return
         try:
-            asked_ns, found = disk_time_ns(), os.fstat(descriptor)
+            asked_ns, found = self._disk.time_ns(), os.fstat(descriptor)
             is_known = not stat.S_ISLNK(found.st_mode) and is_settled(found, asked_ns)
             yield (descriptor, self.attr_of(descriptor, found)) if is_known else None
         finally:
@@ -283,7 +283,7 @@ class Folder:
             descriptor = os.open(f"/proc/self/fd/{found}", os.O_RDONLY | os.O_CLOEXEC)
         try:
             with disk_errors():
-                attr = self.attr_of(descriptor, settled_stat(descriptor, self._executor))
+                attr = self.attr_of(descriptor, settled_stat(descriptor, self._disk, self._executor))
             require(user, attr, READ)
             return OpenFile(descriptor, attr)
         except BaseException:
@@ -375,7 +375,7 @@ class Folder:
         return Space(found.f_blocks * size, found.f_bfree * size, found.f_bavail * size, found.f_files, found.f_ffree)
 
     def attr(self, descriptor: int) -> Attr:
-        found = settled_stat(descriptor, self._executor)
+        found = settled_stat(descriptor, self._disk, self._executor)
         if stat.S_ISLNK(found.st_mode):
             return self._owned(found, descriptor, target=os.fsencode(os.readlink("", dir_fd=descriptor)))
         return self.attr_of(descriptor, found)

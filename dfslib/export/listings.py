@@ -8,7 +8,8 @@ from bisect import bisect_right
 from collections import OrderedDict
 from typing import Final
 
-from dfslib.export.attributes import disk_time_ns, is_settled
+from dfslib.export.attributes import is_settled
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
 _NAMES_KEPT: Final = 500_000
@@ -25,14 +26,15 @@ def names_in(directory: int) -> list[bytes]:
 class Listings:
     """For any thread."""
 
-    def __init__(self, executor: Executor) -> None:
+    def __init__(self, disk: Disk, executor: Executor) -> None:
+        self._disk = disk
         self._kept: OrderedDict[_Key, list[bytes]] = OrderedDict()
         self._count = 0
         self._lock = executor.lock()
 
     def names(self, directory: int, after: bytes, limit: int) -> tuple[list[bytes], bool]:
         """Up to `limit` names behind `after`, and whether there are more. `directory`: open for reading."""
-        asked_ns = disk_time_ns()
+        asked_ns = self._disk.time_ns()
         about = os.fstat(directory)
         key = about.st_dev, about.st_ino, about.st_mtime_ns, about.st_ctime_ns
         with self._lock:

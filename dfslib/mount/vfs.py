@@ -88,8 +88,7 @@ _TYPES: Final = {0: FileType.FILE} | {
 
 
 class VFS:
-    """Implements `filesystem.FileSystem` and `session.Listener`. `name`: of the mount, for operators.
-    `lease_clock`: one that goes on while the machine sleeps."""
+    """Implements `filesystem.FileSystem` and `session.Listener`. `name`: of the mount, for operators."""
 
     def __init__(self, url: str, name: str, options: Options, ports: Ports) -> None:
         self._clock = clock = ports.clock

@@ -41,12 +41,18 @@ class Disk(ABC):
         """Of the file system that has this path, or descriptor. Does not wait for the disk."""
 
     @abstractmethod
+    def time_ns(self) -> int:
+        """The time that a file gets which is changed now. It moves every 1 to 10 ms. Raises nothing."""
+
+    @abstractmethod
     def read_in_memory(self, fd: int, buffer: bytearray | memoryview, position: int) -> int:
         """Fill the buffer as far as that needs no wait for the disk; with how many bytes. Raises BlockingIOError where
         the first one is not in memory, and the disk fetches it then (preadv2(2), RWF_NOWAIT)."""
 
     def sync_directory(self, path: Path | str) -> None:
         """Make the names in a directory durable: the sync of a file does not."""
+        if os.name != "posix":  # Windows opens no directory; the command writes backups and keys there
+            return
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             self.sync_file(fd)
@@ -60,7 +66,7 @@ class Disk(ABC):
         try:
             with temporary.open("wb") as file:
                 if private:
-                    os.fchmod(file.fileno(), 0o600)
+                    temporary.chmod(0o600)
                 file.write(data)
                 file.flush()
                 # Before the rename: else the name could point to an empty file after a power cut.

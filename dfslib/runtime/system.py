@@ -21,7 +21,9 @@ from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.ports import Ports
 
-_libc_syncfs: Final = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
+_libc_syncfs: Final = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None) if os.name == "posix" else None
+_CLOCK_REALTIME_COARSE: Final = 5
+"""Of Linux, which gives files their times by it."""
 
 
 def _since_boot_s() -> float:
@@ -50,6 +52,9 @@ class SystemDisk(Disk):
 
     def space(self, file: Path | str | int) -> os.statvfs_result:
         return os.statvfs(file)
+
+    def time_ns(self) -> int:
+        return time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
 
     def read_in_memory(self, fd: int, buffer: bytearray | memoryview, position: int) -> int:
         return os.preadv(fd, [buffer], position, os.RWF_NOWAIT)

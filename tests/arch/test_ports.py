@@ -13,7 +13,17 @@ from pathlib import Path
 DFSLIB = Path(__file__).resolve().parents[2] / "dfslib"
 FREE = ("cli", "client")
 SOURCES = {
-    "time": {"monotonic", "monotonic_ns", "perf_counter", "sleep", "time", "time_ns"},
+    "time": {
+        "clock_gettime",
+        "clock_gettime_ns",
+        "monotonic",
+        "monotonic_ns",
+        "perf_counter",
+        "sleep",
+        "time",
+        "time_ns",
+    },
+    "datetime": {"now", "today", "utcnow"},
     "random": {"SystemRandom", "choice", "randbytes", "randint", "random", "randrange", "sample", "shuffle", "uniform"},
     "secrets": {"choice", "randbits", "token_bytes", "token_hex", "token_urlsafe"},
     "uuid": {"uuid1", "uuid4"},
@@ -30,7 +40,7 @@ COMPOSED_IN = {
     "datanode/node.py": {"SYSTEM"},
     "export/node.py": {"SYSTEM"},
     "mount/running.py": {"SYSTEM"},
-    "mount/volumes/serving.py": {"DISK"},
+    "mount/volumes/serving.py": {"CLOCK", "DISK"},
     "namenode/verification/child.py": {"DISK", "EXECUTOR"},
 }
 """Where a process begins, and which of the system's ports it hands on."""

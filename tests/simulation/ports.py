@@ -14,6 +14,7 @@ from dfslib.runtime import disk as port
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.ports import Ports
+from dfslib.runtime.system import DISK
 from tests.simulation import threads, virtual_time
 from tests.simulation.disk import Disk, Seen
 from tests.simulation.processes import Process
@@ -89,6 +90,9 @@ class DiskPort(port.Disk):
         os.statvfs(file)  # which raises where it is gone
         free = 0 if self._disk is not None and self._disk.is_full else _FREE_BLOCKS
         return os.statvfs_result((4096, 4096, _FREE_BLOCKS, free, free, *(_FREE_BLOCKS,) * 3, 0, 255))
+
+    def time_ns(self) -> int:
+        return DISK.time_ns()  # the files are the system's, and so are their times
 
     def read_in_memory(self, fd: int, buffer: bytearray | memoryview, position: int) -> int:
         if self._chance.random() < 0.5:

@@ -9,8 +9,8 @@ symbolic link in the tree.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable
-from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -20,6 +20,7 @@ from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Life, is_mounted, life_of
 from dfslib.mount.volumes.binding import bind, current, release
 from dfslib.mount.volumes.state import DockerVolume, State
+from dfslib.runtime.clocks import Clock
 
 _NAME_MAX: Final = 255
 """Bytes: of a directory's name."""
@@ -43,14 +44,12 @@ class PluginFolders(NamedTuple):
 
 
 class Driver:
-    """Calls come one at a time. `now`: the time, in UTC."""
+    """Calls come one at a time."""
 
-    def __init__(
-        self, state: State, place: PluginFolders, now: Callable[[], datetime] = lambda: datetime.now(UTC)
-    ) -> None:
+    def __init__(self, state: State, place: PluginFolders, clock: Clock) -> None:
         self._state = state
         self._place = place
-        self._now = now
+        self._clock = clock
         self._turn = asyncio.Lock()
 
     async def create(self, name: str, options: dict[str, str]) -> None:
@@ -65,7 +64,7 @@ class Driver:
                 if known.token_file != token_file:
                     raise Exists(f"the volume {name} has the token in {known.token_file or 'no file of its own'}")
                 return
-            created = self._now().isoformat(timespec="seconds").replace("+00:00", "Z")
+            created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._clock.wall_ns() / 1e9))
             self._state.volumes[name] = DockerVolume(name, subdir, created, token_file=token_file)
             self._state.save()
 

@@ -16,7 +16,7 @@ from dfslib.mount.volumes.driver import Driver, PluginFolders
 from dfslib.mount.volumes.state import State
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import serve_unix
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import CLOCK, DISK
 
 log = logging.getLogger("dfs.volumes")
 
@@ -52,7 +52,7 @@ def run_plugin(settings: PluginSettings) -> None:
         if process.returncode:
             raise Unavailable(said.decode("utf-8", "replace").strip().removeprefix("dfs: ") or "it cannot be mounted")
 
-    driver = Driver(state, PluginFolders(mountpoint, settings.folder / "volumes", attach))
+    driver = Driver(state, PluginFolders(mountpoint, settings.folder / "volumes", attach), CLOCK)
     settings.socket.parent.mkdir(parents=True, exist_ok=True)
     log.info(event("volume plugin", socket=settings.socket, namenode=settings.url, volumes=len(state.volumes)))
     asyncio.run(serve_unix(make_app(driver), settings.socket, (signal.SIGTERM, signal.SIGINT)))

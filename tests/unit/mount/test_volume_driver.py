@@ -11,7 +11,7 @@ from dfslib.errors import Unavailable
 from dfslib.mount.volumes import driver as driver_module
 from dfslib.mount.volumes.driver import Driver, PluginFolders
 from dfslib.mount.volumes.state import State
-from dfslib.runtime.system import DISK
+from dfslib.runtime.system import CLOCK, DISK
 
 
 def test_a_mount_that_fails_takes_nothing_from_who_was_given_it_before(
@@ -25,7 +25,7 @@ def test_a_mount_that_fails_takes_nothing_from_who_was_given_it_before(
 
     monkeypatch.setattr(driver_module, "bind", lambda tree, subdir, place: None)
     state = State(tmp_path / "volumes.json", DISK)
-    driver = Driver(state, PluginFolders(tmp_path / "mnt", tmp_path / "volumes", attach))
+    driver = Driver(state, PluginFolders(tmp_path / "mnt", tmp_path / "volumes", attach), CLOCK)
 
     async def run() -> None:
         nonlocal works
