@@ -178,14 +178,15 @@ class _Connection(web.RequestHandler):
 
     async def shutdown(self, timeout: float | None = 15.0) -> None:
         """The framework waits so long for a handler, ends its request's body, and waits as long again: a handler that
-        reads no body, as that of a download, would have twice the time."""
+        reads no body, as that of a download, would have twice the time. So it is cancelled before, as when its client
+        goes, and has a little longer to clean up."""
         handler = self._task_handler
         if handler is None or timeout is None:
             await super().shutdown(timeout)
             return
-        overdue = asyncio.get_running_loop().call_later(timeout + _MOMENT_S, handler.cancel)
+        overdue = asyncio.get_running_loop().call_later(timeout, handler.cancel)
         try:
-            await super().shutdown(timeout)
+            await super().shutdown(timeout + min(timeout, _LAST_S))
         finally:
             overdue.cancel()
 
