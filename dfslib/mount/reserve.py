@@ -22,11 +22,14 @@ class Reserve:
         self._session = session
         self._files = files
         self._budget = budget
-        self._left_bytes = math.inf
+        self._share_bytes = self._left_bytes = math.inf
 
     def renew(self, share: int | None) -> None:
-        """The namenode has said so, and knew of all that is committed. None: it does not know the room."""
-        self._left_bytes = math.inf if share is None else share - self._budget.used_bytes
+        """The namenode has said so, and knew of all that is committed. None: it does not know the room, as while
+        datanodes are away; they will come back with no more than they had."""
+        if share is not None:
+            self._share_bytes = share
+        self._left_bytes = self._share_bytes - self._budget.used_bytes
 
     async def write(
         self, caller: Caller, handle: Handle, offset: int, data: Buffer, *, append: bool, kill_privileges: bool

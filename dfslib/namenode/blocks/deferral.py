@@ -239,8 +239,8 @@ class Deferral:
 
     @property
     def _unsent_bytes(self) -> int:
-        """Those of `_bytes` that no datanode has been sent. A heartbeat may tell of the others at once, and then they
-        are missing from the free space already."""
+        """Those of `_bytes` that no datanode has been sent, rather too few: a write is refused by them. A heartbeat may
+        tell of the others at once, and then they are missing from the free space already."""
         moved = self._moved - (0 if self._counted is None else self._counted.moved)
         return max(0, self._bytes - moved - self._in_transit)
 

@@ -59,7 +59,7 @@ class Files:
             trust.reading,
             clients.is_good,
             clients.heard_by,
-            lambda: writer.room(deferral.size_bytes),
+            lambda: writer.room(2 * deferral.size_bytes),  # in blocks, and before that in copies of the metadata
         )
         readers = Readers(self.sessions, settings["DFS_GARBAGE_DELAY"], monotonic_s)
         collector = GarbageCollector(

@@ -48,3 +48,18 @@ def test_what_was_taken_before_is_kept(name: bytes, size: int, monkeypatch: pyte
         assert namenode.content(attr.ino) == b"x" * 400
 
     with_mounts(1, run)
+
+
+def test_datanodes_that_were_away_have_no_more_room_for_that(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They take writes again before the mount has heard of their room."""
+
+    async def run(namenode: InProcess, one: VFS) -> None:
+        await leave_room(namenode, one, 1024, monkeypatch)
+        monkeypatch.setattr(namenode.sessions, "_room", lambda: None)
+        namenode.sessions.tell_nodes()
+        await until(lambda: one._session.reserve is None)
+        _, opened = await one.create(PROGRAM, ROOT, b"file", 0o644, os.O_WRONLY | os.O_CREAT)
+        with pytest.raises(NoSpace):
+            await one.write(PROGRAM, opened.handle, 0, b"x" * 2000, append=False)
+
+    with_mounts(1, run)
