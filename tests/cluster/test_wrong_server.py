@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -130,7 +131,7 @@ def test_every_answer_says_who_gives_it(make_cluster: MakeCluster) -> None:
         ):
             with socket.create_connection(("127.0.0.1", server.port)) as connection:
                 connection.sendall(request + b"Connection: close\r\n\r\n")
-                answer = connection.makefile("rb").read()
+                answer = b"".join(takewhile(bytes.strip, connection.makefile("rb")))  # its head
             assert b"\r\nX-DFS-Server: " + role in answer, (request, answer)
         assert "Traceback" not in server.log.read_text()
 

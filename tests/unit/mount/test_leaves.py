@@ -7,7 +7,8 @@ import os
 import random
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -68,6 +69,17 @@ async def find(vfs: VFS, ino: InodeId) -> Handle:
     while (opened := vfs.find_open(PROGRAM, ino, os.O_RDONLY)) is None:
         await read(vfs, ino)
     return opened.handle
+
+
+@contextmanager
+def deaf(vfs: VFS) -> Iterator[None]:
+    """The mount hears what comes only afterwards: an answer that never came would be waited for at its end."""
+    unheard: list[Any] = []
+    vfs._session._take = unheard.append  # type: ignore[method-assign, assignment]
+    yield
+    del vfs._session._take
+    for message in unheard:
+        vfs._session._take(message)
 
 
 def counted(vfs: VFS) -> Counter[str]:
@@ -146,16 +158,15 @@ def test_a_mount_that_hears_nothing_is_waited_for_until_it_may_not_rely_on_anyth
         ino = await write(one, b"f", b"old")
         await other.lookup(PROGRAM, ROOT, b"f")
         await read(other, ino)
-        other._session._take = lambda message: None  # type: ignore[method-assign]
-        loop = asyncio.get_running_loop()
-        begun_s = loop.time()
-        writing = asyncio.create_task(write(one, b"f", b"new"))
-        while not writing.done():
-            opened = other.find_open(PROGRAM, ino, os.O_RDONLY)
-            await asyncio.sleep(0.01)
-        assert opened is None
-        assert loop.time() - begun_s < 2 * LEAVE_S + DEADLINE_S / 4, "once, and not for each step"
-        del other._session._take
+        with deaf(other):
+            loop = asyncio.get_running_loop()
+            begun_s = loop.time()
+            writing = asyncio.create_task(write(one, b"f", b"new"))
+            while not writing.done():
+                opened = other.find_open(PROGRAM, ino, os.O_RDONLY)
+                await asyncio.sleep(0.01)
+            assert opened is None
+            assert loop.time() - begun_s < 2 * LEAVE_S + DEADLINE_S / 4, "once, and not for each step"
 
     with_two_mounts(run)
 
@@ -258,11 +269,10 @@ def test_what_a_mount_had_opened_when_it_hung_stays_until_it_can_say_so() -> Non
         while ino in namenode.sessions:  # noqa: ASYNC110 - from the first opens
             await asyncio.sleep(0.01)
         handle = await find(other, ino)
-        other._session._take = lambda message: None  # type: ignore[method-assign]
         other._files.untold.tell = lambda inodes=(): asyncio.sleep(0)  # type: ignore[method-assign]
-        await one.unlink(PROGRAM, ROOT, b"f")
-        del other._session._take
-        assert ino in namenode.sessions
+        with deaf(other):
+            await one.unlink(PROGRAM, ROOT, b"f")
+            assert ino in namenode.sessions
         await other.release(handle)
 
     with_two_mounts(run)
