@@ -32,6 +32,8 @@ DATANODES = 3
 GETS = 18
 DEADLINE_S = 900.0
 """An emulated processor takes ten times as long, and may have to share the true one."""
+LOOK_S = 3.0
+"""Between two looks at what is waited for: each command of Docker's takes a processor for a second."""
 began = time.monotonic()
 
 
@@ -49,7 +51,7 @@ def wait_until(condition: Callable[[], object], what: str) -> None:
     end = time.monotonic() + DEADLINE_S
     while not condition():
         assert time.monotonic() < end, f"not within {DEADLINE_S:g} s: {what}"
-        time.sleep(0.5)
+        time.sleep(LOOK_S)
     say(what)
 
 
