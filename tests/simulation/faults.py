@@ -31,6 +31,7 @@ class Faults:
         self._chance = chance
         self.victim = chance.choice(cluster.datanodes)
         """Whose disk may lose or refuse something: two at a time may well be too many."""
+        self._is_over = False
 
     async def run(self, until_s: float) -> None:
         if self._chance.random() < _OUTAGE:
@@ -56,6 +57,7 @@ class Faults:
 
     def mend(self) -> None:
         self._world.tell("everything is mended")
+        self._is_over = True
         self._world.network.mend()
         self._world.network.delay_s = 1e-3
         for server in self._cluster.servers:
@@ -125,6 +127,8 @@ class Faults:
         self._world.loop.call_later(self._chance.choice(_CUT_OFF_S), self._mend_cuts)
 
     def _mend_cuts(self) -> None:
+        if self._is_over:  # what is cut now is another part's of the trial
+            return
         self._world.tell("the network is whole")
         self._world.network.mend()
 
