@@ -16,6 +16,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from dfslib.runtime.checkout import FOLDER
 from tests.faults.group_trial import breakable_group
 from tests.faults.group_trial import run_trial as run_group_trial
 from tests.faults.nemesis import ALL, SLOW, Harm, quick
@@ -31,6 +32,7 @@ def main() -> int:
     parser.add_argument("--group", action="store_true", help="only of groups of namenodes; else every second trial is")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # what was begun is ended
+    sys.path.append(FOLDER)  # for the interpreter that works on the mount (mounted_files.py)
     harms = [ALL[name] for name in args.harm] if args.harm else None
     end = time.monotonic() + args.minutes * 60
     trials = 0
