@@ -214,7 +214,7 @@ class GroupMember:
         shared = await asyncio.shield(self._log)
         await shared.until_leading()
         try:
-            await self._replica.require_sound()
+            await self._replica.require_fit_to_lead()
         except DamagedMetadata as error:
             raise StartAgain(str(error)) from error
         await asyncio.to_thread(self._replica.close)  # which waits for the disk, and the others for this one's beats

@@ -98,11 +98,21 @@ class StoreReplica:
                 await asyncio.to_thread(_repeat, self._store, commits)
             except DamagedMetadata as error:
                 self._damage = self._damage or str(error)
-        await self.require_sound()
+        await self._require_sound()
         if self._store.doubts > doubts:
             self._is_doubted.set()
 
-    async def require_sound(self) -> None:
+    async def require_fit_to_lead(self) -> None:
+        """Raise DamagedMetadata where the store is known to be damaged, or has gone back: its next commit would have a
+        number that the log has already, and no member could go on from there."""
+        if not self._damage:
+            try:
+                await asyncio.to_thread(self._store.require_head)
+            except DamagedMetadata as error:
+                self._damage = self._damage or str(error)
+        await self._require_sound()
+
+    async def _require_sound(self) -> None:
         """Raise DamagedMetadata where the store is known to be damaged. It is set aside then: at the next start, nobody
         might find that in a large one."""
         if self._damage:

@@ -167,8 +167,12 @@ class Recorder:
     def agrees(self, txn: ReadTxn) -> bool:
         """Whether a transaction goes on from the last commit that is known here; else somebody has put another store in
         the place of the one that is open."""
-        data = txn.get(LINEAGE)
-        return data == self._record and txn.number == self.history.head.number + 1
+        return self.has_head(txn) and txn.number == self.history.head.number + 1
+
+    def has_head(self, txn: ReadTxn) -> bool:
+        """Whether the last commit that a transaction sees is the last one that is known here. Its number does not tell:
+        LMDB has that from its lock file."""
+        return txn.get(LINEAGE) == self._record
 
     def step(self, number: int, written: Writes, before: Writes) -> Step:
         """What this commit makes of the history; `before` has the keys' values before it. The records are to be

@@ -77,6 +77,7 @@ class RepeatedStore:
                     txn = LmdbTxn(lmdb_txn)
                     if txn.number != number:
                         raise InputOutput(f"commit {number} comes where commit {txn.number} is missing")
+                    self._require_head(txn)
                     before: dict[bytes, bytes | None] = {}
                     for key, value in writes.items():
                         old = txn.write(key, value)
@@ -98,6 +99,22 @@ class RepeatedStore:
             self._recorder.adopted(step)
             if self._fixed is not None:
                 self._fixed.committed(sum(len(value or b"") for value in writes.values()))
+
+    def require_head(self) -> None:
+        """Raise DamagedMetadata unless the file still ends with the last commit that was repeated; Unavailable where
+        this is closed."""
+        with self._turn:
+            self._require_open()
+            try:
+                with self._env.begin() as txn:
+                    self._require_head(LmdbTxn(txn))
+            except _DAMAGE as error:
+                self._has_failed = True
+                raise DamagedMetadata(f"the metadata is damaged: {error}") from error
+
+    def _require_head(self, txn: ReadTxn) -> None:
+        if not self._recorder.has_head(txn):
+            raise DamagedMetadata(f"commit {self.history.head.number} was written, and is not the last one there")
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
         """`fn`'s result on the last commit here, while nothing is repeated. Raises what `fn` raises, InputOutput,

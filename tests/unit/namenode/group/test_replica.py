@@ -196,7 +196,21 @@ def test_a_store_that_a_commit_shows_to_be_damaged_is_set_aside(leader: Leader, 
     asyncio.run(replica.apply(leader.commits))
     asyncio.run(replica.check_when_doubted())
     with pytest.raises(DamagedMetadata):
-        asyncio.run(replica.require_sound() if is_to_lead else replica.apply(leader.commits))
+        asyncio.run(replica.require_fit_to_lead() if is_to_lead else replica.apply(leader.commits))
+    assert len(list(folder.glob(f"{PREFIX}*"))) == 1
+
+
+@pytest.mark.parametrize("is_to_lead", [False, True])
+def test_a_store_that_has_lost_its_last_commit_is_set_aside(leader: Leader, folder: Path, is_to_lead: bool) -> None:
+    replica = replica_of(folder)
+    asyncio.run(replica.apply(leader.commits[:-2]))
+    before = (folder / "data.mdb").read_bytes()
+    asyncio.run(replica.apply(leader.commits[:-1]))
+    asyncio.run(replica.require_fit_to_lead())
+    with (folder / "data.mdb").open("r+b") as file:
+        file.write(before)
+    with pytest.raises(DamagedMetadata):
+        asyncio.run(replica.require_fit_to_lead() if is_to_lead else replica.apply(leader.commits))
     assert len(list(folder.glob(f"{PREFIX}*"))) == 1
 
 
