@@ -26,7 +26,7 @@ from bench.load import Address
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.wire import session as wire
 from dfslib.wire.features import Role, named
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.real_cluster import Cluster, wait_until
 from tests.cluster.stranger import Stranger
 
 ENTRIES = 40_000
@@ -46,6 +46,7 @@ class Wait:
     load: str
     took_s: float
     median_ms: float
+    p99_ms: float
     worst_ms: float
 
 
@@ -65,8 +66,12 @@ def _ask_again_and_again(address: Address, pipe: Connection) -> None:
 
 def measure(address: Address, name: str, load: Callable[[], object]) -> Wait:
     here, there = multiprocessing.Pipe()
-    prober = multiprocessing.get_context("spawn").Process(target=_ask_again_and_again, args=(address, there))
+    # Forked: a new interpreter would not find this module, since the checkout is not in its path.
+    prober = multiprocessing.get_context("fork").Process(
+        target=_ask_again_and_again, args=(address, there), daemon=True
+    )
     prober.start()
+    there.close()  # so nobody waits for a prober that has died
     here.recv()  # it begins
     started = time.perf_counter()
     load()
@@ -74,7 +79,8 @@ def measure(address: Address, name: str, load: Callable[[], object]) -> Wait:
     here.send(None)
     took: list[float] = here.recv()
     prober.join()
-    wait = Wait(name, seconds, statistics.median(took) * 1e3, max(took) * 1e3)
+    p99_s = sorted(took)[len(took) * 99 // 100]
+    wait = Wait(name, seconds, statistics.median(took) * 1e3, p99_s * 1e3, max(took) * 1e3)
     print(f"{name}: {wait.took_s:.1f} s, HEAD {wait.median_ms:.1f} ms, at worst {wait.worst_ms:.0f} ms", flush=True)
     return wait
 
@@ -121,20 +127,29 @@ def _heads_without_end(address: Address) -> None:
         time.sleep(1)
 
 
-def loads(url: str) -> Iterator[tuple[str, Callable[[], object]]]:
+def loads(url: str, entries: int) -> Iterator[tuple[str, Callable[[], object]]]:
     """What each of them needs is there when it is its turn."""
 
     def get(path: str) -> Callable[[], object]:
         return lambda: requests.get(url + path, timeout=300).content
 
+    def delete() -> None:
+        """It is answered at once, and the namenode goes on with it."""
+        requests.delete(f"{url}fs/waiting?recursive=true", timeout=300).raise_for_status()
+        wait_until(lambda: count_files() <= others, "the files are deleted", 600, 0.2)
+
+    def count_files() -> int:
+        return int(requests.get(f"{url}cluster/df", timeout=300).json()["files"])
+
+    others = count_files()
     yield "nothing", lambda: time.sleep(3)
     directory = _create(url, b"waiting", FileType.DIRECTORY)
-    files = [wire.Create(directory, b"%06d" % number, FileType.FILE, 0o644, 0, 0) for number in range(ENTRIES)]
-    yield f"{ENTRIES:,} files created by a mount", lambda: session(url, files)
-    yield f"a listing of {ENTRIES:,} entries", get("fs/waiting")
+    files = [wire.Create(directory, b"%06d" % number, FileType.FILE, 0o644, 0, 0) for number in range(entries)]
+    yield f"{entries:,} files created by a mount", lambda: session(url, files)
+    yield f"a listing of {entries:,} entries", get("fs/waiting")
     yield "a page of 10,000 entries", get("fs/waiting?limit=10000")
     yield "fsck", get("cluster/fsck")
-    yield "their recursive deletion", lambda: requests.delete(f"{url}fs/waiting?recursive=true", timeout=300)
+    yield "their recursive deletion", delete
     ino = _create(url, b"pieces", FileType.FILE)
     writes = [
         wire.Write(ino, [wire.Piece(2 * (start + number), b"x") for number in range(1000)], False, True)
@@ -150,25 +165,26 @@ def loads(url: str) -> Iterator[tuple[str, Callable[[], object]]]:
     yield f"{HEADS} requests whose heads never end", lambda: _heads_without_end(Address.of(url))
 
 
-def run(cluster: Cluster) -> list[Wait]:
-    return [measure(Address.of(cluster.url), name, load) for name, load in loads(cluster.url)]
+def run(cluster: Cluster, entries: int = ENTRIES) -> list[Wait]:
+    return [measure(Address.of(cluster.url), name, load) for name, load in loads(cluster.url, entries)]
 
 
 def table(waits: Sequence[Wait]) -> Table:
-    made = Table("while another client has", "s", "HEAD, ms", "at worst, ms")
+    made = Table("while another client has", "s", "HEAD, ms", "p99, ms", "at worst, ms")
     for wait in waits:
-        made.add_row(wait.load, f"{wait.took_s:.1f}", f"{wait.median_ms:.1f}", f"{wait.worst_ms:.0f}")
+        made.add_row(wait.load, *(f"{one:.1f}" for one in (wait.took_s, wait.median_ms, wait.p99_ms, wait.worst_ms)))
     return made
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.waiting", description=__doc__)
-    parser.parse_args()
+    parser.add_argument("--entries", type=int, default=ENTRIES, help="files that are made, listed, checked and deleted")
+    entries = parser.parse_args().entries
     with tempfile.TemporaryDirectory(prefix="bench-") as name:
         cluster = Cluster(Path(name), 3)
         try:
             cluster.start()
-            waits = run(cluster)
+            waits = run(cluster, entries)
         finally:
             cluster.stop()
     Console(width=140).print(table(waits))
