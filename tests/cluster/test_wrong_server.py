@@ -131,7 +131,7 @@ def test_every_answer_says_who_gives_it(make_cluster: MakeCluster) -> None:
         ):
             with socket.create_connection(("127.0.0.1", server.port)) as connection:
                 connection.sendall(request + b"Connection: close\r\n\r\n")
-                answer = b"".join(takewhile(lambda line: line.strip(), connection.makefile("rb")))  # its head
+                answer = b"".join(takewhile(lambda line: line != b"\r\n", connection.makefile("rb")))  # its head
             assert b"\r\nX-DFS-Server: " + role in answer, (request, answer)
         assert "Traceback" not in server.log.read_text()
 
