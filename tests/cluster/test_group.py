@@ -125,13 +125,18 @@ def test_a_damaged_store_is_taken_from_the_other_namenodes(group: Group, harm: C
             dfs.tee(path, content)
         damaged = group.follower()
         folder = Path(damaged.env["DFS_DB_PATH"])
+        wait_until(lambda: b"name-39" in (folder / "data.mdb").read_bytes(), "it has what is to be harmed")
         changed = harm((folder / "data.mdb").read_bytes())
         with (folder / "data.mdb").open("r+b") as file:
             file.write(changed)
-        while not list(folder.glob("damaged-*")):
+
+        def is_found_when_used() -> bool:
             with contextlib.suppress(OSError):  # it may have ended
                 dfs.transfer_leadership(int(damaged.env["DFS_NODE_ID"]))
             dfs.tee("/after", b"")
+            return any(folder.glob("damaged-*"))
+
+        wait_until(is_found_when_used, "the store is set aside")
         written["/after"] = b""
         group.wait_ready()
         dfs.transfer_leadership(int(damaged.env["DFS_NODE_ID"]))
