@@ -152,9 +152,12 @@ class Session:
 
     async def has_room(self, within_s: float) -> bool:
         """Return True once more requests may be taken, and False after the time."""
+        rest_s = self._rests_until_s - asyncio.get_running_loop().time()
+        if rest_s <= 0 and self._room.is_set():
+            return True  # as behind most requests, which need no timer then
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
-                if (rest_s := self._rests_until_s - asyncio.get_running_loop().time()) > 0:
+                if rest_s > 0:
                     await asyncio.sleep(rest_s)
                 await self._room.wait()
                 return True
