@@ -18,7 +18,7 @@ virtual_time.patch()
 from dfslib.runtime.checkout import command_of  # noqa: E402 - clocks come first
 from tests.simulation.plants import PLANTS  # noqa: E402
 from tests.simulation.scenario import serve  # noqa: E402
-from tests.simulation.simulation import Simulation, simulate  # noqa: E402
+from tests.simulation.simulation import Simulation, prepare, simulate  # noqa: E402
 from tests.simulation.trial import TRIALS  # noqa: E402
 
 _SEEDS: Final = 1 << 32
@@ -39,6 +39,7 @@ def main() -> int:
     parser.add_argument("--plant", choices=sorted(PLANTS), help="a fault to be found: succeeds where one seed finds it")
     parser.add_argument("--scenarios", action="store_true", help="for scenario.py")
     chosen = parser.parse_args()
+    prepare()
     if chosen.scenarios:
         serve()
         return 0

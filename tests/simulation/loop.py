@@ -10,11 +10,12 @@ import heapq
 import itertools
 import math
 import socket
-from asyncio import events
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextvars import Context, copy_context
 from typing import Any, Final, Protocol
+
+import msgspec
 
 from tests.simulation.processes import CURRENT, OUTSIDE, Process
 
@@ -45,29 +46,25 @@ class Network(Protocol):
     ) -> asyncio.Transport: ...
 
 
-def _nothing() -> None: ...
+class _Step(msgspec.Struct, eq=False):
+    """What runs between two awaits, soon or at a time. There are some ten thousand in a run, so it has only the
+    methods of asyncio's handles, and no constructor in Python."""
 
-
-class _Step(events.TimerHandle):
-    """What runs between two awaits, soon or at a time. There are some ten thousand in a run, so each has only what
-    it needs of what asyncio keeps."""
-
-    __slots__ = ()
-
-    def __init__(self, callback: Callable[..., object], args: Any, context: Context | None, when: float) -> None:
-        self._callback = callback
-        self._args = args
-        self._context = copy_context() if context is None else context
-        self._when = when
-        self._cancelled = False
+    callback: Callable[..., object] | None
+    """None once it is cancelled."""
+    args: tuple[Any, ...]
+    context: Context
+    when_s: float = 0.0
 
     def cancel(self) -> None:
         """It is left out when its time comes."""
-        self._cancelled = True
-        self._callback, self._args = _nothing, ()
+        self.callback, self.args = None, ()
 
-    def __repr__(self) -> str:
-        return f"<step {self._callback}>"
+    def cancelled(self) -> bool:
+        return self.callback is None
+
+    def when(self) -> float:
+        return self.when_s
 
 
 class _Task(asyncio.Task[Any]):
@@ -102,63 +99,67 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self._order = itertools.count()
         self._kept: list[object] = []
         """Tasks of processes that have died are never to be finished, as a collected one would be."""
-        self.set_task_factory(self._new_task)  # type: ignore[arg-type]  # its type is that of one task
 
     def time(self) -> float:
         return self.now_s
 
+    get_debug = staticmethod(bool)  # each future asks, and this says no without a frame
+
     def _run_once(self) -> None:
-        """All that is ready, and before that the threads that are. Where nothing is, it is time for the next timer, or
-        for a thread that sleeps."""
-        ready, timers = self._steps, self._timers
-        if not self.threads.run_ready() and not ready and not self._stopping:  # type: ignore[attr-defined]
-            while timers and timers[0][2].cancelled():
-                heapq.heappop(timers)
-            next_s = min(timers[0][0] if timers else math.inf, self.threads.next_s())
-            if next_s == math.inf:
-                raise Stuck
-            self.now_s = max(self.now_s, next_s)
-            self.threads.run_ready()
-        while timers and timers[0][0] <= self.now_s:
-            ready.append(heapq.heappop(timers)[2])
-        for _ in range(len(ready)):
-            step = ready.popleft()
-            if not step._cancelled and step._context.get(CURRENT, OUTSIDE).step():
-                try:
-                    step._context.run(step._callback, *step._args)
-                except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does
-                    self.call_exception_handler({"message": f"an exception in {step}", "exception": error})
+        """Until the loop is stopped: all that is ready, and before that the threads that are. Where nothing is, it is
+        time for the next timer, or for a thread that sleeps."""
+        ready, timers, threads = self._steps, self._timers, self.threads
+        while not self._stopping:  # type: ignore[attr-defined]
+            if not threads.run_ready() and not ready:
+                while timers and timers[0][2].callback is None:
+                    heapq.heappop(timers)
+                timer_s, thread_s = timers[0][0] if timers else math.inf, threads.next_s()
+                if timer_s < thread_s:
+                    self.now_s = max(self.now_s, timer_s)
+                elif thread_s == math.inf:
+                    raise Stuck
+                else:
+                    self.now_s = max(self.now_s, thread_s)
+                    threads.run_ready()
+            while timers and timers[0][0] <= self.now_s:
+                ready.append(heapq.heappop(timers)[2])
+            for _ in range(len(ready)):
+                step = ready.popleft()
+                callback, context = step.callback, step.context
+                if callback is not None and context.get(CURRENT, OUTSIDE).step():
+                    try:
+                        context.run(callback, *step.args)
+                    except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does
+                        self.call_exception_handler({"message": f"an exception in {callback}", "exception": error})
 
     def create_future(self) -> asyncio.Future[Any]:
         return _Future(loop=self)
 
+    def create_task(self, coro: Any, **named: Any) -> asyncio.Task[Any]:
+        task = _Task(coro, loop=self, **named)
+        self._kept.append(task)
+        return task
+
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.TimerHandle:
-        timer = _Step(callback, args, context, when)
+    ) -> _Step:
+        timer = _Step(callback, args, copy_context() if context is None else context, when)
         heapq.heappush(self._timers, (when, next(self._order), timer))
         return timer
 
     def call_later(  # type: ignore[override]
         self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.TimerHandle:
+    ) -> _Step:
         return self.call_at(self.now_s + delay, callback, *args, context=context)
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.Handle:
-        step = _Step(callback, args, context, self.now_s)
+    ) -> _Step:
+        step = _Step(callback, args, copy_context() if context is None else context)
         self._steps.append(step)
         return step
 
     call_soon_threadsafe = call_soon  # type: ignore[assignment]  # there is one thread
-
-    def _new_task(
-        self, loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Any], **named: Any
-    ) -> asyncio.Task[Any]:
-        task = _Task(coroutine, loop=loop, **named)
-        self._kept.append(task)
-        return task
 
     async def create_server(  # type: ignore[override]
         self, protocol_factory: Callable[[], asyncio.BaseProtocol], host: object = None, port: int = 0, **_: object

@@ -17,6 +17,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn, TextIO
 
+import msgspec
+
+from dfslib.namenode.page import app as page
+from dfslib.wire import messages, session
 from tests.simulation import patches
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import World
@@ -91,6 +95,18 @@ class Simulation:
     def _collect(self) -> None:
         gc.collect()
         self.loop.call_later(_COLLECT_S, self._collect)
+
+
+def prepare() -> None:
+    """Do once what each process that is forked from this one would do when it first needs it."""
+    page._assets()
+    page._document()
+    for module in (messages, session):
+        for kind in vars(module).values():
+            if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
+                msgspec.msgpack.Decoder(kind)  # the class keeps what its annotations say
+    gc.collect()
+    gc.freeze()
 
 
 def simulate(seed: int, trace: TextIO, work: Callable[[Simulation], Coroutine[Any, Any, None]]) -> NoReturn:

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from concurrent.futures import ThreadPoolExecutor as RealPool
 from contextvars import Context, copy_context
+from functools import partial
 from queue import Empty
 from typing import Any, Final, ParamSpec, TypeVar
 
@@ -43,8 +44,10 @@ class _Waited:
 class _Runner:
     """What runs as a thread. Nothing ends it: what is left of a process that has died is kept as it is."""
 
-    def __init__(self, job: Callable[[], object], hub: greenlet, process: Process, begin_s: float) -> None:
-        self.greenlet = greenlet(job, hub)
+    def __init__(self, job: Callable[[], object], process: Process, begin_s: float) -> None:
+        self.job = job
+        self.carrier: greenlet | None = None
+        """What it runs on, from its beginning to its end."""
         self.process = process
         self.turn = 0
         """Who waits longer goes on first."""
@@ -73,6 +76,10 @@ class Scheduler:
         self._timers: list[tuple[float, int]] = []
         """When those want to go on that wait no longer, and their turns. Some have gone on since."""
         self._running: _Runner | None = None
+        self.me: object = self._hub
+        """Who runs, for locks to know their owners by."""
+        self._idle: list[greenlet] = []
+        """Carriers whose threads have ended. A new one has the system map memory for its frames."""
         self.looking: list[_Runner] = []
         """Something has changed that they wait for."""
 
@@ -80,31 +87,33 @@ class Scheduler:
         """Have a thread do it, soon."""
         run = copy_context() if context is None else context
         begin_s = self._loop.now_s + self._chance.random() * _BEGIN_S
-        self._wait(_Runner(lambda: run.run(job), self._hub, run.get(CURRENT, OUTSIDE), begin_s))
+        self._wait(_Runner(partial(run.run, job), run.get(CURRENT, OUTSIDE), begin_s))
 
     def run_ready(self) -> bool:
         now_s, timers = self._loop.now_s, self._timers
         if not self.looking and not (timers and timers[0][0] <= now_s):
             return False
-        turns = {runner.turn for runner in self.looking}
+        turns = [runner.turn for runner in self.looking] if self.looking else []
         self.looking = []
         while timers and timers[0][0] <= now_s:
-            turns.add(heapq.heappop(timers)[1])
-        waiting = [self._waiting[turn] for turn in sorted(turns) if turn in self._waiting]
-        ready = [one for one in waiting if one.can_go_on(now_s)]
-        for runner in ready:
-            if runner.can_go_on(now_s) and runner.process.step():  # another may have taken what it waited for
+            turns.append(heapq.heappop(timers)[1])
+        ready = []
+        for turn in sorted(set(turns)) if len(turns) > 1 else turns:
+            if (runner := self._waiting.get(turn)) is not None and runner.can_go_on(now_s):
+                ready.append(runner)
+        for runner in ready:  # one may take what the next has waited for
+            if (runner is ready[0] or runner.can_go_on(now_s)) and runner.process.step():
                 self._go_on(runner)
         return bool(ready)
 
     def next_s(self) -> float:
         timers = self._timers
-        while timers and not self._is_waiting(timers[0][1]):
+        while timers:
+            until_s, turn = timers[0]
+            if (runner := self._waiting.get(turn)) is not None and runner.process.is_alive:
+                return until_s
             heapq.heappop(timers)
-        return timers[0][0] if timers else math.inf
-
-    def _is_waiting(self, turn: int) -> bool:
-        return turn in self._waiting and self._waiting[turn].process.is_alive
+        return math.inf
 
     def _wait(self, runner: _Runner) -> None:
         runner.turn = next(self._turns)
@@ -156,11 +165,26 @@ class Scheduler:
         del self._waiting[runner.turn]
         if runner.waits_for is not None:
             runner.waits_for.runners.remove(runner)
-        self._running = runner
-        runner.greenlet.switch()
-        self._running = None
-        if not runner.greenlet.dead:
+        self.me = self._running = runner
+        if runner.carrier is None:
+            runner.carrier = self._idle.pop() if self._idle else greenlet(self._carry, self._hub)
+        runner.carrier.switch()
+        self.me, self._running = self._hub, None
+        if runner.carrier is not None:
             self._wait(runner)
+
+    def _carry(self) -> None:
+        """One thread after the other."""
+        while True:
+            self._run_to_end()
+            self._idle.append(getcurrent())
+            self._hub.switch()
+
+    def _run_to_end(self) -> None:
+        runner = self._running
+        assert runner is not None
+        runner.job()
+        runner.carrier = None
 
 
 def _never() -> bool:
@@ -184,10 +208,6 @@ def sleep(seconds: float) -> None:
     _scheduler.sleep(seconds)
 
 
-def _me() -> object:
-    return getcurrent()
-
-
 class RLock(_Waited):
     def __init__(self) -> None:
         super().__init__()
@@ -195,9 +215,13 @@ class RLock(_Waited):
         self._count = 0
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        me = _me()
-        if self._owner not in (None, me) and (
-            not blocking or not _scheduler.wait(lambda: self._owner is None, None if timeout < 0 else timeout, self)
+        me = _scheduler.me
+        if (
+            self._owner is not None
+            and self._owner is not me
+            and (
+                not blocking or not _scheduler.wait(lambda: self._owner is None, None if timeout < 0 else timeout, self)
+            )
         ):
             return False
         self._owner = me
@@ -208,10 +232,14 @@ class RLock(_Waited):
         self._count -= 1
         if not self._count:
             self._owner = None
-            self.changed()
+            if self.runners:
+                self.changed()
 
     def __enter__(self) -> bool:
-        return self.acquire()
+        if self._owner is not None:
+            return self.acquire()
+        self._owner, self._count = _scheduler.me, 1
+        return True
 
     def __exit__(self, *_: object) -> None:
         self.release()
@@ -229,7 +257,7 @@ class RLock(_Waited):
 
 class Lock(RLock):
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        if self._owner is _me() and blocking and timeout < 0:
+        if self._owner is _scheduler.me and blocking and timeout < 0:
             raise RuntimeError("a thread waits for itself")
         return self._owner is None and super().acquire() if not blocking else super().acquire(True, timeout)
 
@@ -245,7 +273,7 @@ class Condition(_Waited):
         self.acquire, self.release = self._lock.acquire, self._lock.release
 
     def __enter__(self) -> bool:
-        return self._lock.acquire()
+        return self._lock.__enter__()
 
     def __exit__(self, *_: object) -> None:
         self._lock.release()
