@@ -11,7 +11,7 @@ import itertools
 import math
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextvars import Context, copy_context
 from typing import Any, Final, Protocol
 
@@ -91,6 +91,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self.now_s = BEGIN_S
         self.threads: Threads
         self.network: Network
+        self.start_child: Callable[[asyncio.SubprocessProtocol, Sequence[str]], asyncio.SubprocessTransport]
         self._signals: dict[tuple[Process, int], Callable[[], object]] = {}
         self._steps: deque[_Step] = deque()
         """Those that are ready."""
@@ -178,6 +179,12 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         """`sock`: a `network.Connected`."""
         transport = await self.network.connect(protocol_factory, (host, port) if sock is None else sock.address)
         return transport, transport.get_protocol()
+
+    async def subprocess_exec(  # type: ignore[override]
+        self, protocol_factory: Callable[[], asyncio.SubprocessProtocol], *command: str, **_: object
+    ) -> tuple[asyncio.SubprocessTransport, asyncio.SubprocessProtocol]:
+        protocol = protocol_factory()
+        return self.start_child(protocol, command), protocol
 
     async def sendfile(
         self, transport: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool = True

@@ -5,26 +5,18 @@ For a process that does nothing else.
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import os
 import random
-import shutil
-import tempfile
-from collections.abc import Callable
-from functools import partial, partialmethod
-from pathlib import Path
 from typing import Any, Final
 
 import aiohappyeyeballs
-import msgspec
 from aiohttp._websocket.writer import WebSocketWriter
 
 from tests.simulation import threads, virtual_time
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.network import Connected
-from tests.simulation.ports import SYNC_S, DiskPort
-from tests.simulation.processes import CURRENT
+from tests.simulation.ports import SYNC_S
 
 _REPLAN_S: Final = 10.0
 """So often repair looks for what nobody has told it of: waiting for that costs as much as all that is done."""
@@ -36,8 +28,6 @@ _LOG_BYTES: Final = 1 << 16
 """In a file of that log: each sync of it reads all of the file, and the next one is begun several times in a run."""
 _COMMITS: Final = 20
 """Synced together: a run has some hundred."""
-
-_real_copy: Final = shutil.copyfile
 
 
 def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.Random) -> None:
@@ -62,12 +52,10 @@ def _patch_parts(chance: random.Random) -> None:
     """What the simulated world has no place for."""
     from dfslib.datanode import scrub
     from dfslib.datanode.store import block_index, block_store
-    from dfslib.datanode.web import lent_socket
     from dfslib.namenode.group.raft import log
     from dfslib.namenode.metadata import fixed_commit
     from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
     from dfslib.namenode.repair import worker
-    from dfslib.namenode.verification.checking import Checker
 
     for module in (block_index, block_store, scrub):
         vars(module)["DIRECTORIES"] = _DIRECTORIES
@@ -84,40 +72,3 @@ def _patch_parts(chance: random.Random) -> None:
         return outcomes
 
     LmdbEngine._commit = slow_commit  # type: ignore[method-assign,assignment]
-    Checker._run = partialmethod(_check, chance)  # type: ignore[assignment]
-    lent_socket.LentSocket.send = lambda self, data: 0  # type: ignore[method-assign]
-    lent_socket.LentSocket.receive = lambda self, timeout_s: b""  # type: ignore[method-assign]
-
-
-async def _check(checker: Any, chance: random.Random, order: Any, progress: Callable[[int], None]) -> Any:
-    """What the child process does, on a copy: LMDB opens a store once in a process."""
-    from dfslib.namenode.verification.child import carry_out
-
-    def run() -> Any:
-        with tempfile.TemporaryDirectory(dir=Path(order.folder).parent) as copy:
-            _real_copy(Path(order.folder) / "data.mdb", Path(copy) / "data.mdb")
-            return carry_out(msgspec.structs.replace(order, folder=copy), progress, DiskPort(disk, chance))
-
-    disk = CURRENT.get().disk
-    try:
-        return await asyncio.to_thread(partial(_apart, run) if disk and disk.may_end_readers else run)
-    finally:
-        checker._after_end()
-
-
-def _apart(check: Callable[[], Any]) -> Any:
-    """In a true process."""
-    from dfslib.namenode.verification.store_check import Verdict
-
-    answer, ours = os.pipe()
-    if not (process := os.fork()):
-        threads.leave()
-        try:
-            os.write(ours, msgspec.json.encode(check()))
-        finally:
-            os._exit(0)
-    os.close(ours)
-    with open(answer, "rb") as file:  # noqa: PTH123 - a descriptor
-        found = file.read()
-    status = os.waitstatus_to_exitcode(os.waitpid(process, 0)[1])
-    return msgspec.json.decode(found, type=Verdict) if found else Verdict(f"who reads it ends with {status}")

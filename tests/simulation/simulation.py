@@ -22,6 +22,7 @@ import msgspec
 from dfslib.namenode.page import app as page
 from dfslib.wire import messages, session
 from tests.simulation import patches
+from tests.simulation.children import Child
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import World
 from tests.simulation.loop import SimulatedLoop
@@ -50,6 +51,7 @@ class Simulation:
         scheduler = Scheduler(self.loop, self.chance("threads"))
         self.loop.threads = scheduler
         of_hosts = self.chance("system")
+        self.loop.start_child = partial(Child, scheduler, of_hosts)
         patches.patch_all(self.loop, scheduler, of_hosts)
         self.loop.set_default_executor(ThreadPoolExecutor(10_000))
         self._folder = Path(tempfile.mkdtemp(prefix="dfs-simulation-", dir=_IN_MEMORY if _IN_MEMORY.is_dir() else None))

@@ -200,10 +200,6 @@ def use(scheduler: Scheduler) -> None:
     _scheduler = scheduler
 
 
-def leave() -> None:
-    _scheduler.leave()
-
-
 def sleep(seconds: float) -> None:
     _scheduler.sleep(seconds)
 

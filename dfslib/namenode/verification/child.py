@@ -65,15 +65,24 @@ def main() -> None:
     if order.in_turn:
         with contextlib.suppress(OSError):
             os.nice(_NICE)
+    answer(order, _say, DISK)
+
+
+def answer(order: Order, say: Callable[[bytes], object], disk: Disk) -> None:
+    """Carry it out, and say each line of the output."""
+
+    def tell(line: Line) -> None:
+        say(msgspec.json.encode(line) + b"\n")
+
     try:
-        verdict = carry_out(order, _tell_keys, DISK)
+        verdict = _carry_out(order, lambda keys: tell(Progress(keys)), disk)
     except OSError as error:
-        _tell(Refused(str(error)))
+        tell(Refused(str(error)))
     else:
-        _tell(Done(verdict))
+        tell(Done(verdict))
 
 
-def carry_out(order: Order, progress: Callable[[int], None], disk: Disk) -> Verdict:
+def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk) -> Verdict:
     """Raises OSError."""
     folder = Path(order.folder)
     if order.copy:
@@ -92,13 +101,9 @@ def _read_line() -> bytes:
     return line
 
 
-def _tell_keys(keys: int) -> None:
-    _tell(Progress(keys))
-
-
-def _tell(line: Line) -> None:
+def _say(line: bytes) -> None:
     try:
-        sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
+        sys.stdout.buffer.write(line)
         sys.stdout.buffer.flush()
     except BrokenPipeError:  # nobody is there to be told
         os._exit(1)
