@@ -18,7 +18,7 @@ virtual_time.patch()
 from dfslib.runtime.checkout import command_of  # noqa: E402 - clocks come first
 from tests.simulation.plants import PLANTS  # noqa: E402
 from tests.simulation.scenario import serve  # noqa: E402
-from tests.simulation.simulation import Simulation, prepare, simulate  # noqa: E402
+from tests.simulation.simulation import BROKEN, STUCK_S, Simulation, clear_away, prepare, simulate  # noqa: E402
 from tests.simulation.trial import TRIALS  # noqa: E402
 
 _SEEDS: Final = 1 << 32
@@ -34,6 +34,7 @@ def main() -> int:
     parser.add_argument("--first", type=int, help="the first one; by default any")
     parser.add_argument("--seed", type=int, help="only this one, with all that happens in it")
     parser.add_argument("--seconds", type=float, default=1e9, help="begin no other seed after this time")
+    parser.add_argument("--stuck", type=float, default=STUCK_S, help="end a seed after so many true seconds")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="so many side by side")
     parser.add_argument("--trial", choices=list(TRIALS), default="any", help="of which kind (trial.py)")
     parser.add_argument("--plant", choices=sorted(PLANTS), help="a fault to be found: succeeds where one seed finds it")
@@ -44,24 +45,27 @@ def main() -> int:
         serve()
         return 0
     if chosen.seed is not None:
-        return _run(chosen.seed, chosen.trial, chosen.plant, sys.stdout)
+        return _run(chosen.seed, chosen.trial, chosen.plant, sys.stdout, chosen.stuck)
     first = random.randrange(_SEEDS) if chosen.first is None else chosen.first
     seeds = range(first, first + chosen.seeds)
-    return _Runs(seeds, chosen.trial, chosen.plant, time.monotonic() + chosen.seconds).run(chosen.jobs)
+    return _Runs(seeds, chosen.trial, chosen.plant, time.monotonic() + chosen.seconds, chosen.stuck).run(chosen.jobs)
 
 
 class _Runs:
     """Each seed in a process of its own, which begins as this one is now."""
 
-    def __init__(self, seeds: range, trial: str, plant: str | None, end_s: float) -> None:
+    def __init__(self, seeds: range, trial: str, plant: str | None, end_s: float, stuck_s: float) -> None:
         self._seeds = iter(seeds)
         self._trial = trial
         self._plant = plant
         self._began_s = time.monotonic()
         self._end_s = end_s
+        self._stuck_s = stuck_s
         self._running: dict[int, int] = {}
         self._done = 0
         self._failed: list[int] = []
+        self._unjudged: list[int] = []
+        """Those that the timer or a signal has ended: they have not passed, and have found no plant."""
         self._traces = Path(tempfile.mkdtemp(prefix="dfs-traces-"))
 
     def run(self, jobs: int) -> int:
@@ -71,22 +75,25 @@ class _Runs:
             if not self._running:
                 break
             process, status = os.wait()
-            self._ended(self._running.pop(process), status)
-        if not self._failed:
+            clear_away(process)
+            self._ended(self._running.pop(process), os.waitstatus_to_exitcode(status))
+        if not self._failed and not self._unjudged:
             self._traces.rmdir()
         self._tell()
         if self._plant is None:
-            return 1 if self._failed else 0
+            return 1 if self._failed or self._unjudged else 0
         print(f"the plant {self._plant} is {'found' if self._failed else 'not found'}")
         return 0 if self._failed else 1
 
     def _tell(self) -> None:
         passed_s = time.monotonic() - self._began_s
-        print(f"{self._done} seeds in {passed_s:.0f} s, {len(self._failed)} failed", flush=True)
+        unjudged = f", {len(self._unjudged)} without a verdict" if self._unjudged else ""
+        print(f"{self._done} seeds in {passed_s:.0f} s, {len(self._failed)} failed{unjudged}", flush=True)
 
     def _may_begin(self) -> bool:
-        wanted = 1 if self._plant else _FAILED_SEEDS_MAX
-        return len(self._failed) < wanted and time.monotonic() < self._end_s
+        if self._plant and self._failed:
+            return False
+        return len(self._failed) + len(self._unjudged) < _FAILED_SEEDS_MAX and time.monotonic() < self._end_s
 
     def _begin(self, seed: int) -> None:
         sys.stdout.flush()
@@ -94,7 +101,7 @@ class _Runs:
             self._running[process] = seed
             return
         with (self._traces / str(seed)).open("w") as trace:
-            _run(seed, self._trial, self._plant, trace)
+            _run(seed, self._trial, self._plant, trace, self._stuck_s)
 
     def _ended(self, seed: int, status: int) -> None:
         self._done += 1
@@ -104,20 +111,21 @@ class _Runs:
             if self._done % _TOLD_EVERY == 0:
                 self._tell()
             return
-        self._failed.append(seed)
+        (self._failed if status == BROKEN else self._unjudged).append(seed)
         print("\n".join(trace.read_text().splitlines()[-_LAST_LINES:]))
         plant = f" --plant {self._plant}" if self._plant else ""
-        print(f"SEED {seed} FAILED after {self._done} seeds; all of its trace: {trace}; again:")
+        how = "FAILED" if status == BROKEN else f"ENDED WITHOUT A VERDICT (status {status})"
+        print(f"SEED {seed} {how} after {self._done} seeds; all of its trace: {trace}; again:")
         print(f"    {' '.join(command_of('tests.simulation'))} --trial {self._trial} --seed {seed}{plant}", flush=True)
 
 
-def _run(seed: int, trial: str, plant: str | None, trace: TextIO) -> NoReturn:
+def _run(seed: int, trial: str, plant: str | None, trace: TextIO, stuck_s: float) -> NoReturn:
     async def work(simulation: Simulation) -> None:
         if plant is not None:
             PLANTS[plant]()
         await TRIALS[trial](simulation)
 
-    simulate(seed, trace, work)
+    simulate(seed, trace, work, stuck_s)
 
 
 if __name__ == "__main__":

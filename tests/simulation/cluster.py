@@ -287,7 +287,11 @@ class Mount:
             self.tell_loss()
             self._world.network.lose(self.process, silently=silently)
             self.process.end()
-            self._world.later(away_s, lambda: self._world.start(OUTSIDE, self.start()))
+            self._world.later(away_s, self._start_again)
+
+    def _start_again(self) -> None:
+        """Nobody waits for it, so the loop is told where it fails."""
+        self._world.start(OUTSIDE, self.start()).add_done_callback(asyncio.Task.result)
 
 
 class Cluster:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import faulthandler
 import gc
 import logging
@@ -24,7 +23,7 @@ from dfslib.wire import messages, session
 from tests.simulation import patches
 from tests.simulation.children import Child
 from tests.simulation.clients import Broken
-from tests.simulation.cluster import World
+from tests.simulation.cluster import World, where
 from tests.simulation.loop import SimulatedLoop
 from tests.simulation.network import Network
 from tests.simulation.ports import ports_of
@@ -32,10 +31,15 @@ from tests.simulation.processes import CURRENT
 from tests.simulation.threads import Scheduler, ThreadPoolExecutor
 
 _COLLECT_S: Final = 300.0
-_STUCK_S: Final = 600
-"""A seed takes seconds, on a busy machine some more."""
+_LASTS_MAX_S: Final = 900.0
+"""Of simulated time. A seed takes a minute or two of it, and no wait of a trial has a bound of more than five."""
+BROKEN: Final = 3
+"""The exit status of a process whose work has raised something. Python and faulthandler end one with 1."""
+STUCK_S: Final = 600.0
+"""Of true time, for a process whose own time stands still. A seed takes seconds, on a busy machine some more."""
 _IN_MEMORY: Final = Path("/dev/shm")
 """Nothing here is to survive, and syncs are simulated."""
+_FOLDER: Final = "dfs-simulation-{}-"
 
 
 class Simulation:
@@ -45,6 +49,7 @@ class Simulation:
         self.seed = seed
         self._trace = trace
         self._digest = 0
+        self._broken: Broken | None = None
         self.loop = SimulatedLoop()
         self._network = Network(self.loop, self.chance("network"))
         self.loop.network = self._network
@@ -54,7 +59,7 @@ class Simulation:
         self.loop.start_child = partial(Child, scheduler, of_hosts)
         patches.patch_all(self.loop, scheduler, of_hosts)
         self.loop.set_default_executor(ThreadPoolExecutor(10_000))
-        self._folder = Path(tempfile.mkdtemp(prefix="dfs-simulation-", dir=_IN_MEMORY if _IN_MEMORY.is_dir() else None))
+        self._folder = Path(tempfile.mkdtemp(prefix=_FOLDER.format(os.getpid()), dir=_folders()))
         os.chdir(self._folder)  # paths are told, and are the same each time
         Path("hosts").mkdir()
         ports = partial(ports_of, chance=of_hosts)
@@ -80,19 +85,29 @@ class Simulation:
         gc.disable()  # finalizers close connections: when is not for the interpreter to choose
         self.loop.call_later(_COLLECT_S, self._collect)
         task = self.loop.create_task(work)
-        unexpected: list[dict[str, Any]] = []
 
         def caught(_: object, context: dict[str, Any]) -> None:
-            unexpected.append(context)
-            task.cancel()
+            self._give_up(Broken(f"nobody has caught this: {context['message']}"), context.get("exception"))
+
+        def late() -> None:
+            self._give_up(Broken(f"no end within {_LASTS_MAX_S:g} s of simulated time: it waits in {where(work)}"))
 
         self.loop.set_exception_handler(caught)
+        self.loop.call_later(_LASTS_MAX_S, late)
+        task.add_done_callback(lambda _: self.loop.stop())
         try:
-            self.loop.run_until_complete(task)
-        except asyncio.CancelledError:
-            raise Broken(f"nobody has caught this: {unexpected[0]['message']}") from unexpected[0].get("exception")
+            self.loop.run_forever()
         finally:
             shutil.rmtree(self._folder)
+        if self._broken is not None:
+            raise self._broken
+        task.result()
+
+    def _give_up(self, broken: Broken, cause: BaseException | None = None) -> None:
+        """Nothing is cancelled: that might wait, too."""
+        if self._broken is None:
+            self._broken, broken.__cause__ = broken, cause
+            self.loop.stop()
 
     def _collect(self) -> None:
         gc.collect()
@@ -111,19 +126,31 @@ def prepare() -> None:
     gc.freeze()
 
 
-def simulate(seed: int, trace: TextIO, work: Callable[[Simulation], Coroutine[Any, Any, None]]) -> NoReturn:
+def simulate(
+    seed: int, trace: TextIO, work: Callable[[Simulation], Coroutine[Any, Any, None]], stuck_s: float = STUCK_S
+) -> NoReturn:
     """Ends the process, so that nothing of the simulated ones is finished by the interpreter: with 0 where the work was
-    done, and with 1 where it has raised something, which is the end of the trace then."""
-    faulthandler.dump_traceback_later(_STUCK_S, exit=True, file=trace)
+    done, and with `BROKEN` where it has raised something, which is the end of the trace then."""
+    faulthandler.dump_traceback_later(stuck_s, exit=True, file=trace)
     status = 0
     simulation = Simulation(seed, trace)
     try:
         simulation.run(work(simulation))
     except BaseException:  # noqa: BLE001 - whatever it is, it stands in the trace
-        status = 1
+        status = BROKEN
         traceback.print_exc(file=trace)
     print(f"seed {seed}, digest {simulation.digest:08x}", file=trace, flush=True)
     os._exit(status)
+
+
+def clear_away(process: int) -> None:
+    """The files of a simulation whose process was ended in the midst of it."""
+    for folder in _folders().glob(f"{_FOLDER.format(process)}*"):
+        shutil.rmtree(folder)
+
+
+def _folders() -> Path:
+    return _IN_MEMORY if _IN_MEMORY.is_dir() else Path(tempfile.gettempdir())
 
 
 def _tell_logs(world: World) -> None:

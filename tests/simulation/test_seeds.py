@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from dfslib.runtime.checkout import command_of
 from tests.deadline import DEADLINE_S
+from tests.simulation.cluster import Mount
+from tests.simulation.scenario import Simulator, scenario
+from tests.simulation.scene import Scene
 
 _NEW_SEEDS_S: Final = 120
 """No other is begun after that."""
@@ -45,3 +51,39 @@ def test_a_planted_fault_is_found(tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "have taken turns" in done.stdout
+
+
+def test_a_seed_that_the_timer_ends_has_found_no_plant(tmp_path: Path) -> None:
+    command = [*command_of("tests.simulation"), "--plant", "second-clone", "--seeds", "2", "--stuck", "0.001"]
+    done = subprocess.run(
+        command, capture_output=True, text=True, timeout=10 * DEADLINE_S, env=os.environ | {"TMPDIR": str(tmp_path)}
+    )
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert done.stdout.endswith("0 failed, 2 without a verdict\nthe plant second-clone is not found\n")
+
+
+@scenario(1)
+async def wait_for_nobody(scene: Scene) -> None:
+    for server in scene.cluster.servers:
+        scene.kill(server)
+    await asyncio.Event().wait()
+
+
+def test_what_waits_for_ever_ends_in_simulated_time(simulator: Simulator, tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match=r"no end within 900 s of simulated time: it waits in .*wait_for_nobody"):
+        wait_for_nobody(simulator, tmp_path)
+
+
+@scenario(1)
+async def wait_for_a_mount_without_a_namenode(scene: Scene) -> None:
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    mount.kill(silently=False, away_s=1)
+    for server in scene.cluster.servers:
+        scene.kill(server)
+    await mount.is_there.wait()
+
+
+def test_a_mount_that_cannot_begin_again_ends_the_seed(simulator: Simulator, tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match="mount0 has not begun for 300 s"):
+        wait_for_a_mount_without_a_namenode(simulator, tmp_path)
