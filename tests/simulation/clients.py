@@ -59,15 +59,22 @@ class Files(Protocol):
 class HttpFiles:
     """As http_client.py does: a request that was not answered is sent again under its id."""
 
-    def __init__(self, world: World, number: int) -> None:
+    def __init__(self, world: World, number: int, only: str = "", tries_s: float = _TRIES_S) -> None:
+        """`only`: the URL of the one namenode that it asks."""
         self.name = f"client{number}"
         self._world = world
         self._process = Process(self.name, f"10.0.4.{number + 1}")
         self._session: aiohttp.ClientSession | None = None
-        self._namenodes = deque(world.namenodes)
+        self._namenodes = deque([only] if only else world.namenodes)
         """That which is asked first: another one once it does not answer."""
         self._namenodes.rotate(-number)
+        self._tries_s = tries_s
         world.users.append(self)
+
+    @property
+    def namenode(self) -> str:
+        """The URL of that which is asked next."""
+        return self._namenodes[0]
 
     async def put(self, path: str, data: bytes) -> None:
         await self.ask("PUT", path, "parents=true", data)
@@ -91,10 +98,10 @@ class HttpFiles:
         if self._session is None:
             self._session = aiohttp.ClientSession()
         headers = {} if method == "GET" else {"X-DFS-Request-Id": uuid.uuid4().hex}
-        end = self._world.loop.time() + _TRIES_S
+        end = self._world.loop.time() + self._tries_s
         while self._world.loop.time() < end:
-            url = self._namenodes[0] + address
-            patience_s = _TRIES_S
+            url = self.namenode + address
+            patience_s = self._tries_s
             if headers and self._world.chance.random() < _HASTY:
                 patience_s = self._world.chance.random() * _HASTE_S
             timeout = aiohttp.ClientTimeout(total=patience_s, sock_connect=2)

@@ -19,6 +19,7 @@ from dfslib.errors import DfsError, Fenced
 from dfslib.model import InodeId
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
+from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.node import NameNode
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import Session
@@ -133,6 +134,7 @@ class Server:
         self._drift = world.chance.uniform(-_DRIFT_MAX, _DRIFT_MAX)
         self._world = world
         self._class = node_class
+        self._node: object = None
         self._settings = dict(settings)
         self.disk = Disk(self.folder, random.Random(world.chance.random()))
         self.starts = 0
@@ -141,6 +143,12 @@ class Server:
         self._silently = self._loses_power = False
         self._copy: Path | None = None
         self._away_s = _AGAIN_S
+
+    @property
+    def leads(self) -> bool:
+        """It takes itself for the leader of a group."""
+        url = self._node._leader_url() if isinstance(self._node, GroupMember) else None
+        return self.process.is_alive and f"//{self.process.ip}:" in (url or "")
 
     def start(self) -> None:
         self.starts += 1
@@ -156,7 +164,7 @@ class Server:
     async def _run(self) -> None:
         environment = {name: value.replace("FOLDER", str(self.folder)) for name, value in self._settings.items()}
         stop_s = float(environment.setdefault("DFS_STOP_TIMEOUT", str(STOP_S)))
-        node = self._class.from_env(
+        node = self._node = self._class.from_env(
             {"DFS_HOST": self.process.ip, "DFS_PORT": str(PORT), "DFS_LOCAL_SOCKET": "off", **environment},
             self._world.ports_of(self.process),
         )

@@ -20,6 +20,8 @@ _CUT_OFF_S: Final = (4.0, 8.0)
 """The others have gone on without it by then; of a mount, the namenode may have forgotten it."""
 _CUT_OFF_BY_S: Final = 6.0
 """After the beginning."""
+_LEADER: Final = 0.7
+"""So often the namenode that is cut off is the one that leads, and not just any."""
 _OUTAGE: Final = 0.4
 """In so many seeds, all lose their power together."""
 
@@ -36,11 +38,10 @@ class Faults:
     async def run(self, until_s: float) -> None:
         if self._chance.random() < _OUTAGE:
             self._world.later(self._chance.random() * (until_s - self._world.loop.time()), self._outage)
-        alone: list[Server | Mount] = [self._chance.choice(self._cluster.mounts)]
+        mount = self._chance.choice(self._cluster.mounts)
+        self._world.later(self._chance.random() * _CUT_OFF_BY_S, partial(self._cut_off, mount))
         if self._cluster.is_group:
-            alone.append(self._chance.choice(self._cluster.namenodes))
-        for one in alone:
-            self._world.later(self._chance.random() * _CUT_OFF_BY_S, partial(self._cut_off, one))
+            self._world.later(self._chance.random() * _CUT_OFF_BY_S, self._cut_off_namenode)
         kinds = [self._kill, self._kill, self._stop, self._cut, self._reset, self._kill_mount, self._jump, self._crawl]
         kinds += [
             self._rot,
@@ -125,6 +126,11 @@ class Faults:
         self._world.tell(f"{one.name} is cut off from all other servers")
         self._cluster.cut_off(one)
         self._world.loop.call_later(self._chance.choice(_CUT_OFF_S), self._mend_cuts)
+
+    def _cut_off_namenode(self) -> None:
+        namenodes = self._cluster.namenodes
+        leaders = [one for one in namenodes if one.leads] if self._chance.random() < _LEADER else []
+        self._cut_off(self._chance.choice(leaders or namenodes))
 
     def _mend_cuts(self) -> None:
         if self._is_over:  # what is cut now is another part's of the trial

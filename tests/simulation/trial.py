@@ -11,6 +11,7 @@ from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.copies import Copies
 from tests.simulation.faults import Faults
+from tests.simulation.marks import leave_marks
 from tests.simulation.operators import Operator
 from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
@@ -64,7 +65,8 @@ class Trial:
         breaking = loop.create_task(faults.run(end_s))
         person = Operator(world, cluster, operator, faults.victim, self._simulation.chance("operator"))
         deciding = loop.create_task(person.run(end_s))
-        await workload.run(end_s)
+        marking = [leave_marks(world, self._simulation.chance("marks"), end_s)] if cluster.is_group else []
+        await asyncio.gather(workload.run(end_s), *marking)
         await breaking
         await deciding
         faults.mend()
