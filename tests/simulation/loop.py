@@ -104,6 +104,12 @@ class SimulatedLoop(asyncio.BaseEventLoop):
     def time(self) -> float:
         return self.now_s
 
+    def after(self, delay_s: float) -> float:
+        """When a wait ends. However short, it takes time: who waits for the rest, by a clock that drifts, would else
+        wait for ever at the same moment."""
+        end_s = self.now_s + delay_s
+        return end_s if end_s > self.now_s or delay_s <= 0 else math.nextafter(self.now_s, math.inf)
+
     get_debug = staticmethod(bool)  # each future asks, and this says no without a frame
 
     def _run_once(self) -> None:
@@ -151,7 +157,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
     def call_later(  # type: ignore[override]
         self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> _Step:
-        return self.call_at(self.now_s + delay, callback, *args, context=context)
+        return self.call_at(self.after(delay), callback, *args, context=context)
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None

@@ -12,6 +12,7 @@ import pytest
 
 from dfslib.runtime.checkout import command_of
 from tests.deadline import DEADLINE_S
+from tests.simulation import threads
 from tests.simulation.cluster import Mount
 from tests.simulation.scenario import Simulator, scenario
 from tests.simulation.scene import Scene
@@ -87,3 +88,16 @@ async def wait_for_a_mount_without_a_namenode(scene: Scene) -> None:
 def test_a_mount_that_cannot_begin_again_ends_the_seed(simulator: Simulator, tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="mount0 has not begun for 300 s"):
         wait_for_a_mount_without_a_namenode(simulator, tmp_path)
+
+
+@scenario(1)
+async def test_the_shortest_wait_takes_time(scene: Scene) -> None:
+    def wait() -> float:
+        began_s = scene.world.loop.time()
+        threads.sleep(1e-20)
+        return scene.world.loop.time() - began_s
+
+    assert await asyncio.to_thread(wait) > 0
+    began_s = scene.world.loop.time()
+    await asyncio.sleep(1e-20)
+    assert scene.world.loop.time() > began_s

@@ -134,7 +134,7 @@ class Scheduler:
             self._wait_on_the_loop(until)
             return True
         runner.until, runner.waits_for = until, waits_for
-        runner.until_s = None if timeout_s is None else self._loop.now_s + max(0.0, timeout_s)
+        runner.until_s = None if timeout_s is None else self._loop.after(max(0.0, timeout_s))
         self._hub.switch()
         return bool(until())
 
