@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -21,3 +22,8 @@ class Clocks(NamedTuple):
     wall_ns: Callable[[], int]
     monotonic_s: Callable[[], float]
     stamps: Stamps
+
+
+def format_utc(time_ns: int) -> str:
+    """A time of the wall clock, in whole seconds (RFC 3339)."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ns // 10**9))

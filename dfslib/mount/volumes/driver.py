@@ -9,7 +9,6 @@ symbolic link in the tree.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from hashlib import sha256
 from pathlib import Path
@@ -20,7 +19,7 @@ from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Life, is_mounted, life_of
 from dfslib.mount.volumes.binding import bind, current, release
 from dfslib.mount.volumes.state import DockerVolume, State
-from dfslib.runtime.clocks import Clock
+from dfslib.runtime.clocks import Clock, format_utc
 
 _NAME_MAX: Final = 255
 """Bytes: of a directory's name."""
@@ -64,7 +63,7 @@ class Driver:
                 if known.token_file != token_file:
                     raise Exists(f"the volume {name} has the token in {known.token_file or 'no file of its own'}")
                 return
-            created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._clock.wall_ns() / 1e9))
+            created = format_utc(self._clock.wall_ns())
             self._state.volumes[name] = DockerVolume(name, subdir, created, token_file=token_file)
             self._state.save()
 

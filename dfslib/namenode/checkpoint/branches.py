@@ -6,13 +6,13 @@ numbers and be of different commits; a restore follows one of them, and puts tog
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.metadata.history import Kinship, Lineage, place_of_history
+from dfslib.runtime.clocks import format_utc
 
 
 class Branch(NamedTuple):
@@ -77,5 +77,5 @@ def described(header: Header) -> str:
 
 def described_commit(epoch: int, head: Lineage) -> str:
     """For people."""
-    when = time.strftime(" of %Y-%m-%dT%H:%M:%SZ", time.gmtime(head.time_ns / 1e9)) if head.time_ns else ""
+    when = f" of {format_utc(head.time_ns)}" if head.time_ns else ""
     return f"commit {head.number}{when} of epoch {epoch} by run {head.run.hex() or 'unknown'}"

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -40,7 +39,7 @@ from dfslib.namenode.namespace.records import RestoringRecord
 from dfslib.namenode.namespace.standing import scan_standings
 from dfslib.namenode.upgrade.level import too_late
 from dfslib.namenode.verification.checking import CheckFailed
-from dfslib.runtime.clocks import Clock
+from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import StartAgain
@@ -384,7 +383,7 @@ class Keeper:
             cluster.state, cluster.detail = State.WAITING, "the restore was broken off"
             raise
         self._open()
-        until = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime((cluster.restored_until_ns or 0) / 1e9))
+        until = format_utc(cluster.restored_until_ns or 0)
         seconds = round(self._clock.monotonic_s() - started, 1)
         log.warning(event("metadata restored", until=until, epoch=cluster.epoch, files=files, seconds=seconds))
 

@@ -11,6 +11,7 @@ import asyncio
 import logging
 import shutil
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -93,28 +94,23 @@ class StoreReplica:
 
     async def apply(self, commits: Sequence[Commit]) -> None:
         doubts = self._store.doubts
-        if not self._damage:
-            try:
-                await asyncio.to_thread(_repeat, self._store, commits)
-            except DamagedMetadata as error:
-                self._damage = self._damage or str(error)
-        await self._require_sound()
+        await self._while_sound(partial(_repeat, self._store, commits))
         if self._store.doubts > doubts:
             self._is_doubted.set()
 
     async def require_fit_to_lead(self) -> None:
         """Raise DamagedMetadata where the store is known to be damaged, or has gone back: its next commit would have a
         number that the log has already, and no member could go on from there."""
+        await self._while_sound(self._store.require_head)
+
+    async def _while_sound(self, work: Callable[[], None]) -> None:
+        """Have a thread do it. Raise DamagedMetadata where the store is known to be damaged, before or by that. It is
+        set aside then: at the next start, nobody might find that in a large one."""
         if not self._damage:
             try:
-                await asyncio.to_thread(self._store.require_head)
+                await asyncio.to_thread(work)
             except DamagedMetadata as error:
                 self._damage = self._damage or str(error)
-        await self._require_sound()
-
-    async def _require_sound(self) -> None:
-        """Raise DamagedMetadata where the store is known to be damaged. It is set aside then: at the next start, nobody
-        might find that in a large one."""
         if self._damage:
             self._store.close()
             await self._set_aside(self._damage)

@@ -7,7 +7,6 @@ there is a secret, or DFS_AUTH demands tokens, an operator has to show the clust
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -22,7 +21,7 @@ from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.namespace import records
 from dfslib.namenode.params import Params
 from dfslib.runtime.audit import tell
-from dfslib.runtime.clocks import Clock
+from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.transfer.answers import answer_json
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
@@ -105,7 +104,7 @@ class Unled:
 
     async def _detail(self) -> str:
         head = self._replica.history.head
-        until = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(head.time_ns / 1e9))
+        until = format_utc(head.time_ns)
         return (
             f"no namenode of the group leads: {await self._members.who_is_away()}. This one has all changes up to "
             f"{until}, number {head.number}; others may have acknowledged later ones"
