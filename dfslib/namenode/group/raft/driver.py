@@ -140,6 +140,10 @@ class RaftLog:
         await self._store.is_given.wait()
 
     def append(self, commit: Commit) -> Awaitable[None]:
+        entries = self._core.log
+        if self._leading is not None and commit.number <= entries.number_at(entries.last):
+            # No member could go on behind a number that comes twice.
+            self._end(Deposed(f"the store of this namenode has gone back: the log has commit {commit.number} already"))
         if self._leading is None or self._is_resigning or not self._leading.takes_entries:
             return self._append_later(commit)
         durable: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -132,6 +132,20 @@ async def test_all_members_have_what_was_appended(tmp_path: Path) -> None:
 
 
 @in_a_loop
+async def test_a_leader_whose_store_has_gone_back_appends_nothing(tmp_path: Path) -> None:
+    async with group(tmp_path, 3) as members:
+        first = await leader_of(members)
+        await first.put("a", "b")
+        first.replica.commits.pop()
+        with pytest.raises(Deposed):
+            await first.put("another b")
+        await (await leader_of([member for member in members if member is not first])).put("c")
+        await first.stop()
+        first.start()
+        await until(lambda: all(member.texts == ["a", "b", "c"] for member in members))
+
+
+@in_a_loop
 async def test_another_one_leads_when_the_leader_is_gone(tmp_path: Path) -> None:
     async with group(tmp_path, 3) as members:
         first = await leader_of(members)
