@@ -7,6 +7,7 @@ What it was to make durable has to be written anew.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from abc import ABC, abstractmethod
@@ -72,6 +73,8 @@ class Disk(ABC):
                 # Before the rename: else the name could point to an empty file after a power cut.
                 self.sync_file(file.fileno())
         except OSError as error:  # of a write it names no file
+            with contextlib.suppress(OSError):
+                temporary.unlink()  # it may have the last room there is
             raise OSError(error.errno, error.strerror, str(path)) from error
         # After the sync, for another reason, too: it fails where the file system has given up since (`FilesystemSync`).
         temporary.replace(path)
