@@ -77,6 +77,9 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
         found.append(f"metadata: copied to the datanodes until {copied}")
     elif is_open:
         found.append("metadata: no copy on the datanodes yet")
+    if metadata.logged is not None:
+        copies = "" if metadata.copied is None else f", {metadata.copied} in the copies"
+        found.append(f"metadata: commit {metadata.logged} in the log, {metadata.stored} in the store{copies}")
     if is_open and metadata.log_copy:
         found.append(f"metadata: each change is on datanode {metadata.log_copy[:8]} before it is acknowledged")
     elif is_open and metadata.log_alone:

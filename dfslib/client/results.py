@@ -196,7 +196,8 @@ class MetadataState(Result, frozen=True):
     `held`: nothing is deleted from the datanodes until `release`. `checked`: when all of it was last found to be right;
     `checking`: it is checked now. `damage`: why the last metadata that was set aside was, and where it is. `log_copy`:
     the datanode that has each change before it is acknowledged, empty where there is none; `log_alone`: there is to be
-    one. `small_files`: there are no datanodes, and so many bytes of small files are kept with the metadata.
+    one. `small_files`: there are no datanodes, and so many bytes of small files are kept with the metadata. `logged`,
+    `stored`, `copied`: the numbers of the last commits that the log has, the store, and the copies on datanodes.
     """
 
     state: str = "open"
@@ -210,6 +211,9 @@ class MetadataState(Result, frozen=True):
     log_copy: str = ""
     log_alone: bool = False
     small_files: int | None = None
+    logged: int | None = None
+    stored: int | None = None
+    copied: int | None = None
 
 
 class NamenodeInfo(Result, frozen=True):

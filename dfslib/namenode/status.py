@@ -129,6 +129,7 @@ class ClusterStatus:
         """Whether there is metadata here, whether it is right, and its copies."""
         cluster, guard = self._keeper.cluster, self._guard
         aside = guard.marker.set_aside
+        stored, logged = self._engine.positions if cluster.state is State.OPEN else (None, None)
         return MetadataBody(
             state=cluster.state.value,
             detail=self._keeper.detail or guard.detail,
@@ -141,6 +142,9 @@ class ClusterStatus:
             log_copy=self._second_log.node or "",
             log_alone=self._second_log.is_wanted and self._second_log.node is None,
             small_files=self._size_alone(),
+            logged=logged,
+            stored=stored,
+            copied=cluster.copied,
         )
 
     def df(self) -> DfBody:

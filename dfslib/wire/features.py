@@ -6,7 +6,8 @@ A cluster has a level, a number that only grows. It says what may be written and
     level 2   mounts keep nothing that was written under a lost lock
     level 3   datanodes answer nobody without a pass, and obey nobody but their namenode
     level 4   clients can be given tokens
-    level 5   the present one: each value of the metadata has a checksum
+    level 5   each value of the metadata has a checksum
+    level 6   the present one: the last commits may be in a log alone
 
 A new cluster begins at the newest level of its namenode. An existing one stays where it is, whatever builds run, until
 an operator says `dfs upgrade finalize`; until then nothing is written that the build before cannot read, and nothing
@@ -15,7 +16,8 @@ opens what the namenode and the datanodes keep.
 
 Processes name their features where they first meet: a datanode and the namenode in `JoinRequest` and `JoinAnswer`, a
 mount and the namenode in `Hello` and `Welcome`. A feature that the other side has may be used with it at any level, as
-long as nothing of it is kept; what is kept, or relied on, has to wait for the level (namenode/upgrade/level.py).
+long as nothing of it is kept; what is kept, or relied on, has to wait for the level (namenode/upgrade/level.py). The
+newest level asks a feature of every role: nothing else tells who would refuse to work with it.
 
 | feature            | level | of                        | what one that has it does                              |
 |---|---|---|---|
@@ -32,6 +34,7 @@ long as nothing of it is kept; what is kept, or relied on, has to wait for the l
 | `leaves`           | 4     | mount                     | gives back what it opens files by without asking       |
 | `immutable`        | 4     | namenode                  | has files that nobody changes |
 | `checked-values`   | 5     | namenode                  | checks each value of its store when it reads it |
+| `logged-commits`   | 6     | namenode, datanode, mount | the first takes from its log what its store lacks |
 """
 
 from __future__ import annotations
@@ -43,9 +46,8 @@ from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta
 
-"""Of this build, for people: programs go by features and levels."""
 OLDEST_LEVEL: Final = 1
-NEWEST_LEVEL: Final = 5
+NEWEST_LEVEL: Final = 6
 """The latest one that this build knows."""
 _COUNT_MAX: Final = 64
 """Features that a peer may name: some ten times those of today."""
@@ -79,10 +81,11 @@ DELEGATION: Final = Feature("delegation", 4, frozenset({Role.NAMENODE, Role.MOUN
 LEAVES: Final = Feature("leaves", 4, frozenset({Role.MOUNT}))
 IMMUTABLE: Final = Feature("immutable", 4, frozenset({Role.NAMENODE}))
 CHECKED_VALUES: Final = Feature("checked-values", 5, frozenset({Role.NAMENODE}))
+LOGGED_COMMITS: Final = Feature("logged-commits", 6, frozenset(Role))
 
 FEATURES: Final = (
     LEVELS, LOCK_GENERATIONS, LOST_REQUESTS, NODE_KEYS, PASSES, TOKENS, STANDING, PROOFS, EXPORTS, DELEGATION,
-    LEAVES, IMMUTABLE, CHECKED_VALUES,
+    LEAVES, IMMUTABLE, CHECKED_VALUES, LOGGED_COMMITS,
 )  # fmt: skip
 """All that this build knows. What is written here is in the table above."""
 

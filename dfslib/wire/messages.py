@@ -140,7 +140,8 @@ class MetadataBody(msgspec.Struct, frozen=True):
     store was last found to be right; `checking`: it is checked now. `damage`: why the last store that was set aside
     was, and where it is. `log_copy`: the datanode that has each change before it is acknowledged, empty where there is
     none; `log_alone`: there is to be one. `small_files`: there are no datanodes, and so many bytes of small files are
-    kept with the metadata.
+    kept with the metadata. `logged`, `stored`, `copied`: the numbers of the last commits that the log has, the store,
+    and the copies on datanodes; None where that is not known.
     """
 
     state: str = "open"
@@ -154,6 +155,9 @@ class MetadataBody(msgspec.Struct, frozen=True):
     log_copy: str = ""
     log_alone: bool = False
     small_files: int | None = None
+    logged: int | None = None
+    stored: int | None = None
+    copied: int | None = None
 
 
 class BackupBody(msgspec.Struct, frozen=True):

@@ -33,7 +33,7 @@ SOURCES = {
 }
 OF_THREADS = ("threading.", "_thread.", "queue.", "concurrent.futures.", "multiprocessing.")
 """What these have may be named as a type. An executor makes it."""
-NO_WAITS = {"threading.get_ident", "threading.local"}
+NO_WAITS = {"threading.get_ident", "threading.local", "queue.Empty"}
 OF_THE_SYSTEM = "runtime/system.py"
 COMPOSED_IN = {
     "namenode/node.py": {"SYSTEM"},

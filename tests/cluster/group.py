@@ -95,13 +95,7 @@ class Group:
 
     def wait_ready(self) -> None:
         """Until any one of them can be ended."""
-
-        def ready(server: Server) -> bool:
-            with contextlib.suppress(requests.RequestException):
-                return bool(requests.get(f"{server.url}/healthz?ready", timeout=5).ok)
-            return False
-
-        wait_until(lambda: all(ready(server) for server in self.namenodes), "all namenodes take part")
+        wait_until(lambda: all(map(is_ready, self.namenodes)), "all namenodes take part")
 
     def wait_alive(self) -> None:
         wanted = sum(datanode.running() for datanode in self.datanodes)
@@ -122,6 +116,12 @@ class Group:
         return "\n".join(
             f"== {server.name}\n{server.log.read_text()}" for server in self.servers if server.log.exists()
         )
+
+
+def is_ready(server: Server) -> bool:
+    with contextlib.suppress(requests.RequestException):
+        return bool(requests.get(f"{server.url}/healthz?ready", timeout=5).ok)
+    return False
 
 
 def is_leading(server: Server) -> bool:

@@ -41,11 +41,11 @@ def zero_the_metas(data: bytearray) -> None:
 
 
 def go_back_one_commit(data: bytearray) -> None:
-    """The last commit's meta page says that it is an early one's."""
+    """The last commit's meta page says that it is the first one's."""
     place = 16 + 128
     numbers = [int.from_bytes(data[page * PAGE + place :][:8], "little") for page in (0, 1)]
     last = numbers.index(max(numbers))
-    data[last * PAGE + place : last * PAGE + place + 8] = (max(numbers) % 2 + 2).to_bytes(8, "little")
+    data[last * PAGE + place : last * PAGE + place + 8] = bytes(8)
 
 
 def empty(data: bytearray) -> None:

@@ -50,7 +50,7 @@ def test_one_becomes_three_and_three_become_one(group: Group) -> None:
         client.tee("/alone", b"content")
     assert roles(first) == {}
 
-    first.stop()
+    first.kill()  # its last commits are in its own log
     first.env.update(peers)
     for server in group.namenodes:
         server.start()

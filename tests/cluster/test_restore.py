@@ -26,7 +26,9 @@ def detail(cluster: Cluster) -> str:
 def wait_copied(cluster: Cluster) -> None:
     """Until all that was done before now is on each of the datanodes."""
     now = time.time()
+    logged = metadata(cluster).logged or 0
     wait_until(lambda: (metadata(cluster).copied_until or 0) > now, "the metadata is copied")
+    wait_until(lambda: (metadata(cluster).stored or 0) >= logged, "LMDB has it, too")
     whole = f"\ndfs_metadata_copies {float(cluster.alive())}\n"
     wait_until(lambda: whole in requests.get(f"{cluster.url}metrics", timeout=DEADLINE_S).text, "all have it")
 

@@ -19,6 +19,7 @@ from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.version import VERSION
 from dfslib.wire.features import NEWEST_LEVEL
 from tests.cluster.first_level import Mount, Written, cluster_of_folders, differences, load, unpack
+from tests.cluster.group import is_ready
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, Server, free_ports, wait_until
 from tests.cluster.test_restore import metadata, wait_copied
@@ -182,7 +183,7 @@ def test_who_is_in_the_way_is_named_and_nothing_is_changed(made: Cluster, old: P
         refused = call(made.url, "POST", "/cluster/upgrade")
         assert (refused.status, refused.error) == (400, "EINVAL")
         assert f"datanode {away.id[:8]} ({away.url}) does not know levels" in refused.json()["message"]
-        lacking = "delegation, leaves, levels, lock-generations, passes, tokens"
+        lacking = "delegation, leaves, levels, lock-generations, logged-commits, passes, tokens"
         assert f"mount old:/mnt does not know {lacking}: update it" in refused.json()["message"]
         done = command(made, "upgrade", "finalize", "--yes")
         assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
@@ -252,6 +253,34 @@ def test_after_the_end_the_build_before_is_refused_and_changes_nothing(made: Clu
     assert metadata(made).restored_until is not None
     assert (level(made), volume_levels(made)) == (NEWEST_LEVEL, [NEWEST_LEVEL] * 3)
     require_whole(made, written)
+
+
+def test_a_group_is_finalized_with_all_of_its_namenodes(made: Cluster) -> None:
+    first = made.namenode
+    ports = [first.port, *free_ports(2)]
+    peers = ",".join(f"{number}@127.0.0.1:{port}" for number, port in enumerate(ports, 1))
+    first.env |= {"DFS_NODE_ID": "1", "DFS_PEERS": peers}
+    others = [
+        Server(
+            f"namenode{number}",
+            made.folder,
+            first.env | {"DFS_NODE_ID": f"{number}", "DFS_PORT": f"{port}", "DFS_DB_PATH": f"{made.folder}/{number}"},
+        )
+        for number, port in enumerate(ports[1:], 2)
+    ]
+    with contextlib.ExitStack() as stack:
+        for server in others:
+            server.start()
+            stack.callback(server.stop)
+        run(made, ROOT)
+        dfs = HttpNameNode(made.url)
+        wait_until(lambda: sum(one.role != "learner" for one in dfs.namenodes()) == 3, "the others were taken in")
+        others[1].stop()
+        assert "namenode 3 does not answer" in call(made.url, "POST", "/cluster/upgrade").json()["message"]
+        others[1].start()
+        wait_until(lambda: is_ready(others[1]), "it takes part again")
+        finalize(made)
+        require_whole(made)
 
 
 def test_metadata_from_before_the_end_is_out_of_date(made: Cluster) -> None:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata import fixed_commit
+from dfslib.namenode.metadata import fixed_commit, lmdb_engine
 from dfslib.namenode.metadata.engine import KEY_MAX, Txn, Writes
 from dfslib.namenode.metadata.environment import DATA, Syncs
 from dfslib.namenode.metadata.fixed_commit import FIXED
@@ -74,6 +74,7 @@ def chance() -> random.Random:
 @pytest.fixture
 def leader(tmp_path: Path, chance: random.Random, monkeypatch: pytest.MonkeyPatch) -> Iterator[Leader]:
     monkeypatch.setattr(fixed_commit, "_COMMITS", EVERY)
+    monkeypatch.setattr(lmdb_engine, "_MEMTABLE_KEYS", 60)  # LMDB is given two commits at a time
     replace = DISK.replace_file
 
     def look_and_replace(path: Path, data: bytes) -> None:

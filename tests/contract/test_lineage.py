@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
+from dfslib.namenode.metadata import lmdb_engine
 from dfslib.namenode.metadata.engine import KEY_MAX, MetadataEngine, Txn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship, place_of
 from dfslib.namenode.metadata.lineage import (
@@ -252,6 +253,7 @@ def test_a_compacted_copy_whose_numbers_begin_anew_has_no_known_past(tmp_path: P
     engine = LmdbEngine(tmp_path / "a", SYSTEM)
     for number in range(5):
         write(engine, {b"k": b"%d" % number})
+    asyncio.run(engine.transact(lmdb_engine._store_all))
     engine._env.copy(str(made(tmp_path / "b")), compact=True)
     head = engine.history.head
     engine.close()

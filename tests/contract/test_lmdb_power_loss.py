@@ -52,7 +52,7 @@ def contents(engine: LmdbEngine) -> Store:
 @pytest.fixture
 def commits(tmp_path: Path) -> list[tuple[bytes, Store]]:
     """The file and what it holds after each of some acknowledged commits."""
-    engine = LmdbEngine(tmp_path / "db", SYSTEM)
+    engine = LmdbEngine(tmp_path / "db", SYSTEM, may_lag=lambda _: False)
     asyncio.run(engine.transact(lambda txn: make_root(txn, 1)))
     found = []
     for number in range(6):

@@ -17,6 +17,7 @@ from typing import Final
 import msgspec
 
 from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.metadata.local_log import LOG
 from dfslib.namenode.verification import child
 from tests.simulation import threads
 from tests.simulation.ports import DiskPort
@@ -90,7 +91,9 @@ class Child(asyncio.SubprocessTransport):
     def _check(self, order: child.Order, say: Callable[[bytes], object]) -> None:
         """On a copy: LMDB opens a store once in a process."""
         with tempfile.TemporaryDirectory(dir=Path(order.folder).parent) as copy:
-            shutil.copyfile(Path(order.folder) / DATA, Path(copy) / DATA)
+            for name in (DATA, LOG):
+                if (file := Path(order.folder) / name).exists():
+                    shutil.copyfile(file, Path(copy) / name)
             child.answer(msgspec.structs.replace(order, folder=copy), say, self._disk)
 
     def _check_apart(self, order: child.Order) -> int:

@@ -25,7 +25,7 @@ _DIRECTORIES: Final = 4
 _AHEAD_BYTES: Final = 1 << 14
 """Of zeros in the log of a group: each sync of it reads them."""
 _LOG_BYTES: Final = 1 << 16
-"""In a file of that log: each sync of it reads all of the file, and the next one is begun several times in a run."""
+"""In a file of a log: each sync of it reads all of the file, and it is full several times in a run."""
 _COMMITS: Final = 20
 """Synced together: a run has some hundred."""
 
@@ -53,7 +53,7 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.datanode import scrub
     from dfslib.datanode.store import block_index, block_store
     from dfslib.namenode.group.raft import log
-    from dfslib.namenode.metadata import fixed_commit
+    from dfslib.namenode.metadata import fixed_commit, local_log
     from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
     from dfslib.namenode.repair import worker
 
@@ -62,13 +62,13 @@ def _patch_parts(chance: random.Random) -> None:
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
     vars(fixed_commit)["_COMMITS"] = _COMMITS
     vars(log).update(_AHEAD_BYTES=_AHEAD_BYTES, _FILE_BYTES=_LOG_BYTES)
-    commit = LmdbEngine._commit
+    vars(local_log)["_FILE_BYTES"] = _LOG_BYTES
+    store = LmdbEngine._store
 
-    def slow_commit(engine: LmdbEngine, group: Any) -> Any:
-        """The thread waits for the disk, and is stopped behind it, too: committed, and nobody was told."""
+    def slow_store(engine: LmdbEngine, memtable: Any, chain: bytes) -> None:
+        """The thread waits for LMDB's syncs, and is stopped behind them, too: committed, and nobody was told."""
         threads.sleep(SYNC_S * chance.random())
-        outcomes = commit(engine, group)
+        store(engine, memtable, chain)
         threads.sleep(SYNC_S / 8 * chance.random())
-        return outcomes
 
-    LmdbEngine._commit = slow_commit  # type: ignore[method-assign,assignment]
+    LmdbEngine._store = slow_store  # type: ignore[method-assign,assignment]

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
 from dfslib.datanode.store.block_writer import IncomingBlock
@@ -24,9 +22,9 @@ from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.history import Kinship
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.sequencer import settle
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.sessions.delegations import Delegations
@@ -35,32 +33,21 @@ from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import GaveBack, Invalidate
-from tests.simulation.cluster import Server
 
-_SYNCED_EVERY_S: Final = 0.3
 _DROPPED: Final = 5
 """One push of so many."""
 
 
 def early_answer() -> None:
-    """Transactions are answered before they are durable: who is killed then has forgotten the last ones."""
-    commit, died = LmdbEngine._commit, Server._died
-    synced: dict[Path, tuple[float, bytes]] = {}
+    """Transactions are answered when they have run, before they are durable."""
+    run = LmdbEngine._run
 
-    def answered(engine: LmdbEngine, group: Any) -> Any:
-        path, now_s = engine._path / DATA, time.monotonic()
-        if now_s - synced.get(path, (0.0, b""))[0] > _SYNCED_EVERY_S:
-            synced[path] = now_s, path.read_bytes()
-        return commit(engine, group)
+    def answered(engine: LmdbEngine, draft: Any, request: Any) -> Any:
+        outcome = run(engine, draft, request)
+        request.future.get_loop().call_soon_threadsafe(settle, [(request.future, outcome)])
+        return outcome
 
-    def forgotten(server: Server) -> None:
-        path = server.folder / "db" / DATA
-        died(server)
-        if path in synced and path.parent.exists():
-            (server.folder / "db" / DATA).write_bytes(synced[path][1])
-
-    LmdbEngine._commit = answered  # type: ignore[method-assign,assignment]
-    Server._died = forgotten  # type: ignore[method-assign,assignment]
+    LmdbEngine._run = answered  # type: ignore[method-assign,assignment]
 
 
 def dropped_push() -> None:

@@ -104,13 +104,13 @@ async def test_a_directory_is_not_given_again_and_again_to_two_that_take_turns(s
 
 
 def slow_down_commits(seconds: float) -> None:
-    commit = LmdbEngine._commit
+    commit = LmdbEngine.commit
 
     def slow_commit(engine: LmdbEngine, group: Any) -> Any:
         threads.sleep(seconds)
         return commit(engine, group)
 
-    LmdbEngine._commit = slow_commit  # type: ignore[method-assign,assignment]
+    LmdbEngine.commit = slow_commit  # type: ignore[method-assign,assignment]
 
 
 @scenario(2)

@@ -29,6 +29,8 @@ class Cluster:
         """What it waits for, for people."""
         self.restored_until_ns: int | None = None
         self.copied_until_ns: int | None = None
+        self.copied: int | None = None
+        """The last commit that the copies on a datanode lead to."""
         self.begins_epoch = False
         """This process has begun the cluster, restored its metadata or opened it by force: no copy of before is a
         beginning for what changes now."""

@@ -216,10 +216,10 @@ class Shipper:
     async def _make(self) -> None:
         """Write a checkpoint and begin a new chain with it."""
         started = self._monotonic()
-        about = self.about()
         try:
+            about = self.about()
             made = await self._folder.write_checkpoint(lambda path: self._write_checkpoint(about, path))
-        except (CheckFailed, OSError) as error:
+        except (CheckFailed, OSError, Unavailable) as error:
             self._not_before_s = self._monotonic() + _AGAIN_S
             log.warning(event("no checkpoint could be written", reason=error, next_attempt_s=_AGAIN_S))
         else:
@@ -237,6 +237,7 @@ class Shipper:
 
     def _count(self, chain: Chain) -> None:
         self._copied = max(self._copied, chain.reach)
+        self._cluster.copied = self._copied[1]
         if chain.reach[1] >= self._reached:
             self._cluster.copied_until_ns = self._time_ns
 

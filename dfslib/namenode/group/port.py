@@ -4,7 +4,7 @@ One namenode leads. Its engine hands each commit to the log before the store has
 only what the log has for ever. The others apply the same commits, each as one commit of their own: all stores of a
 group have the same numbers, lineage and keys, and each of them is what a single namenode's folder is.
 
-    leader     function of a transaction ─► writes ─► SharedLog.append ─► LMDB's commit ─► answers
+    leader     function of a transaction ─► writes ─► SharedLog.append ─► the store ─► answers
     others     SharedLog ─► Replica.apply ─► LMDB's commit
 """
 
@@ -76,6 +76,10 @@ class Members(Protocol):
 
     async def transfer(self, id: int) -> None:
         """Have it lead. Raises InvalidArgument, Unavailable where it is not ready to."""
+        ...
+
+    async def in_the_way_of(self, level: int) -> list[str]:
+        """Why others keep the cluster from this level, as far as they can be asked; for people."""
         ...
 
     async def who_is_away(self) -> str:

@@ -18,6 +18,7 @@ from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.group.raft.members import Peer, Standing
 from dfslib.runtime.logs import event
 from dfslib.server_urls import with_scheme
+from dfslib.wire.features import Role, lacking
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
 from dfslib.wire.namenodes import PeerBody
 
@@ -85,6 +86,17 @@ class RaftMembers:
         """Around what has another one lead where this member has that role."""
         is_leaving = any((one.id, one.role) == (id, role) for one in self._log.standing())
         return self._handover.leaving() if is_leaving else contextlib.nullcontext()
+
+    async def in_the_way_of(self, level: int) -> list[str]:
+        async def obstacle(peer: Peer) -> str:
+            try:
+                found = await self._forming.presence_of(PeerBody(peer.id, peer.url))
+            except DfsError:
+                return f"namenode {peer.id} does not answer: start it, or remove it"
+            lacks = lacking(Role.NAMENODE, found.features, level)
+            return f"namenode {peer.id} does not know {', '.join(lacks)}: update it" if lacks else ""
+
+        return list(filter(None, await asyncio.gather(*map(obstacle, self._others()))))
 
     async def who_is_away(self) -> str:
         away = await self._away()

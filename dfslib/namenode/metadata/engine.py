@@ -22,6 +22,9 @@ CHECKSUMS: Final = b"#checksums"
 all others, so that a store which is filled from a copy has them from its first key on."""
 FORMAT: Final = b"skcluster"
 """The key whose value has no checksum: each build reads in it whether it knows the store's format."""
+UNCOUNTED: Final = b"\xff" * KEY_MAX
+"""The engine's: how many more commits there were than LMDB has counted (lmdb_txn.py). No scan reaches it, so that it is
+in no sum and in no copy."""
 
 Writes = Mapping[bytes, bytes | None]
 """What a commit changed: new values by key, None for a key that was deleted."""
@@ -84,7 +87,7 @@ class Txn(ReadTxn, Protocol):
     """A snapshot that sees its own writes."""
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Raises ValueError for a key that is empty, too long or the engine's own (lineage.OWN_KEYS)."""
+        """Raises ValueError for a key that is empty, too long or the engine's own (UNCOUNTED, lineage.OWN_KEYS)."""
         ...
 
     def delete(self, key: bytes) -> None:
@@ -147,6 +150,11 @@ class MetadataEngine(MetadataReader, Protocol):
     @property
     def history(self) -> History:
         """Up to the last durable commit; this run is in it from its first commit on."""
+        ...
+
+    @property
+    def positions(self) -> tuple[int, int]:
+        """The numbers of the last commit that the store has, and of the last one that is durable in a log before it."""
         ...
 
     @property

@@ -12,6 +12,8 @@ import lmdb
 
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.metadata.fixed_commit import forget, go_back
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.local_log import LOG, read_log, remove_log
 from dfslib.runtime.disk import Disk
 
 MAP_BYTES: Final = 1 << 40
@@ -51,6 +53,8 @@ def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
         raise InputOutput(damage, str(path))
     if syncs is not Syncs.FIXED:
         forget(path / DATA, disk)
+    if not (path / DATA).exists():  # it was taken away, and another one is going to begin
+        remove_log(path, disk)
     env = lmdb.open(
         str(path),
         map_size=MAP_BYTES,
@@ -65,3 +69,17 @@ def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
         env.close()
         raise
     return env
+
+
+def absorb_log(path: Path, disk: Disk) -> None:
+    """Give a store that nobody has open what a single namenode has left in its log. Ends the same wherever it is broken
+    off. Raises as `open_durably` and `read_log`."""
+    if not (path / LOG).exists():
+        return
+    with open_durably(path, disk) as env:
+        with env.begin() as txn:
+            commits = read_log(path, LmdbTxn(txn))
+        if commits.writes:
+            with env.begin(write=True) as txn:
+                LmdbTxn(txn).write_commits(commits)
+    remove_log(path, disk)

@@ -20,6 +20,7 @@ from typing import Any, Final
 import lmdb
 
 from dfslib.errors import NoSpace
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.runtime.disk import NO_ROOM, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.wire.frames import frame, read_frames
@@ -60,9 +61,9 @@ class FixedCommit:
     def number(self) -> int:
         return self._fixed.number
 
-    def committed(self, size: int) -> None:
-        """A commit that writes so many bytes."""
-        self._commits += 1
+    def committed(self, commits: int, size: int) -> None:
+        """The store has so many more, which write so many bytes."""
+        self._commits += commits
         self._bytes += size
 
     def go_on(self, *, waits: bool = False) -> None:
@@ -124,7 +125,7 @@ class _Fixing:
         self._path = store.with_name(FIXED)
         self._env = env
         self._reader = env.begin()
-        self.number: Final[int] = self._reader.id()
+        self.number: Final[int] = LmdbTxn(self._reader).number
         with store.open("rb") as file:
             self._metas = file.read(_METAS * env.stat()["psize"])
         self._error: Exception | None = None

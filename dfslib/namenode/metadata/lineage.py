@@ -164,11 +164,6 @@ class Recorder:
         """This run's id; it is in the history from its first commit on."""
         return self._run
 
-    def agrees(self, txn: ReadTxn) -> bool:
-        """Whether a transaction goes on from the last commit that is known here; else somebody has put another store in
-        the place of the one that is open."""
-        return self.has_head(txn) and txn.number == self.history.head.number + 1
-
     def has_head(self, txn: ReadTxn) -> bool:
         """Whether the last commit that a transaction sees is the last one that is known here. Its number does not tell:
         LMDB has that from its lock file."""

@@ -1,8 +1,11 @@
-"""The default engine: LMDB in a folder, with group commit.
+"""The default engine: LMDB in a folder, behind a log, with group commit.
 
-One thread takes every queued function into one LMDB transaction and commits it with an fsync; only then
-are the callers answered. A function that raises fails alone, since its writes stay in its buffer. Reads
-are snapshots without locks, from any thread.
+    sequencer.py ─► draft.py ─► a log, one sync ─► memtable.py ─► answers
+                                                       └─ each second, or when it is full ─► one commit of LMDB's
+
+One thread runs every queued function into one commit and makes that durable; only then are the callers answered. A
+function that raises fails alone, since its writes stay in its buffer. A commit that is large, or that whoever opens the
+store has to see, goes to LMDB at once, with those before it. Reads are snapshots without locks, from any thread.
 
 A disk that fails to write ends the engine: nothing more is committed, since whether that would stay nobody can tell
 from what the kernel says once only. A disk that is full does not, unless LMDB gives up itself.
@@ -10,22 +13,21 @@ from what the kernel says once only. A disk that is full does not, unless LMDB g
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import os
-import queue
-import struct
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
 import lmdb
-import msgspec
 
-from dfslib.errors import DfsError, InputOutput, NoSpace, Unavailable
+from dfslib.errors import InputOutput, NoSpace, Unavailable
+from dfslib.namenode.metadata.draft import Draft
 from dfslib.namenode.metadata.engine import (
+    CHECKSUMS,
+    FORMAT,
     DamagedMetadata,
     Follower,
     Journal,
@@ -36,60 +38,37 @@ from dfslib.namenode.metadata.engine import (
     Watch,
     Writes,
 )
-from dfslib.namenode.metadata.environment import DATA, Syncs, open_durably, own_folder
+from dfslib.namenode.metadata.environment import DATA, Syncs, absorb_log, open_durably, own_folder
+from dfslib.namenode.metadata.failures import DAMAGE, FULL_BYTES, NO_DAMAGE, for_callers, is_full, is_of_the_disk
 from dfslib.namenode.metadata.fixed_commit import FixedCommit
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.lineage import RUN_BYTES, Recorder, Step
+from dfslib.namenode.metadata.lineage import RUN_BYTES, RUNS, Recorder
 from dfslib.namenode.metadata.listeners import Listeners
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.lmdb_txn import OTHER_STORE, LmdbTxn
+from dfslib.namenode.metadata.local_log import LOG, LocalLog, read_log, remove_log, sync_log
+from dfslib.namenode.metadata.memtable import EMPTY, Memtable
+from dfslib.namenode.metadata.read_cache import ReadCache
+from dfslib.namenode.metadata.sequencer import Queued, Sequencer, Settlement
 from dfslib.namenode.metadata.undo import UndoLog, past_commit
-from dfslib.namenode.metadata.write_buffer import WriteBuffer
-from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 
 log = logging.getLogger("dfs.metadata")
 T = TypeVar("T")
 
-_FULL_BYTES: Final = 1 << 20
-"""Less is free on a disk on which a write has just been cut short."""
 _PAGES_BYTES: Final = 4 * 4096
 """On the way to a key, in a tree of some million keys."""
-_GROUP_MAX: Final = 256
-"""Functions in one commit; bounds the wait of the first one in a group, and how many requests go on in one turn of the
-event loop: some 20 ms."""
 _GROUP_BYTES: Final = 8 << 20
 """So much is written by the functions of one commit, but for the last of them: a log has to carry it (group/)."""
 _AGREED_BYTES: Final = 120 << 20
 """No log takes more (group/commits.py): to be known before others are asked."""
-
-_NO_DAMAGE: Final = (
-    lmdb.MapFullError,
-    lmdb.DiskError,
-    lmdb.ReadersFullError,
-    lmdb.MemoryError,
-    lmdb.TxnFullError,
-    lmdb.BadValsizeError,
-    lmdb.LockError,
-    lmdb.TlsFullError,
-    lmdb.InvalidParameterError,
-)
-"""What LMDB raises where its file is right. All else tells of pages that are none, or of a disk that has failed."""
-_DAMAGE: Final = (lmdb.Error, msgspec.DecodeError, struct.error, DamagedMetadata)
-"""What a function raises that reads a store, where what it reads is not what was written."""
-
-
-class _Request(NamedTuple):
-    fn: Callable[[Txn], Any]
-    by: object
-    loop: asyncio.AbstractEventLoop
-    future: asyncio.Future[Any]
-
-
-class _Outcome(NamedTuple):
-    future: asyncio.Future[Any]
-    result: Any
-    error: BaseException | None
+_LAG_S: Final = 1.0
+_MEMTABLE_KEYS: Final = 2000
+"""Commits wait while LMDB takes them, some 10 ms, and each one copies the memtable."""
+_MEMTABLE_BYTES: Final = 4 << 20
+_STORED_AT_ONCE: Final = (FORMAT, CHECKSUMS, RUNS)
+"""Keys that say how the store is read. The last one is written by the first commit of each opening: so that leaves
+nothing in the log of the opening before."""
 
 
 class _WrittenByOthers(DamagedMetadata):
@@ -111,12 +90,14 @@ class LmdbEngine:
         on_fixed: Callable[[int], object] | None = None,
         may_read: Callable[[], bool] | None = None,
         when_copied: Callable[[int, Callable[[], object]], object] = lambda _, answer: answer(),
+        may_lag: Callable[[ReadTxn], bool] = lambda _: True,
     ) -> None:
         """Not `opened`: the folder is this process's, and its store is opened by `open`. `on_damage` is told, in
         whatever thread meets it, what is wrong with the store, and says whether it is served all the same; `on_failed`,
         why nothing can be committed any more: what `agree` has raised, or the disk. `when_copied` is given the number
         of the last commit, and how those are answered who have waited for it: on their event loop, and to be called
-        there when that may be.
+        there when that may be. `may_lag`: whether a store may lack commits that a log has; it is asked again
+        behind each change of FORMAT.
 
         Where other namenodes have the same store, `agree` is given each commit's number and all that it writes, and
         returns once they are bound to have it, for longer than until the next one; then it is committed here. Whatever
@@ -133,12 +114,20 @@ class LmdbEngine:
         self._fixed: FixedCommit | None = None
         self._may_read = may_read
         self._when_copied = when_copied
+        self._may_lag = may_lag
+        self._has_log = agree is None or on_fixed is not None
         self._lock = own_folder(path)
+        self._log = LocalLog(path, ports.disk, ports.chance)
+        self._cache = ReadCache()
+        self._memtable = EMPTY
+        self._store_by_s = 0.0
+        """When LMDB is to be given the memtable."""
+        self._has_asked = False
+        """Whether the commit that is being made was given to a log, which may have it whatever is raised."""
         self._env: Any = None
         self._recorder: Recorder
-        self._queue: queue.SimpleQueue[_Request | None] = ports.executor.queue()
         self._turn = ports.executor.reentrant_lock()
-        """Guards the four below, and that nothing is queued behind the mark that ends the writer."""
+        """Guards the four below, and that nothing is asked for behind the sequencer's end."""
         self._state = ports.executor.condition(self._turn)
         """Told of the last reader once this is closed."""
         self._opened = False
@@ -154,7 +143,7 @@ class LmdbEngine:
         """For long reads of other processes, too."""
         self._full = False
         """The writer's: whether the last commit found no room."""
-        self._writer = ports.executor.thread(self._write_loop, "metadata-writer", daemon=True)
+        self._sequencer = Sequencer(self, ports.executor)
         if opened:
             self.open()
 
@@ -162,25 +151,30 @@ class LmdbEngine:
         """Open the store, or begin it. Raises OSError, InputOutput where it cannot be read; then the folder is given
         up."""
         try:
+            if self._agree is not None:
+                absorb_log(self._path, self._ports.disk)
             shared = Syncs.ALL_BUT_LAST if self._on_fixed is None else Syncs.FIXED
             self._env = open_durably(self._path, self._ports.disk, Syncs.ALL if self._agree is None else shared)
             if self._on_fixed is not None:
                 self._fixed = FixedCommit(self._path / DATA, self._env, self._ports.disk, self._ports.executor)
                 self._on_fixed(self._fixed.number)
             with self._env.begin() as txn:
-                run = self._ports.chance.randbytes(RUN_BYTES)
-                self._recorder = Recorder.load(LmdbTxn(txn), run, self._ports.clock.wall_ns)
+                store, run = LmdbTxn(txn), self._ports.chance.randbytes(RUN_BYTES)
+                self._memtable = read_log(self._path, store)  # and not given to LMDB here: the disk may be full
+                self._recorder = Recorder.load(self._memtable.over(store), run, self._ports.clock.wall_ns)
+            if self._memtable.writes:
+                sync_log(self._path, self._ports.disk)
             self._file = os.open(self._path / DATA, os.O_RDONLY | os.O_CLOEXEC)
             self._written_ns = os.fstat(self._file).st_mtime_ns
         except BaseException as error:
             if self._env is not None:
                 self._env.close()
             self._give_up_folder()
-            if isinstance(error, lmdb.Error | DamagedMetadata) and not isinstance(error, _NO_DAMAGE):
+            if isinstance(error, lmdb.Error | DamagedMetadata) and not isinstance(error, NO_DAMAGE):
                 self._on_damage(str(error))
                 raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
             raise
-        self._writer.start()
+        self._sequencer.thread.start()
         self._opened = True
 
     def forget_dead_readers(self) -> None:
@@ -193,23 +187,35 @@ class LmdbEngine:
         with self.undo.kept() as undo:
             return self.read(fn, undo)
 
+    @contextlib.asynccontextmanager
+    async def shared_with_child(self) -> AsyncIterator[int | None]:
+        """For a long read of another process, which sees what LMDB has: all commits until now. Gives `UndoLog.kept`.
+        Raises as `transact`."""
+        with self.undo.kept() as undo:
+            if self._memtable.writes:
+                await self.transact(_store_all)
+            yield undo
+
     def read(self, fn: Callable[[ReadTxn], T], undo: int | None = None) -> T:
         with self._turn:  # not the condition, which takes ten times as long
             self._require_open()
             self._readers += 1
         try:
             self._require_untouched()
+            memtable = self._memtable
             if undo is None:
                 with self._env.begin() as txn:
-                    result = fn(LmdbTxn(txn))
+                    cached = self._cache.over(txn)
+                    result = fn(memtable.over(cached))
             else:
                 with past_commit(self._env, undo) as commit:
-                    result = fn(commit)
-            self._require_untouched()  # what was read may have been written meanwhile
+                    result = fn(memtable.over(commit))
+            if undo is not None or cached.has_read_file:
+                self._require_untouched()  # what was read may have been written meanwhile
             if self._may_read is not None:  # asked afterwards: this process may have been stopped since it began
                 self._require_newest()
             return result
-        except _DAMAGE as error:
+        except DAMAGE as error:
             raise self._told(error) from error
         finally:
             with self._turn:
@@ -218,13 +224,11 @@ class LmdbEngine:
                     self._state.notify_all()
 
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[T] = loop.create_future()
         with self._turn:
             self._require_open()
             if self._failure:
                 raise self._unavailable()
-            self._queue.put(_Request(fn, by, loop, future))
+            future = self._sequencer.ask(fn, by)
         return await future
 
     def _require_newest(self) -> None:
@@ -260,26 +264,42 @@ class LmdbEngine:
 
     def _told(self, error: Exception) -> Exception:
         """What those get who asked, where reading or writing the store has raised this."""
-        if isinstance(error, _NO_DAMAGE):
-            return _failure(error)
+        if isinstance(error, NO_DAMAGE):
+            return for_callers(error)
+        self._cache.clear()
         is_served = self._on_damage(str(error))
         if is_served and isinstance(error, _WrittenByOthers):
             self._written_ns = None
         return Unavailable(f"the metadata is damaged, or was taken for it: {error}")
 
-    def _commit_failure(self, error: Exception, *, may_be_agreed: bool) -> Exception:
-        """What those get whose commit has raised this. LMDB tells a write that was cut short as EIO, and a full disk
-        cuts writes short. Where others may have the commit, none but that one can ever have its number."""
-        is_full = _is_full(self._path, self._ports.disk)
-        if may_be_agreed or isinstance(error, lmdb.PanicError) or (_is_of_the_disk(error) and not is_full):
-            self._fail(error, logging.WARNING if may_be_agreed else logging.CRITICAL)
+    def _commit_failure(self, error: Exception) -> Exception:
+        """What those get whose commit has raised this; an operator is told."""
+        may_be_agreed = self._has_asked and self._agree is not None
+        failure = self._judged(error, logging.WARNING if may_be_agreed else logging.CRITICAL)
+        is_for_room = isinstance(failure, NoSpace)
+        if is_for_room and not self._full:
+            log.error(event("metadata cannot be written", reason=failure, action="reading goes on"))
+        elif not is_for_room and not may_be_agreed:  # else it has been told
+            foreseen = isinstance(error, (lmdb.Error, OSError, DamagedMetadata))
+            log.error(event("metadata commit failed", reason=error), exc_info=None if foreseen else error)
+        self._full = is_for_room
+        return failure
+
+    def _judged(self, error: Exception, level: int) -> Exception:
+        """Where a log may have the commit, none but that one can ever have its number: then this engine ends, which is
+        logged at that level."""
+        has_no_room = is_full(self._path, self._ports.disk)
+        if self._has_asked and isinstance(error, DAMAGE) and not is_of_the_disk(error):
+            self._told(error)  # the next start looks into that
+        if self._has_asked or isinstance(error, lmdb.PanicError) or (is_of_the_disk(error) and not has_no_room):
+            self._fail(error, level)
         if self._failure:
             return self._unavailable()
         if isinstance(error, NoSpace):
             return error
-        if isinstance(error, lmdb.Error) and is_full:
+        if isinstance(error, lmdb.Error) and has_no_room:
             error = lmdb.DiskError(str(error))
-        return self._told(error) if isinstance(error, _DAMAGE) else _failure(error)
+        return self._told(error) if isinstance(error, DAMAGE) else for_callers(error)
 
     def _fail(self, error: Exception, level: int) -> None:
         with self._state:
@@ -307,6 +327,11 @@ class LmdbEngine:
         return self._recorder.history
 
     @property
+    def positions(self) -> tuple[int, int]:
+        last, memtable = self.history.head.number, self._memtable
+        return (memtable.first - 1, memtable.last) if memtable.writes else (last, last)
+
+    @property
     def run(self) -> bytes:
         return self._recorder.run
 
@@ -315,11 +340,11 @@ class LmdbEngine:
             if self._closed:
                 return
             self._closed = True
-            self._queue.put(None)
+            self._sequencer.end()
             # LMDB runs without the interpreter's lock: closed under a reader, it would unmap what that one reads
             self._state.wait_for(lambda: self._readers == 0)
         if self._opened:
-            self._writer.join()
+            self._sequencer.thread.join()
             self._close_store()
             os.close(self._file)
             if self._failure:
@@ -328,12 +353,15 @@ class LmdbEngine:
 
     def _close_store(self) -> None:
         """Whoever has the folder next may be alone with it."""
+        self._log.close()
         if self._fixed is not None:
             (self._fixed.give_up if self._failure else self._fixed.close)()
             return
         if self._agree is not None and not self._failure:
             self._ports.disk.sync_store(self._env)
         self._env.close()
+        if not self._failure and not self._memtable.writes:
+            remove_log(self._path, self._ports.disk)
 
     def _give_up_folder(self) -> None:
         """Does nothing the second time."""
@@ -343,162 +371,132 @@ class LmdbEngine:
 
     def _forget_pages(self) -> None:
         """Have whoever opens the store next read what the disk has, and not what the memory has."""
-        with contextlib.suppress(OSError):
-            fd = os.open(self._path / DATA, os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-            finally:
-                os.close(fd)
+        for name in (DATA, LOG):
+            with contextlib.suppress(OSError), (self._path / name).open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
-    def _write_loop(self) -> None:
-        while (first := self._queue.get()) is not None:
-            group = [first]
-            stop = False
-            while len(group) < _GROUP_MAX:
-                try:
-                    request = self._queue.get_nowait()
-                except queue.Empty:
-                    break
-                if request is None:
-                    stop = True
-                    break
-                group.append(request)
-            while group:
-                outcomes = self._commit(group)
-                self._deliver(group[: len(outcomes)], outcomes)
-                group = group[len(outcomes) :]
-            if stop:
-                return
+    # ------------------------------------------------------------------------- in the sequencer's thread: see Committer
 
-    def _commit(self, group: list[_Request]) -> list[_Outcome]:
-        """Run and commit a group, or only the first of it, where those write much; if the commit fails, so has every
-        function in it."""
+    def due_in_s(self) -> float | None:
+        if not self._memtable.writes or self._failure:
+            return None
+        return self._store_by_s - self._ports.clock.monotonic_s()
+
+    def answering(self, answer: Callable[[], None]) -> Callable[[], object]:
+        return partial(self._when_copied, self.history.head.number, answer)
+
+    def commit(self, group: Sequence[Queued]) -> list[Settlement]:
+        """Not all of them, where they write much. If the commit fails, so has every function in it."""
         if self._failure:
-            return [_Outcome(request.future, None, self._unavailable()) for request in group]
-        outcomes: list[_Outcome] = []
-        written: dict[bytes, bytes | None] = {}
-        before: dict[bytes, bytes | None] = {}
-        step: Step | None = None
-        each: list[tuple[object, Writes]] = []
-        size = 0
-        may_be_agreed = False
+            return [Settlement(None, self._unavailable()) for _ in group]
+        stores = not group or any(request.fn is _store_all for request in group)
+        if stores:  # where that fails, too
+            self._store_by_s = self._ports.clock.monotonic_s() + _LAG_S
+        self._has_asked = False
         try:
             if self._fixed is not None and self._on_fixed is not None:
                 self._fixed.go_on()
                 self._on_fixed(self._fixed.number)
-            with self._writing(), self._env.begin(write=True) as txn:
-                base = LmdbTxn(txn)
-                number = base.number
-                if not self._recorder.agrees(base):
-                    raise DamagedMetadata("the store is not the one that was opened: somebody has written into it")
-                changed = False
-                for request in group:
-                    if size > _GROUP_BYTES:
-                        break
-                    buffer = WriteBuffer(base)
-                    try:
-                        result = request.fn(buffer)
-                    except StopIteration as error:  # no future takes one (PEP 479)
-                        wrong = RuntimeError(f"a transaction raised {error!r}")
-                        wrong.__cause__ = error
-                        outcomes.append(_Outcome(request.future, None, wrong))
-                        continue
-                    except _DAMAGE as error:
-                        outcomes.append(_Outcome(request.future, None, self._told(error)))
-                        continue
-                    except BaseException as error:  # noqa: BLE001 - the caller's; here it would end the writer
-                        outcomes.append(_Outcome(request.future, None, error))
-                        continue
-                    for key, value in buffer.writes.items():
-                        old = base.write(key, value)
-                        before.setdefault(key, old)
-                        changed |= value is not None or old is not None
-                        size += len(key) + len(value or b"")
-                    written.update(buffer.writes)
-                    each.append((request.by, buffer.writes))
-                    outcomes.append(_Outcome(request.future, result, None))
-                if changed:
-                    step = self._recorder.step(number, written, before)
-                    for key, record in step.records.items():
-                        base.write(key, record)
-                    rewritten = os.fstat(self._file).st_size if base.finish() else 0
-                    transactions = [writes for _, writes in each]
-                    upcoming = Upcoming(self.history.head, step.history.head, transactions, before)
-                    self.undo.note(upcoming)
-                    self._listeners.prepare(upcoming)
-                    if self._agree is not None:
-                        if size > _AGREED_BYTES:
-                            raise InputOutput(f"a change of {size} bytes is more than a group's log takes at a time")
-                        self._require_room(len(written), size + rewritten)
-                        may_be_agreed = True
-                        self._agree(number, written | step.records)
-        except Exception as error:
-            failure = self._commit_failure(error, may_be_agreed=may_be_agreed)
-            if not isinstance(failure, NoSpace):
-                if not may_be_agreed:  # else it has been told
-                    foreseen = isinstance(error, (lmdb.Error, OSError, DamagedMetadata))
-                    log.exception(event("metadata commit failed", reason=error), exc_info=not foreseen)
-            elif not self._full:
-                log.error(event("metadata cannot be written", reason=failure, action="reading goes on"))  # noqa: TRY400
-            self._full = isinstance(failure, NoSpace)
-            return [_Outcome(request.future, None, failure) for request in group]
-        if step is not None:
-            self._full = False
-            if self._fixed is not None:
-                self._fixed.committed(size)
-            self._recorder.adopted(step)
-            self._listeners.tell(number, written | step.records, each)
-        elif self._may_read is not None:  # nobody was asked, and what these have read may be old
+            self._require_untouched()
+            with self._env.begin() as txn:
+                store = self._cache.over(txn)
+                if not self._recorder.has_head(self._memtable.over(store.store)):
+                    raise DamagedMetadata(OTHER_STORE)
+                draft = Draft(store, self._memtable, self.history.head.number + 1)
+                outcomes = [self._run(draft, request) for request in group if draft.size <= _GROUP_BYTES]
+                is_change = draft.is_change
+                may_lag = is_change and not stores and self._can_lag(store)
+            if is_change:
+                self._make_durable(draft, may_lag=may_lag)
+            elif stores and self._memtable.writes:
+                self._store(self._memtable, self.history.head.chain)
+        except Exception as error:  # noqa: BLE001 - here it would end the writer
+            return [Settlement(None, self._commit_failure(error))] * len(group)
+        if not is_change:
             try:
-                self._require_newest()
+                self._require_newest()  # nobody was asked, and what these have read may be old
             except Unavailable as error:
-                return [_Outcome(outcome.future, None, error) for outcome in outcomes]
+                return [Settlement(None, error)] * len(outcomes)
         return outcomes
 
-    def _require_room(self, keys: int, size: int) -> None:
+    def _run(self, draft: Draft, request: Queued) -> Settlement:
+        try:
+            return Settlement(draft.run(request.fn, request.by), None)
+        except StopIteration as error:  # no future takes one (PEP 479)
+            wrong = RuntimeError(f"a transaction raised {error!r}")
+            wrong.__cause__ = error
+            return Settlement(None, wrong)
+        except DAMAGE as error:
+            return Settlement(None, self._told(error))
+        except BaseException as error:  # noqa: BLE001 - the caller's; here it would end the writer
+            return Settlement(None, error)
+
+    def _can_lag(self, store: ReadTxn) -> bool:
+        """Whether a log in this folder may have a commit before LMDB. Not on a disk that is filling up: LMDB often has
+        free pages for one commit where the disk has none for a memtable."""
+        if not self._memtable.writes and not (self._has_log and self._may_lag(store)):
+            return False
+        return self._free_bytes() >= FULL_BYTES + _MEMTABLE_KEYS * _PAGES_BYTES + 2 * _MEMTABLE_BYTES
+
+    def _make_durable(self, draft: Draft, *, may_lag: bool) -> None:
+        """And have it seen, and told."""
+        head = self.history.head
+        step = self._recorder.step(draft.number, draft.written, draft.before)
+        writes, memtable = draft.written | step.records, draft.finish(step.records)
+        self._listeners.prepare(Upcoming(head, step.history.head, [one for _, one in draft.each], draft.before))
+        lags = may_lag and _may_wait(memtable, writes)
+        if self._agree is not None:
+            if draft.size > _AGREED_BYTES:
+                raise InputOutput(f"a change of {draft.size} bytes is more than a group's log takes at a time")
+            if not lags:
+                self._require_room(memtable)
+            self._has_asked = True
+            self._agree(draft.number, writes)
+        elif lags and (record := self._log.record(head, writes)) is not None:
+            self._has_asked = True
+            self._log.append(record)
+        else:
+            lags = False
+        if not lags:
+            self._store(memtable, step.history.head.chain)
+        else:
+            if not self._memtable.writes:
+                self._store_by_s = self._ports.clock.monotonic_s() + _LAG_S
+            self._memtable = memtable
+        self._recorder.adopted(step)
+        self._listeners.tell(draft.number, writes, draft.each)
+
+    def _store(self, memtable: Memtable, chain: bytes) -> None:
+        """Give these commits to LMDB; `chain` is that of the last one."""
+        with self._writing(), self._env.begin(write=True) as txn:
+            store = LmdbTxn(txn)
+            self.undo.note(memtable, chain, store)
+            store.write_commits(memtable)
+            store.finish()
+        self._memtable, self._full = EMPTY, False
+        self._log.rewind()
+        if self._fixed is not None:
+            self._fixed.committed(memtable.last - memtable.first + 1, memtable.size)
+
+    def _require_room(self, memtable: Memtable) -> None:
         """Before others have a commit that could not be written here then: raise NoSpace where the disk may be too
-        small for it. LMDB writes anew each page on the way to a key."""
-        space = self._ports.disk.space(self._file)
-        pages = min(keys * _PAGES_BYTES, os.fstat(self._file).st_size)
-        if space.f_bavail * space.f_frsize < _FULL_BYTES + pages + 2 * size:
+        small for it. LMDB writes anew each page on the way to a key, and all where the checksums come or go."""
+        file_bytes = os.fstat(self._file).st_size
+        pages = min(len(memtable.keys) * _PAGES_BYTES, file_bytes)
+        size = memtable.size + (file_bytes if CHECKSUMS in memtable.writes else 0)
+        if self._free_bytes() < FULL_BYTES + pages + 2 * size:
             raise NoSpace("the namenode's disk is full")
 
-    def _deliver(self, group: list[_Request], outcomes: list[_Outcome]) -> None:
-        by_loop: dict[asyncio.AbstractEventLoop, list[_Outcome]] = {}
-        for request, outcome in zip(group, outcomes, strict=True):
-            by_loop.setdefault(request.loop, []).append(outcome)
-        for loop, ready in by_loop.items():
-            try:
-                loop.call_soon_threadsafe(self._when_copied, self.history.head.number, partial(_settle, ready))
-            except RuntimeError:  # the loop was closed: nobody waits for these any more
-                log.warning("answers to %d transactions have no receiver", len(ready))
+    def _free_bytes(self) -> int:
+        space = self._ports.disk.space(self._file)
+        return space.f_bavail * space.f_frsize
 
 
-def _settle(outcomes: list[_Outcome]) -> None:
-    for future, result, error in outcomes:
-        if future.cancelled():
-            continue
-        if error is None:
-            future.set_result(result)
-        else:
-            future.set_exception(error)
+def _may_wait(memtable: Memtable, writes: Writes) -> bool:
+    """Whether LMDB may be given this memtable later, whose last commit has these writes."""
+    is_small = len(memtable.keys) <= _MEMTABLE_KEYS and memtable.size <= _MEMTABLE_BYTES
+    return is_small and not any(key in writes for key in _STORED_AT_ONCE)
 
 
-def _is_of_the_disk(error: Exception) -> bool:
-    """Whether it is what the system said to LMDB, as EIO or EROFS: what has no class of its own there. ENOSPC, too:
-    where the disk is not full, what was written before has failed."""
-    return type(error) in (lmdb.Error, lmdb.ReadonlyError, lmdb.DiskError)
-
-
-def _is_full(folder: Path, disk: Disk) -> bool:
-    try:
-        space = disk.space(folder)
-    except OSError:
-        return False
-    return space.f_bavail * space.f_frsize < _FULL_BYTES
-
-
-def _failure(error: Exception) -> DfsError:
-    if isinstance(error, lmdb.MapFullError | lmdb.DiskError):
-        return NoSpace("the namenode's disk is full")
-    return InputOutput(f"the metadata store failed: {error}")
+def _store_all(_: Txn) -> None:
+    """In the queue: LMDB is to have all commits until here."""

@@ -6,6 +6,7 @@ them: no damage of the file can end this process. What follows is read through L
 
 from __future__ import annotations
 
+import errno
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,10 +17,16 @@ from typing import Final
 import lmdb
 import lmdb.verify
 
+from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn
 from dfslib.namenode.metadata.environment import DATA, MAP_BYTES
+from dfslib.namenode.metadata.local_log import LOG, read_log
+from dfslib.namenode.metadata.memtable import Memtable
 from dfslib.namenode.metadata.undo import past_commit
 from dfslib.runtime.disk import Disk
+
+UNREADABLE: Final = frozenset({errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
+"""What a disk or a file system answers that has lost what it was given."""
 
 _META: Final = struct.Struct("=II16xIH42xIH50xQ")
 """Of a meta page, behind its header: magic and version; the page's size and the flags of the tree of free pages; the
@@ -82,9 +89,9 @@ def _check_metas(path: Path) -> None:
 
 
 @contextmanager
-def reading(folder: Path, undo: int | None = None) -> Iterator[ReadTxn]:
-    """The last commit of a store, while others may go on with it. Not in a process that has the store open (lmdb.open).
-    `undo`: the file of `past_commit`.
+def reading(folder: Path, undo: int | None = None, *, with_log: bool = True) -> Iterator[ReadTxn]:
+    """The last commit of a store that nobody has open. Not `with_log`: the last one that LMDB has, and others may go on
+    with it. Not in a process that has the store open (lmdb.open). `undo`: the file of `past_commit`.
 
     Raises DamagedStore for what is found wrong, also while the snapshot is read. Where the file is cut off, or a
     page leads nowhere, the process may end instead, by SIGBUS or SIGSEGV.
@@ -93,13 +100,24 @@ def reading(folder: Path, undo: int | None = None) -> Iterator[ReadTxn]:
         env = lmdb.open(str(folder), map_size=MAP_BYTES, readonly=True, create=False, max_spare_txns=1)
         try:
             with past_commit(env, undo) as commit:
-                yield commit
+                yield _logged(folder, commit).over(commit) if with_log else commit
         finally:
             env.close()
     except lmdb.Error as error:
         raise DamagedStore(f"LMDB cannot read it: {error}") from error
     except DamagedMetadata as error:
         raise DamagedStore(str(error)) from error
+
+
+def _logged(folder: Path, store: ReadTxn) -> Memtable:
+    try:
+        return read_log(folder, store)
+    except InputOutput as error:
+        raise DamagedStore(str(error)) from error
+    except OSError as error:
+        if error.errno not in UNREADABLE:
+            raise
+        raise DamagedStore(f"{LOG} cannot be read: {error.strerror}") from error
 
 
 def copy_pages(folder: Path, path: Path, disk: Disk) -> None:

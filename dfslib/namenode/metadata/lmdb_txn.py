@@ -16,9 +16,13 @@ from typing import Any, Final
 
 from crc32c import crc32c
 
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, DamagedMetadata
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, UNCOUNTED, DamagedMetadata
+from dfslib.namenode.metadata.lineage import LINEAGE
+from dfslib.namenode.metadata.memtable import Memtable
 
+OTHER_STORE: Final = "the store is not the one that was opened: somebody has written into it"
 _CHECKSUM_BYTES: Final = 4
+_NUMBER_BYTES: Final = 8
 _RESIDUE: Final = 0x48674BC7
 """The CRC32C of any bytes that end with their own."""
 
@@ -29,14 +33,19 @@ class LmdbTxn:
     def __init__(self, txn: Any) -> None:
         self._txn = txn
         self._has_checksums = bool(txn.get(CHECKSUMS))  # its value is empty, but for its own checksum
-        self._written: set[bytes] = set()
         # No method of this object: in a cycle the transaction would outlive its use, with one of LMDB's 126 readers.
         self.get: Callable[[bytes], bytes | None] = partial(_get, txn) if self._has_checksums else txn.get
 
     @property
     def number(self) -> int:
-        """LMDB counts its commits, those that change something, in the page that makes each of them valid."""
-        return int(self._txn.id())
+        """LMDB counts its commits, those that change something, in the page that makes each of them valid. One of them
+        may have many of ours."""
+        return int(self._txn.id()) + int.from_bytes(self.get(UNCOUNTED) or b"")
+
+    def replaced(self, key: bytes) -> bytes | None:
+        """As `get`, of a key that is going to be written: one that is missing is not asked about any further."""
+        stored: bytes | None = self._txn.get(key)
+        return _checked(key, stored) if self._has_checksums and stored is not None else stored
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         has_checksums = self._has_checksums
@@ -49,20 +58,25 @@ class LmdbTxn:
                     yield key, value
 
     def write(self, key: bytes, value: bytes | None) -> bytes | None:
-        """Give the key this value, or delete it; return what it had."""
-        stored: bytes | None
+        """Give the key this value, or delete it; return what it had. A long value is written once in a transaction: it
+        keeps all of its pages when a shorter one is written over it, and LMDB's verifier takes that for damage."""
         new = _with_checksum(key, value) if self._has_checksums and value is not None else value
-        if new is None:
-            stored = self._txn.pop(key)
-        elif key in self._written:
-            # A long value that this transaction has written keeps all of its pages when a shorter one is written over
-            # it: LMDB reads that, and its verifier takes it for damage.
-            stored = self._txn.pop(key)
-            self._txn.put(key, new)
-        else:
-            stored = self._txn.replace(key, new)
-            self._written.add(key)
+        stored: bytes | None = self._txn.pop(key) if new is None else self._txn.replace(key, new)
         return _checked(key, stored) if self._has_checksums and stored is not None else stored
+
+    def write_commits(self, commits: Memtable) -> None:
+        """Have this transaction be all of these. Raises DamagedMetadata where they go on from another commit."""
+        if self.number != commits.first or self.get(LINEAGE) != commits.base:
+            raise DamagedMetadata(OTHER_STORE)
+        if commits.last != commits.first:
+            self.write(UNCOUNTED, (commits.last - self._txn.id()).to_bytes(_NUMBER_BYTES))
+        writes = commits.writes
+        for key in commits.keys:
+            if writes[key] is None:
+                self._txn.delete(key)
+        kept = ((key, value) for key in commits.keys if (value := writes[key]) is not None)
+        with self._txn.cursor() as cursor:
+            cursor.putmulti(((key, _with_checksum(key, value)) for key, value in kept) if self._has_checksums else kept)
 
     def finish(self) -> bool:
         """Behind the last write. Where the key CHECKSUMS has come or gone, all values are written anew, with their

@@ -146,6 +146,10 @@ class MemoryEngine:
         return self._recorder.history
 
     @property
+    def positions(self) -> tuple[int, int]:
+        return self.history.head.number, self.history.head.number
+
+    @property
     def run(self) -> bytes:
         return self._recorder.run
 

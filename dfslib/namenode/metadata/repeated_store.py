@@ -1,5 +1,5 @@
-"""A store that repeats the commits which the engine of another one makes: each as one commit of LMDB's, so that both
-have the same numbers, lineage and keys, and an engine can go on with either. For any thread."""
+"""A store that repeats the commits which the engine of another one makes: one by one, so that both have the same
+numbers, lineage and keys, and an engine can go on with either. For any thread."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import lmdb
 
 from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
-from dfslib.namenode.metadata.environment import DATA, Syncs, open_durably, own_folder
+from dfslib.namenode.metadata.environment import DATA, Syncs, absorb_log, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import LOCKS, FixedCommit
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, place_of, place_of_unknown
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, Recorder
@@ -98,7 +98,7 @@ class RepeatedStore:
                 raise InputOutput(self._failure, str(self._path)) from error
             self._recorder.adopted(step)
             if self._fixed is not None:
-                self._fixed.committed(sum(len(value or b"") for value in writes.values()))
+                self._fixed.committed(1, sum(len(value or b"") for value in writes.values()))
 
     def require_head(self) -> None:
         """Raise DamagedMetadata unless the file still ends with the last commit that was repeated; Unavailable where
@@ -168,6 +168,7 @@ class RepeatedStore:
 
     def _open(self) -> None:
         try:
+            absorb_log(self._path, self._disk)
             self._env = open_durably(self._path, self._disk, self._syncs)
             if self._syncs is Syncs.FIXED:
                 self._fixed = FixedCommit(self._path / DATA, self._env, self._disk, self._executor)

@@ -24,9 +24,10 @@ from typing import Any, Final
 import lmdb
 import msgspec
 
-from dfslib.namenode.metadata.engine import ReadTxn, Upcoming
+from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.metadata.lineage import OWN_KEYS, lineage_of
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.memtable import Memtable
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
@@ -42,7 +43,8 @@ _STRETCH_KEYS: Final = (4, 256)
 
 
 class _Undo(msgspec.Struct, frozen=True, array_like=True):
-    """What keys had before a commit, which may have failed: `chain` tells it from the one that got its number."""
+    """What keys had before the commits from `number` on that LMDB is given together. That may have failed: `chain`, of
+    the last of them, tells them from those that got their numbers."""
 
     number: int
     chain: bytes
@@ -80,11 +82,12 @@ class UndoLog:
             self._room[file] = UNDONE_BYTES
         return file
 
-    def note(self, commit: Upcoming) -> None:
-        """Before any snapshot can have it. A file that misses one commit gets no later one."""
+    def note(self, commits: Memtable, chain: bytes, store: LmdbTxn) -> None:
+        """Before the store is given these; `chain` is the last one's. A file that misses one commit gets no later
+        one."""
         if not self._room:
             return
-        record = frame(_encode(_Undo(commit.head.number, commit.head.chain, dict(commit.was))))
+        record = frame(_encode(_Undo(commits.first, chain, {key: store.replaced(key) for key in commits.keys})))
         with self._lock:
             for file in list(self._room):
                 room = self._room.pop(file) - len(record)

@@ -3,13 +3,12 @@ function that raises leaves no trace, and so that a transaction's writes can be 
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
+from bisect import insort
 from collections.abc import Iterator
-from heapq import merge
-from operator import itemgetter
 
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Writes
+from dfslib.namenode.metadata.engine import KEY_MAX, UNCOUNTED, ReadTxn, Writes
 from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.metadata.memtable import scan_over
 
 
 class WriteBuffer:
@@ -46,7 +45,7 @@ class WriteBuffer:
     def _write(self, key: bytes, value: bytes | None) -> None:
         if not 0 < len(key) <= KEY_MAX:  # here, where one function fails, not in the commit, where its whole group does
             raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
-        if key in OWN_KEYS:
+        if key in OWN_KEYS or key == UNCOUNTED:
             raise ValueError(f"the engine alone writes {key!r}")
         if self._sorted is not None and key not in self._writes:
             insort(self._sorted, key)
@@ -55,12 +54,4 @@ class WriteBuffer:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         if self._sorted is None:
             self._sorted = sorted(self._writes)
-        keys = self._sorted[bisect_left(self._sorted, start) : bisect_left(self._sorted, end)]
-        if not keys:
-            return self._base.scan(start, end)
-        return self._merged({key: self._writes[key] for key in keys}, start, end)
-
-    def _merged(self, ours: dict[bytes, bytes | None], start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        theirs = (item for item in self._base.scan(start, end) if item[0] not in ours)
-        kept = ((key, value) for key, value in ours.items() if value is not None)
-        return merge(theirs, kept, key=itemgetter(0))
+        return scan_over(self._base, self._writes, self._sorted, start, end)

@@ -97,7 +97,16 @@ class Running:
             files.service,
             files.sessions.delegations,
         )
-        upgrade = Upgrade(engine, keeper.cluster, registry, files.sessions, repair.held_back, given.tasks, monotonic_s)
+        upgrade = Upgrade(
+            engine,
+            keeper.cluster,
+            registry,
+            files.sessions,
+            repair.held_back,
+            given.tasks,
+            monotonic_s,
+            namenodes.in_the_way_of,
+        )
         self.metrics: Final = Metrics(
             status.cluster, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions
         )

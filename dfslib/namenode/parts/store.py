@@ -8,10 +8,12 @@ from typing import Final
 from dfslib.namenode.group.leading import agreeing
 from dfslib.namenode.group.port import Deposed
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.namespace import records
 from dfslib.namenode.parts.given import Given
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.crashes import Crashes
 from dfslib.namenode.verification.guard import Guard
+from dfslib.wire.features import LOGGED_COMMITS
 
 
 class Store:
@@ -34,7 +36,7 @@ class Store:
         # These two know one another: the guard opens the engine, which tells it of damage.
         self.guard: Final = Guard(
             folder,
-            Checker(folder, lambda: self.engine.forget_dead_readers(), lambda: self.engine.undo.kept()),
+            Checker(folder, lambda: self.engine.forget_dead_readers(), lambda: self.engine.shared_with_child()),
             self.crashes.told(),
             lambda: self.engine.open(),
             ports,
@@ -50,4 +52,5 @@ class Store:
             on_fixed=None if shared is None else shared.on_fixed,
             may_read=None if shared is None else may_read,
             when_copied=when_copied,
+            may_lag=lambda txn: records.get_level(txn) >= LOGGED_COMMITS.level,
         )

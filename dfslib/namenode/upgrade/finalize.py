@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from dfslib.errors import InvalidArgument
 from dfslib.model import NodeId
@@ -34,8 +34,11 @@ class Upgrade:
         to_move: Callable[[NodeId], int | None],
         tasks: Tasks,
         monotonic: Callable[[], float],
+        namenodes: Callable[[int], Awaitable[list[str]]],
     ) -> None:
-        """`to_move`: how many blocks of a drained datanode lack copies elsewhere; None while that is not known."""
+        """`to_move`: how many blocks of a drained datanode lack copies elsewhere; None while that is not known.
+        `namenodes`: why the others of a group keep it from a level."""
+        self._namenodes = namenodes
         self._engine = engine
         self._cluster = cluster
         self._registry = registry
@@ -66,8 +69,9 @@ class Upgrade:
         the caller is cancelled, it is done all the same, or not at all.
         """
         level = self._cluster.level
+        of_group = await self._namenodes(NEWEST_LEVEL) if level.current < NEWEST_LEVEL else []
         if self._raising is None and level.current < NEWEST_LEVEL:
-            if obstacles := _obstacles(self._nodes(), self._mounts()):
+            if obstacles := [*of_group, *_obstacles(self._nodes(), self._mounts())]:
                 raise InvalidArgument(standing.refusal(level.current, obstacles))
             level.demanded = NEWEST_LEVEL  # in the same step: nobody comes in who was not looked at
             self._raising = self._tasks.spawn(self._raise(), "finalize")

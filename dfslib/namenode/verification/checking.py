@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from dfslib.errors import DfsError
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.verification import child
@@ -37,10 +38,10 @@ class Checker:
         self,
         folder: Path,
         after_end: Callable[[], object] = lambda: None,
-        undo: Callable[[], contextlib.AbstractContextManager[int | None]] = contextlib.nullcontext,
+        undo: Callable[[], contextlib.AbstractAsyncContextManager[int | None]] = contextlib.nullcontext,
     ) -> None:
         """`folder` is the store's. `after_end` is called when a check's process has ended, however that came: it may
-        have left a snapshot open, which the engine is to give up. `undo`: the engine's `UndoLog.kept`."""
+        have left a snapshot open, which the engine is to give up. `undo`: the engine's `shared_with_child`."""
         self._undo = undo
         self._folder = folder
         self._after_end = after_end
@@ -57,9 +58,12 @@ class Checker:
         """As `store_check.check_store`, or `look_at_store` where not `whole`. `in_turn`: others are served meanwhile,
         and come first. Raises CheckFailed."""
         header, path = checkpoint if checkpoint is not None else (None, "")
-        with self._undo() if whole and not at_rest else contextlib.nullcontext() as undo:
-            order = Order(str(self._folder), whole, at_rest, in_turn, str(path), header, undo=undo)
-            return await self._ask(order, progress)
+        try:
+            async with self._undo() if whole and not at_rest else contextlib.nullcontext() as undo:
+                order = Order(str(self._folder), whole, at_rest, in_turn, str(path), header, undo=undo)
+                return await self._ask(order, progress)
+        except DfsError as error:
+            raise CheckFailed(f"the store cannot be checked: {error}") from error
 
     async def copy(self, path: Path) -> Verdict:
         """As `store_check.copy_store`. Raises CheckFailed."""

@@ -25,6 +25,7 @@ from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.checkpoint.recent import as_journals, last_kept
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
+from dfslib.namenode.metadata.local_log import LOG
 from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.marker import Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, set_aside
@@ -332,7 +333,7 @@ class Guard:
         if verdict.cluster_id:
             return (
                 f"it is the metadata of cluster {verdict.cluster_id}, and this folder is cluster {known}'s: to run "
-                f"that cluster, start a namenode with its {DATA} in an empty folder"
+                f"that cluster, start a namenode with its {DATA}, and its {LOG} if there is one, in an empty folder"
             )
         return f"it holds no cluster, and this folder is cluster {known}'s"
 

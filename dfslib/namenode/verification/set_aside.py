@@ -12,6 +12,7 @@ from typing import Final
 
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS, forget
+from dfslib.namenode.metadata.local_log import LOG
 from dfslib.runtime.disk import Disk
 
 PREFIX: Final = "damaged-"
@@ -21,11 +22,12 @@ REASON: Final = "reason.txt"
 def set_aside(folder: Path, reason: str, time_ns: int, disk: Disk, others: tuple[str, ...] = ()) -> Path:
     """Move the store, and the folders named `others`, into a folder of their own; that one. Durable when it returns.
 
-    The store is moved last: where this is broken off, it is found to be damaged once more. Raises OSError.
+    The store is moved behind these, and before its log: where this is broken off, it is found to be damaged once more,
+    or missing. Raises OSError.
     """
     aside = _make(folder, time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time_ns / 1e9)))
     disk.replace_file(aside / REASON, f"{reason}\n".encode())
-    for name in (*others, LOCKS, DATA):
+    for name in (*others, LOCKS, DATA, LOG):
         if (folder / name).exists():
             (folder / name).rename(aside / name)
     disk.sync_directory(aside)

@@ -8,7 +8,6 @@ has written, and that has no such sum, the invariants are all that is known.
 
 from __future__ import annotations
 
-import errno
 import shutil
 import struct
 from collections.abc import Callable, Iterator
@@ -26,6 +25,7 @@ from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, prefix_end
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage, runs_of
 from dfslib.namenode.metadata.lmdb_file import (
+    UNREADABLE,
     DamagedStore,
     copy_pages,
     read_through,
@@ -44,9 +44,6 @@ _FAULTS_SHOWN: Final = 10
 _FAULTS_LOOKED_FOR_KEYS: Final = 200_000
 """The invariants take seven times as long as the digest: where that is right, only small stores are asked."""
 
-_UNREADABLE: Final = frozenset({errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
-"""What a disk or a file system answers that has lost what it was given."""
-
 _UNREADABLE_RECORD: Final = (msgspec.MsgspecError, struct.error, ArithmeticError, LookupError, ValueError, DfsError)
 """What reading records of any bytes raises."""
 
@@ -55,10 +52,10 @@ Progress = Callable[[int], None]
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """`damage` says what is wrong with the store; empty where nothing is. `epoch` is its cluster's where it is whole,
-    `number` that of its last commit, `keys` how many it has; `is_summed`: they add up to what the commits say, rather
-    than that nothing is known of it. `faults` are invariants that the commits themselves have broken. `header` is that
-    of the checkpoint that was written, and `files` how many it has."""
+    """`damage` says what is wrong with the store; empty where nothing is. `epoch` is its cluster's where it is whole
+    and of a known level, `number` that of its last commit, `keys` how many it has; `is_summed`: they add up to what the
+    commits say, rather than that nothing is known of it. `faults` are invariants that the commits themselves have
+    broken. `header` is that of the checkpoint that was written, and `files` how many it has."""
 
     damage: str = ""
     cluster_id: str = ""
@@ -106,7 +103,7 @@ def check_store(
     checkpoint: tuple[Header, Path] | None = None,
     undo: int | None = None,
 ) -> Verdict:
-    """Check all of a store's last commit; `at_rest`: nobody has it open, so that its pages are checked, too.
+    """Check all of a store's last commit; `at_rest`: nobody has it open, so that its pages and its log are checked.
     Else `undo` keeps it from growing meanwhile (metadata/undo.py).
 
     `checkpoint` asks for a file of it, about which the header tells: durable when this returns, and there only where
@@ -116,13 +113,13 @@ def check_store(
     try:
         read_through(folder / DATA)
     except OSError as error:
-        if error.errno not in _UNREADABLE:
+        if error.errno not in UNREADABLE:
             raise
         return Verdict(f"{DATA} cannot be read: {error.strerror}")
     try:
         if at_rest:
             verify_at_rest(folder)
-        with reading(folder, undo) as txn:
+        with reading(folder, undo, with_log=at_rest) as txn:
             return _check(txn, progress, checkpoint, disk)
     except DamagedStore as error:
         return Verdict(str(error))
@@ -158,7 +155,7 @@ def look_at_store(folder: Path) -> Verdict:
             records.get_totals(txn)
             records.last_inode(txn)
             if record is not None and record.level > NEWEST_LEVEL:
-                return Verdict("", record.cluster_id, record.epoch, txn.number)
+                return Verdict("", record.cluster_id, None, txn.number)
             if record is not None and restoring is None:
                 records.get_directory(txn, ROOT)
             for prefix in (keys.NODES, keys.SESSIONS, keys.REQUEST_TIMES):
@@ -214,8 +211,9 @@ def _judged(txn: ReadTxn, summed: _Summed, header: Header | None, *, is_summed: 
         if restoring is not None:
             cluster_id = restoring.cluster_id
         elif record is not None:
-            cluster_id, epoch, files = record.cluster_id, record.epoch, records.get_totals(txn).files
             is_known = record.level <= NEWEST_LEVEL  # else it is not opened, and its rules may be others
+            cluster_id, files = record.cluster_id, records.get_totals(txn).files
+            epoch = record.epoch if is_known else None
             if is_known and (not is_summed or summed.keys <= _FAULTS_LOOKED_FOR_KEYS):
                 faults = [_text(fault) for fault in islice(check(txn), _FAULTS_SHOWN)]
         elif summed.keys:

@@ -143,6 +143,13 @@ def test_the_state_of_a_datanode(node: DatanodeInfo, text: str) -> None:
         (MetadataState("waiting", "for 2 of 3 datanodes"), ["metadata: waiting: for 2 of 3 datanodes"]),
         (MetadataState("restoring"), ["metadata: restoring"]),
         (
+            MetadataState(logged=9, stored=7, copied=4),
+            [
+                "metadata: no copy on the datanodes yet",
+                "metadata: commit 9 in the log, 7 in the store, 4 in the copies",
+            ],
+        ),
+        (
             MetadataState(copied_until=86400.0),
             ["metadata: copied to the datanodes until 1970-01-02 00:00:00 (100 s ago)"],
         ),

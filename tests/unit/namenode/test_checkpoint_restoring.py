@@ -86,6 +86,10 @@ class Mortal:
         self._engine.follow(follower)
 
     @property
+    def positions(self) -> tuple[int, int]:
+        return self._engine.positions
+
+    @property
     def run(self) -> bytes:
         return self._engine.run
 

@@ -142,17 +142,15 @@ def test_a_commit_that_fails_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyP
     async def use(process: Process) -> None:
         place = await begin(process)
         await process.mkdir("a")
-        original = process.engine._recorder.step
 
-        def broken(*arguments: Any) -> Any:
-            step = original(*arguments)
-            return step._replace(records={**step.records, b"": b""})  # LMDB takes no empty key
+        def broken(*_: object) -> None:
+            raise OSError("the log cannot be begun")
 
         follower = process.feed._changes
         head = process.engine.history.head
         follower.upcoming(Upcoming(head, head.__class__(head.run, head.number + 1, b"x" * 16, head.digest, 0), [], {}))
         with monkeypatch.context() as patch:
-            patch.setattr(process.engine._recorder, "step", broken)
+            patch.setattr(process.engine._log, "record", broken)
             with pytest.raises(Exception, match="metadata"):
                 await process.mkdir("fails")
         await process.mkdir("b")

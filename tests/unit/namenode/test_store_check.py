@@ -18,6 +18,7 @@ from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.verification.store_check import check_store
@@ -97,7 +98,7 @@ def test_a_changed_value_that_can_be_read_is_found(good: Path, tmp_path: Path) -
     with lmdb.open(str(folder), map_size=1 << 30) as env, env.begin(write=True) as txn:
         found = records.encode(Totals(1, 2, 3))
         assert txn.put(keys.TOTALS, found)
-        number = int(txn.id())
+        number = LmdbTxn(txn).number
         data = txn.get(LINEAGE)
         assert data is not None
         assert txn.put(LINEAGE, records.encode(replace(decode_lineage(data), number=number)))

@@ -14,10 +14,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import DfsError
-from dfslib.namenode.metadata import undo
-from dfslib.namenode.metadata.engine import KEY_MAX, Follower, ReadTxn, Txn, Upcoming, Writes
+from dfslib.namenode.metadata import lmdb_engine, undo
+from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.namespace.records import RestoringRecord, put_restoring
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.store_check import PROGRESS_KEYS, Verdict
@@ -47,7 +48,8 @@ def numbered(count: int, value: bytes = b"old") -> Writes:
 
 @pytest.fixture
 def engine(tmp_path: Path) -> Iterator[LmdbEngine]:
-    with closing(LmdbEngine(tmp_path / "db", SYSTEM)) as opened:
+    """LMDB is given each commit."""
+    with closing(LmdbEngine(tmp_path / "db", SYSTEM, may_lag=lambda _: False)) as opened:
         yield opened
 
 
@@ -56,8 +58,9 @@ def engine(tmp_path: Path) -> Iterator[LmdbEngine]:
     first=st.dictionaries(KEYS, st.binary(max_size=3), min_size=10),
     later=st.lists(COMMITS, max_size=15),
     room=st.sampled_from((100, 1000, undo.UNDONE_BYTES)),
+    lagging=st.sampled_from((0, 12)),
 )
-def test_a_long_read_sees_one_commit(first: dict[bytes, bytes], later: list[Writes], room: int) -> None:
+def test_a_long_read_sees_one_commit(first: dict[bytes, bytes], later: list[Writes], room: int, lagging: int) -> None:
     """Also where the file has no room for all that is to be undone."""
 
     def read(txn: ReadTxn) -> None:
@@ -79,7 +82,9 @@ def test_a_long_read_sees_one_commit(first: dict[bytes, bytes], later: list[Writ
     ):
         patch.setattr(undo, "SNAPSHOT_KEYS", 1)
         patch.setattr(undo, "UNDONE_BYTES", room)
+        patch.setattr(lmdb_engine, "_MEMTABLE_KEYS", lagging)
         commit(engine, first)
+        commit(engine, {b"00": b"in the memtable"})
         number, wanted = engine.read(everything)
         engine.read_long(read)
 
@@ -113,16 +118,10 @@ def test_a_read_that_begins_within_a_commit_does_not_see_it(
             yield None
             yield everything(txn)
 
-    class Beginning(Follower):
-        def upcoming(self, commit: Upcoming) -> None:
-            if commit.before.number == wanted[0]:
-                next(reading)
-
-        def committed(self, number: int) -> None: ...
-
     reading = begin()
-    engine.follow(Beginning())
-    commit(engine, {b"k0000040": b"new"})
+    with monkeypatch.context() as patch:
+        patch.setattr(LmdbTxn, "finish", lambda _: next(reading))
+        commit(engine, {b"k0000040": b"new"})
     commit(engine, {b"k0000041": b"new"})
     assert list(reading) == [wanted]
 
@@ -136,12 +135,12 @@ def test_a_commit_that_has_failed_is_not_taken_for_the_next_one(
     commit(engine, numbered(50))
     wanted = engine.read(everything)
 
-    def fail(_: Upcoming) -> None:
+    def fail(_: LmdbTxn) -> None:
         raise OSError("the disk is full")
 
     def read(txn: ReadTxn) -> tuple[int, dict[bytes, bytes]]:
         with monkeypatch.context() as patch, pytest.raises(DfsError):
-            patch.setattr(engine._listeners, "prepare", fail)
+            patch.setattr(LmdbTxn, "finish", fail)
             commit(engine, {b"k0000001": b"never"})
         commit(engine, numbered(50, b"new"))
         return everything(txn)
@@ -149,14 +148,19 @@ def test_a_commit_that_has_failed_is_not_taken_for_the_next_one(
     assert engine.read_long(read) == wanted
 
 
-def test_a_process_checks_a_store_that_changes_all_the_time(engine: LmdbEngine, tmp_path: Path) -> None:
-    """What it reads has to add up to what its commit says, and the pages of that commit are used again meanwhile."""
+def test_a_process_checks_a_store_that_changes_all_the_time(
+    engine: LmdbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What it reads has to add up to what its commit says, and the pages of that commit are used again meanwhile. LMDB
+    is given some commits at a time."""
+    monkeypatch.setattr(engine, "_may_lag", lambda _: True)
+    monkeypatch.setattr(lmdb_engine, "_MEMTABLE_KEYS", 20)
     count = PROGRESS_KEYS + 50_000
     commit(engine, numbered(count))
     asyncio.run(engine.transact(lambda txn: put_restoring(txn, RestoringRecord(CLUSTER))))
 
     async def check() -> Verdict:
-        checking = asyncio.create_task(Checker(tmp_path / "db", undo=engine.undo.kept).check(in_turn=False))
+        checking = asyncio.create_task(Checker(tmp_path / "db", undo=engine.shared_with_child).check(in_turn=False))
         for turn in itertools.count():
             if checking.done():
                 break

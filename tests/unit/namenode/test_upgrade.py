@@ -12,6 +12,7 @@ import pytest
 from dfslib.errors import InvalidArgument, NoSpace
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.checkpoint.cluster import Cluster
+from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
@@ -114,7 +115,14 @@ class Namenode:
         self.sessions = sessions(self.engine, self.registry)
         self.moving: dict[str, int | None] = {}
         self.upgrade = Upgrade(
-            self.engine, self.cluster, self.registry, self.sessions, self.moving.get, self.tasks, lambda: 0.0
+            self.engine,
+            self.cluster,
+            self.registry,
+            self.sessions,
+            self.moving.get,
+            self.tasks,
+            lambda: 0.0,
+            NamenodeRoutes(None).in_the_way_of,
         )
 
     async def open(self) -> None:

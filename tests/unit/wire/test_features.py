@@ -25,6 +25,7 @@ JOIN: dict[str, Any] = {
 def test_each_level_asks_for_something_and_the_first_for_nothing() -> None:
     assert {feature.level for feature in FEATURES} == set(range(OLDEST_LEVEL + 1, NEWEST_LEVEL + 1))
     for role in Role:
+        assert any(role in feature.of for feature in FEATURES if feature.level == NEWEST_LEVEL)
         assert lacking(role, [], OLDEST_LEVEL) == []
         assert lacking(role, [], NEWEST_LEVEL) == named(role) != []
         assert lacking(role, [*named(role), "something-later"], NEWEST_LEVEL) == []

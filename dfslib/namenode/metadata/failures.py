@@ -1,0 +1,54 @@
+"""What it means when LMDB, or a function that reads it, raises something."""
+
+from __future__ import annotations
+
+import struct
+from pathlib import Path
+from typing import Final
+
+import lmdb
+import msgspec
+
+from dfslib.errors import DfsError, InputOutput, NoSpace
+from dfslib.namenode.metadata.engine import DamagedMetadata
+from dfslib.runtime.disk import Disk
+
+FULL_BYTES: Final = 1 << 20
+"""Less is free on a disk on which a write has just been cut short."""
+
+NO_DAMAGE: Final = (
+    lmdb.MapFullError,
+    lmdb.DiskError,
+    lmdb.ReadersFullError,
+    lmdb.MemoryError,
+    lmdb.TxnFullError,
+    lmdb.BadValsizeError,
+    lmdb.LockError,
+    lmdb.TlsFullError,
+    lmdb.InvalidParameterError,
+)
+"""What LMDB raises where its file is right. All else tells of pages that are none, or of a disk that has failed."""
+DAMAGE: Final = (lmdb.Error, msgspec.DecodeError, struct.error, DamagedMetadata)
+"""What a function raises that reads a store, where what it reads is not what was written."""
+
+
+def is_of_the_disk(error: Exception) -> bool:
+    """Whether it is what the system said to LMDB, as EIO or EROFS: what has no class of its own there. ENOSPC, too:
+    where the disk is not full, what was written before has failed."""
+    return type(error) in (lmdb.Error, lmdb.ReadonlyError, lmdb.DiskError)
+
+
+def is_full(folder: Path, disk: Disk) -> bool:
+    """LMDB tells a write that was cut short as EIO, and a full disk cuts writes short."""
+    try:
+        space = disk.space(folder)
+    except OSError:
+        return False
+    return space.f_bavail * space.f_frsize < FULL_BYTES
+
+
+def for_callers(error: Exception) -> DfsError:
+    """Of what is no damage."""
+    if isinstance(error, lmdb.MapFullError | lmdb.DiskError):
+        return NoSpace("the namenode's disk is full")
+    return InputOutput(f"the metadata store failed: {error}")
