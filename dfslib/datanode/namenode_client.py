@@ -49,6 +49,9 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=5)
 """A heartbeat is held for about a second; ten times that is silence."""
+_IN_GROUP_TIMEOUT: Final = aiohttp.ClientTimeout(total=3)
+"""Of a heartbeat where there are other namenodes to ask. A host that loses its power ends no connection, and writes
+wait until this datanode is heard again."""
 _LISTED: Final = 1000
 _REPORT_TIMEOUT: Final = aiohttp.ClientTimeout(total=60, sock_connect=5)
 """A page of a report is a transaction over thousands of keys."""
@@ -123,7 +126,8 @@ class NamenodeClient:
 
     async def heartbeat(self, request: HeartbeatRequest) -> HeartbeatAnswer:
         request = replace(request, readings=self._trust.readings.names)
-        answer, signed = await self._ask("POST", routes.CLUSTER_HEARTBEAT, HeartbeatAnswer, request)
+        timeout = _IN_GROUP_TIMEOUT if len(self._urls) > 1 else _TIMEOUT
+        answer, signed = await self._ask("POST", routes.CLUSTER_HEARTBEAT, HeartbeatAnswer, request, timeout)
         self._trust.beaten(answer, signed)
         await self._take_key(answer.key, signed)
         return answer

@@ -62,6 +62,20 @@ async def test_a_leader_that_is_stopped_is_followed_without_an_error_or_a_long_w
 PIECE = bytes(range(256)) * 128
 
 
+@scenario(namenodes=3)
+async def test_datanodes_do_not_wait_long_for_a_namenode_whose_host_is_gone(scene: Scene) -> None:
+    """Whether it has led or not; and whichever they had asked, since each is gone once."""
+    for gone in scene.cluster.namenodes:
+        other = next(one for one in await members(scene) if one is not gone)
+        scene.kill(gone, silently=True)
+        for after_s in (4.5, 2.0, 2.0):
+            await sleep(after_s)
+            async with asyncio.timeout(0.5):
+                assert (await scene.call("PUT", "/fs/file", PIECE * 8, server=other)).status in (200, 201)
+        gone.start()
+        await sleep(5)
+
+
 async def upload(scene: Scene, path: str, server: Server, seconds: int, after_s: float = 0.0) -> None:
     """A stream, which cannot be sent again."""
 
