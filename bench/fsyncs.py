@@ -1,7 +1,7 @@
 """`python -m bench.fsyncs DISK NAME=FOLDER[:PID,PID...] ...`: append of 4 KiB and fsync, side by side.
 
-Beside them stands what DFS has its disks do for one, done in the folder DISK by this process alone: a commit of LMDB,
-and then a synced append. PIDs: the processes that serve the folder. Ratios are to the last folder.
+Beside them stands what DFS has its disks do for one, done in the folder DISK by this process alone: a synced write
+into a log, and then a synced append. PIDs: the processes that serve the folder. Ratios are to the last folder.
 """
 
 from __future__ import annotations
@@ -18,8 +18,6 @@ from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import lmdb
-
 from bench.load import cpu_s, timed
 from bench.sequential import Served
 
@@ -35,13 +33,15 @@ def append(file: BinaryIO) -> None:
 
 def disks_alone(stack: ExitStack, disk: Path) -> Callable[[], None]:
     folder = stack.enter_context(tempfile.TemporaryDirectory(dir=disk))
-    store = stack.enter_context(lmdb.open(folder, map_size=1 << 30))
+    own = stack.enter_context((Path(folder) / "own").open("wb", buffering=0))
+    for _ in range(2 * _TIMES):
+        own.write(bytes(len(_PIECE)))
     log = stack.enter_context((Path(folder) / "log").open("ab", buffering=0))
     numbers = count()
 
     def work() -> None:
-        with store.begin(write=True) as txn:
-            txn.put(b"%08d" % (next(numbers) % _TIMES), _PIECE)
+        os.pwrite(own.fileno(), 2 * _PIECE, next(numbers) % _TIMES * 2 * len(_PIECE))
+        os.fdatasync(own.fileno())
         append(log)
 
     return work
