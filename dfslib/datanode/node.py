@@ -43,6 +43,7 @@ from dfslib.runtime.secret_file import read_secrets
 from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
 from dfslib.security.keys import root_of
+from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.peer_session import open_peer_session
@@ -205,6 +206,8 @@ class DataNode:
             ring = await asyncio.to_thread(KeyRing, volume.root, disk)
             trust = Trust(volume, ring, self._secret, clock.monotonic_s, chance)
             peers = await stack.enter_async_context(open_peer_session(trust.headers, self._tls))
+            block_client = BlockClient(self._tls)
+            stack.push_async_callback(block_client.close)
             pace = Pace(settings.repair_bytes_per_s, clock.monotonic_s)
             replication = Replication(store, sync, pool, peers, pace)
             await stack.enter_async_context(replication.running())
@@ -264,6 +267,7 @@ class DataNode:
                 commits=commits,
                 pool=pool,
                 peers=peers,
+                block_client=block_client,
                 namenode=namenode,
                 layouts=Layouts(namenode),
                 metrics=metrics,

@@ -22,6 +22,7 @@ from dfslib.datanode.store.second_log import SecondLog
 from dfslib.datanode.store.volume_sync import VolumeSync
 from dfslib.datanode.trust import Trust
 from dfslib.model import NodeId
+from dfslib.transfer.block_client import BlockClient
 
 
 @dataclass(frozen=True)
@@ -37,6 +38,7 @@ class Services:
     pool: ThreadPoolExecutor
     """For whatever waits for the disk."""
     peers: aiohttp.ClientSession
+    block_client: BlockClient
     namenode: NamenodeClient
     layouts: Layouts
     metrics: Metrics

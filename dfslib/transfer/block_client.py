@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import functools
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from dfslib.errors import DfsError, Unavailable
+from dfslib.errors import DfsError, InvalidArgument, Unavailable
 from dfslib.model import BlockId
 from dfslib.runtime.tls import ClientTls, why_no_tls
 from dfslib.transfer.block_connection import Buffer, Connection, DatanodeAnswer
@@ -32,9 +32,11 @@ _SHORT_BYTES: Final = 256 << 10
 """Of a body that datanodes take or answer by their shorter way."""
 _IDLE_MAX: Final = 16
 """Connections kept to each datanode."""
+_STREAM_IDLE_S: Final = 15.0
+"""A stream cannot be sent again, so it is not begun on a connection that a datanode or a router may have forgotten."""
 
-_Key = tuple[str, int, bool, bool]
-"""Host, port, whether TLS is spoken, and whether the connection is for short requests: a datanode answers these by a
+_Key = tuple[str, int, bool, Literal["short", "long", "stream"]]
+"""Host, port, whether TLS is spoken, and for which requests the connection is: a datanode answers short ones by a
 shorter way as long as nothing else comes on their connection."""
 
 
@@ -53,9 +55,15 @@ class _Site(NamedTuple):
 
 @functools.lru_cache(maxsize=1024)
 def _site(url: str) -> _Site:
-    parts = urlsplit(url)
-    tls = parts.scheme == "https"
-    return _Site(parts.hostname or "", parts.port or (443 if tls else 80), tls, parts.path.rstrip("/"), parts.netloc)
+    """Raises Unavailable where it is no URL, as may be in a grant."""
+    try:
+        parts = urlsplit(url)
+        if parts.scheme not in ("http", "https") or not parts.hostname:
+            raise ValueError("not an HTTP address")
+        tls = parts.scheme == "https"
+        return _Site(parts.hostname, parts.port or (443 if tls else 80), tls, parts.path.rstrip("/"), parts.netloc)
+    except ValueError as error:
+        raise Unavailable(f"{url}: {error}") from None
 
 
 class BlockClient:
@@ -94,7 +102,7 @@ class BlockClient:
         line = self._lines.get(url)
         if line is None:
             site = _site(url)
-            idle = self._idle.setdefault((site.host, site.port, site.tls, True), [])
+            idle = self._idle.setdefault((site.host, site.port, site.tls, "short"), [])
             give_back = partial(self._give_back, idle, short=True)
 
             def request(method: str, path: str, head: str) -> bytes:
@@ -110,6 +118,24 @@ class BlockClient:
         """Store a new block on the datanode at `url`. Raises what that says, or Unavailable."""
         return messages.decode(await self._put(url, block, pieces, headers), BlockBody)
 
+    async def put_stream(
+        self, url: str, block: BlockId, pieces: AsyncIterable[bytes], size: int | None, headers: Mapping[str, str]
+    ) -> BlockBody:
+        """As `put`, while the bytes come, and as fast as the datanode takes them; `size` where it is known.
+
+        Is tried once, and the caller bounds the time. The datanode keeps nothing of a body that is cut, as by
+        cancelling this. Raises also what `pieces` raises, and IncompleteBody where they have another size.
+        """
+        site = _site(url)
+        key: _Key = (site.host, site.port, site.tls, "stream")
+        head = site.request("PUT", routes.block(block), _put_head(size, headers))
+        connection = _take(self._idle.get(key, [])) or await self._connect(key)
+        answer = await connection.stream(head, pieces, size)
+        self._give_back(self._idle.setdefault(key, []), connection, answer, short=False)
+        if connection.reusable:
+            connection.close_unless_used(_STREAM_IDLE_S)
+        return messages.decode(_stored(answer), BlockBody)
+
     async def put_granted(self, url: str, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
         """Store a new block on all targets of the grant by way of the datanode at `url`.
 
@@ -119,12 +145,8 @@ class BlockClient:
         return messages.decode(await self._put(url, grant.block, pieces, headers), GrantedBody)
 
     async def _put(self, url: str, block: BlockId, pieces: Sequence[Buffer], headers: Mapping[str, str]) -> bytes:
-        lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-        head = f"Content-Length: {sum(map(len, pieces))}\r\n{lines}"
-        answer = await self._request(url, "PUT", routes.block(block), head, pieces, None)
-        if answer.status not in (200, 201):
-            raise error_of(answer)
-        return bytes(answer.body)
+        head = _put_head(sum(map(len, pieces)), headers)
+        return _stored(await self._request(url, "PUT", routes.block(block), head, pieces, None))
 
     async def probe(self, url: str) -> None:
         """Return when the datanode answers anything at all. Raises Unavailable where it does not within seconds."""
@@ -146,7 +168,7 @@ class BlockClient:
         site = _site(url)
         size = sum(map(len, body)) if wanted is None else wanted
         short = size <= _SHORT_BYTES and routes.HEADER_GRANT not in head
-        key = (site.host, site.port, site.tls, short)
+        key: _Key = (site.host, site.port, site.tls, "short" if short else "long")
         request = site.request(method, path, head)
         while True:
             idle = self._idle.setdefault(key, [])
@@ -180,10 +202,24 @@ class BlockClient:
                 _, connection = await loop.create_connection(
                     Connection, host, port, ssl=self._tls.context if tls else None
                 )
-        except (OSError, TimeoutError) as error:
+        except (OSError, TimeoutError, ValueError) as error:  # the last for what cannot be a host's name
             why = why_no_tls(error) if isinstance(error, ssl.SSLError) else ""
             raise Unavailable(f"{host}:{port}: {why or error or type(error).__name__}") from error
         return connection
+
+
+def _put_head(size: int | None, headers: Mapping[str, str]) -> str:
+    """Raises InvalidArgument where a value would end its line: a datanode passes on those of a grant."""
+    if any("\r" in value or "\n" in value for value in headers.values()):
+        raise InvalidArgument("a header has a line break")
+    length = "Transfer-Encoding: chunked" if size is None else f"Content-Length: {size}"
+    return length + "\r\n" + "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+
+
+def _stored(answer: DatanodeAnswer) -> bytes:
+    if answer.status not in (200, 201):
+        raise error_of(answer)
+    return bytes(answer.body)
 
 
 def _take(idle: list[Connection]) -> Connection | None:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from dfslib.errors import DfsError, Unavailable
+from dfslib.errors import DfsError, IncompleteBody, Unavailable
 
 Buffer = bytes | bytearray | memoryview
 
@@ -50,6 +50,8 @@ class Connection(asyncio.BufferedProtocol):
         self._writable: asyncio.Future[None] | None = None
         self._watch: asyncio.TimerHandle | None = None
         self._progress = 0
+        self._unsent: int | None = 0
+        """Bytes of a streamed body; None until one of unknown length has ended."""
         self.reusable = True
         self.stalled = False
         """Nothing moved for too long: what was asked is not to be asked of this datanode again."""
@@ -127,6 +129,51 @@ class Connection(asyncio.BufferedProtocol):
             self.abort()
         return result
 
+    async def stream(self, head: bytes, body: AsyncIterable[bytes], size: int | None) -> DatanodeAnswer:
+        """As `request`, with a body that is sent while it comes, in chunks where `size` is None, and without a bound
+        on time. Raises also what `body` raises, and IncompleteBody where that has another size."""
+        answer: asyncio.Future[DatanodeAnswer | DfsError] = self._loop.create_future()
+        self._expect(None, answer.set_result)
+        self._unsent = size
+        sending = self._loop.create_task(self._send(head, body))  # a refusal may come while that waits for the body
+        try:
+            either: list[asyncio.Future[Any]] = [sending, answer]
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            if not answer.done():
+                sending.result()
+                await asyncio.wait([answer])
+        finally:
+            if not answer.done() or self._unsent != 0 or not self._all_sent():
+                self.give_up()
+            sending.cancel()
+            await asyncio.gather(sending, return_exceptions=True)
+        if isinstance(result := answer.result(), DfsError):
+            raise result
+        return result
+
+    async def _send(self, head: bytes, body: AsyncIterable[bytes]) -> None:
+        """The head goes out with the first piece: a short block wakes the datanode once."""
+        async for piece in body:
+            if self._unsent is None:
+                await self._write(b"%b%x\r\n%b\r\n" % (head, len(piece), piece) if piece else head)
+            elif len(piece) <= self._unsent:
+                self._unsent -= len(piece)
+                await self._write(head + piece)
+            else:
+                raise IncompleteBody("the body is longer than announced")
+            head = b""
+        if self._unsent:
+            raise IncompleteBody(f"the body lacks {self._unsent} bytes")
+        end, self._unsent = b"0\r\n\r\n" if self._unsent is None else b"", 0
+        await self._write(head + end)
+
+    async def _write(self, data: bytes) -> None:
+        assert self._transport is not None
+        if not self._transport.is_closing():  # else uvloop raises, before connection_lost tells why
+            self._transport.write(data)
+        if self._writable is not None:
+            await asyncio.wait([self._writable])
+
     def begin(self, head: bytes, wanted: int, done: Callable[[DatanodeAnswer | DfsError], None]) -> None:
         """As `request`, without a body and without waiting: `done` is called later, however late unless `watch` is."""
         assert self._transport is not None
@@ -143,6 +190,9 @@ class Connection(asyncio.BufferedProtocol):
         """From now on, fail where nothing comes for STALL_TIMEOUT_S."""
         self._watch = self._loop.call_later(STALL_TIMEOUT_S, self._check_progress, -1)
 
+    def close_unless_used(self, within_s: float) -> None:
+        self._watch = self._loop.call_later(within_s, self.close)
+
     def _unwatch(self) -> None:
         if self._watch is not None:
             self._watch.cancel()
@@ -150,6 +200,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _expect(self, wanted: int | None, done: Callable[[DatanodeAnswer | DfsError], None]) -> None:
         self._head_end, self._body, self._body_view, self._body_end = 0, None, None, 0
+        self._unwatch()
         self._wanted = wanted
         self._done = done
 

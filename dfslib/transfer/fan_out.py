@@ -12,9 +12,9 @@ import logging
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
-import aiohttp
 from crc32c import crc32c
 
 from dfslib.errors import ChecksumMismatch, DfsError, Unavailable
@@ -22,7 +22,7 @@ from dfslib.model import BlockId, NodeId, Origin
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_client import BlockClient
 from dfslib.wire import routes
-from dfslib.wire.messages import BlockBody, decode, decode_error
+from dfslib.wire.messages import BlockBody
 from dfslib.wire.origins import encode_origins
 
 log = logging.getLogger("dfs.fanout")
@@ -108,9 +108,7 @@ async def fan_out(client: BlockClient, delivery: Delivery, data: bytes) -> FanOu
 class FanOut:
     """A block that is sent while it arrives: `send` its bytes in order, then `finish`, or `abort`."""
 
-    def __init__(
-        self, session: aiohttp.ClientSession, delivery: Delivery, size: int | None, here: Here | None = None
-    ) -> None:
+    def __init__(self, client: BlockClient, delivery: Delivery, size: int | None, here: Here | None = None) -> None:
         """`size` is the block's length where it is known beforehand."""
         self.block = delivery.block
         self.size = 0
@@ -124,28 +122,12 @@ class FanOut:
         """How long enough others have waited for each datanode."""
         self._queues = {target.node: _Queue() for target in delivery.targets}
         headers = _headers(delivery)
-        if size is not None:
-            headers["Content-Length"] = str(size)
         self._tasks: dict[NodeId, asyncio.Task[BlockBody]] = {}
         for target in delivery.targets:
             own = headers | _pass(target) | ({routes.HEADER_CACHED: "true"} if target.node == delivery.home else {})
-            local = here.store if here is not None and here.node == target.node else None
-            self._tasks[target.node] = asyncio.create_task(self._run(session, target, own, local))
-
-    async def _run(
-        self,
-        session: aiohttp.ClientSession,
-        target: Recipient,
-        headers: dict[str, str],
-        local: Callable[[AsyncIterator[bytes]], Awaitable[BlockBody]] | None,
-    ) -> BlockBody:
-        queue = self._queues[target.node]
-        try:
-            if local is not None:
-                return await local(queue.drain())
-            return await _put(session, target, self.block, queue.drain(), headers)
-        finally:
-            queue.abandon()
+            put = partial(client.put_stream, target.url, self.block, size=size, headers=own)
+            store = here.store if here is not None and here.node == target.node else put
+            self._tasks[target.node] = asyncio.create_task(self._queues[target.node].feed(store))
 
     async def send(self, chunk: bytes) -> None:
         """Queue the next bytes for every datanode still in; returns when the slowest has room for them.
@@ -236,13 +218,16 @@ class _Queue:
         self._closed = True
         self._filled.set()
 
-    def abandon(self) -> None:
-        self._abandoned = True
-        self._chunks.clear()
-        self._bytes = 0
-        self._room.set()
+    async def feed(self, store: Callable[[AsyncIterator[bytes]], Awaitable[BlockBody]]) -> BlockBody:
+        try:
+            return await store(self._drain())
+        finally:
+            self._abandoned = True
+            self._chunks.clear()
+            self._bytes = 0
+            self._room.set()
 
-    async def drain(self) -> AsyncIterator[bytes]:
+    async def _drain(self) -> AsyncIterator[bytes]:
         while True:
             while self._chunks:
                 chunk = self._chunks.popleft()
@@ -265,24 +250,6 @@ def _headers(delivery: Delivery) -> dict[str, str]:
 
 def _pass(target: Recipient) -> dict[str, str]:
     return {routes.HEADER_PASS: target.writing} if target.writing else {}
-
-
-async def _put(
-    session: aiohttp.ClientSession,
-    target: Recipient,
-    block: BlockId,
-    data: AsyncIterator[bytes],
-    headers: dict[str, str],
-) -> BlockBody:
-    """Store a block on one datanode. Raises DfsError."""
-    try:
-        async with session.put(target.url.rstrip("/") + routes.block(block), data=data, headers=headers) as answer:
-            body = await answer.read()
-            if answer.status not in (200, 201):
-                raise decode_error(body, answer.status)
-            return decode(body, BlockBody)
-    except (aiohttp.ClientError, OSError) as error:
-        raise Unavailable(f"{target.url}: {error or type(error).__name__}") from error
 
 
 async def _gather(

@@ -165,7 +165,7 @@ class BlockWriter:
         block, targets = self._start(copies, 1)
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._patience(copies), home=targets[0].node)
-        return OutgoingBlock(self, FanOut(self._session, delivery, size), delivery, targets, copies)
+        return OutgoingBlock(self, FanOut(self._client, delivery, size), delivery, targets, copies)
 
     async def complete_open(
         self, result: FanOutResult, delivery: Delivery, targets: list[Recipient], copies: int
@@ -174,15 +174,14 @@ class BlockWriter:
 
         Raises NotEnoughDatanodes or NoSpace.
         """
-        session = self._session
         urls = [target.url for target in targets if target.node in result.stored]
 
         async def send(some: Sequence[Recipient]) -> FanOutResult:
-            fan = FanOut(session, delivery._replace(targets=some, home=None), result.size)
+            fan = FanOut(self._client, delivery._replace(targets=some, home=None), result.size)
             finished = False
             try:
                 with suppress(InputOutput, Unavailable):  # then they have too little of it
-                    async with aclosing(read_block(session, urls, result.block, 0, result.size)) as pieces:
+                    async with aclosing(read_block(self._session, urls, result.block, 0, result.size)) as pieces:
                         async for piece in pieces:
                             await fan.send(piece)
                 finished = True

@@ -10,8 +10,8 @@ from aiohttp import web
 from crc32c import crc32c
 
 from dfslib.model import BlockId, NodeId, format_block
+from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.fan_out import Delivery, FanOut, Patience, Recipient
-from dfslib.transfer.peer_session import open_peer_session
 from dfslib.wire import messages, routes
 from tests.deadline import DEADLINE_S
 
@@ -47,9 +47,10 @@ async def send(chunks: int, pauses_s: list[float], enough: int) -> tuple[set[Nod
     """Which datanodes have the block, and which were too slow."""
     async with asyncio.timeout(DEADLINE_S), AsyncExitStack() as stack:
         urls = [await stack.enter_async_context(datanode(pause_s)) for pause_s in pauses_s]
-        session = await stack.enter_async_context(open_peer_session())
+        client = BlockClient()
+        stack.push_async_callback(client.close)
         targets = [Recipient(NodeId(str(number)), url) for number, url in enumerate(urls)]
-        fan = FanOut(session, Delivery(BLOCK, targets, [], Patience(FOR_EVER_S, enough)), chunks << 20)
+        fan = FanOut(client, Delivery(BLOCK, targets, [], Patience(FOR_EVER_S, enough)), chunks << 20)
         for _ in range(chunks):
             await fan.send(bytes(1 << 20))
         result = await fan.finish()
