@@ -116,9 +116,11 @@ def get_large(url: str, size: int) -> float:
     parts = urlsplit(url)
     started = time.perf_counter()
     with socket.create_connection(Address.of(url)) as connection:
-        connection.sendall(request("GET", parts.path))
+        connection.sendall(request("GET", f"{parts.path}?{parts.query}".rstrip("?")))
         buffer = bytearray(CHUNK)
         received = connection.recv_into(buffer)
+        if not buffer.startswith(b"HTTP/1.1 200 "):
+            raise RuntimeError(f"the answer begins with {bytes(buffer[: min(received, 200)])!r}")
         head_end = buffer.index(b"\r\n\r\n") + 4
         left = size - (received - head_end)
         while left > 0:
