@@ -172,7 +172,7 @@ class Connection(asyncio.BufferedProtocol):
         if not self._transport.is_closing():  # else uvloop raises, before connection_lost tells why
             self._transport.write(data)
         if self._writable is not None:
-            await asyncio.wait([self._writable])
+            await self._writable
 
     def begin(self, head: bytes, wanted: int, done: Callable[[DatanodeAnswer | DfsError], None]) -> None:
         """As `request`, without a body and without waiting: `done` is called later, however late unless `watch` is."""
