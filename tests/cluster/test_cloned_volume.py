@@ -61,6 +61,7 @@ def test_the_second_copy_is_refused_and_nothing_is_lost_with_either(make_cluster
     assert_refused(clone, twice.url, "stop one of the two", "empty folder", "dfs forget")
     put(cluster, contents, 5)
     twice.kill()  # the wrong one's chance
+    wait_until(lambda: node_of(cluster, twice.url)["state"] != "alive", "its end is seen")
     clone.start()
     assert_refused(clone, twice.url, "start that one", "dfs forget")
     twice.start()
