@@ -64,7 +64,10 @@ def test_one_becomes_three_and_three_become_one(group: Group) -> None:
         assert {one.id for one in client.remove_namenode(3)} == {1, 2}
         client.add_namenode(3, f"127.0.0.1:{third.port}")
         wait_until(lambda: roles(first).get(3) == "follower", "an emptied one is in again")
-        assert 'dfs_group_lag{namenode="3"}' in requests.get(f"{third.url}/metrics", timeout=DEADLINE_S).text
+        wait_until(
+            lambda: 'dfs_group_lag{namenode="3"}' in requests.get(f"{third.url}/metrics", timeout=DEADLINE_S).text,
+            "it has heard of that itself",
+        )
         client.remove_namenode(2)  # which led, unless it took too long to hear of the others
         client.remove_namenode(3)
         assert [(one.id, one.role, one.lag) for one in client.namenodes()] == [(1, "leader", 0)]

@@ -14,7 +14,7 @@ from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.plain_copy import plain_copy
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import BlockId
-from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
+from dfslib.runtime.system import CLOCK, EXECUTOR, SystemDisk
 from dfslib.transfer.block_file import BadBlock
 from dfslib.wire.local import WholeBlock
 from tests.unit.datanode.fake_cluster import block_path
@@ -23,6 +23,15 @@ DATA = random.Random(1).randbytes((1 << 20) + 5)
 MORE = random.Random(2).randbytes(70_001)
 WHOLE = WholeBlock(BlockId(7), len(DATA))
 BEHIND = WholeBlock(BlockId(8), len(MORE))
+
+
+class EmptyDisk(SystemDisk):
+    """However full the one is that the test runs on."""
+
+    BYTES = 1 << 30
+
+    def space(self, file: Path | str | int) -> os.statvfs_result:
+        return os.statvfs_result((1, 1, self.BYTES, self.BYTES, self.BYTES, *super().space(file)[5:]))
 
 
 @pytest.fixture
@@ -35,7 +44,7 @@ def store(tmp_path: Path, findings: list[Finding]) -> Iterator[BlockStore]:
     for name in ("blocks", "tmp", "quarantine"):
         (tmp_path / name).mkdir()
     store = BlockStore(
-        tmp_path, 0, CLOCK.wall_ns, DISK, EXECUTOR, on_finding=lambda _, finding: findings.append(finding)
+        tmp_path, 0, CLOCK.wall_ns, EmptyDisk(), EXECUTOR, on_finding=lambda _, finding: findings.append(finding)
     )
     for block, data in (WHOLE, DATA), (BEHIND, MORE):
         writer = IncomingBlock(store, NewBlock(block.block), len(data))
@@ -81,8 +90,7 @@ def test_nothing_is_copied_for_who_has_gone(store: BlockStore) -> None:
 
 
 def test_a_full_disk_is_for_blocks(store: BlockStore, tmp_path: Path) -> None:
-    disk = os.statvfs(tmp_path)
-    full = BlockStore(tmp_path, disk.f_blocks * disk.f_frsize, CLOCK.wall_ns, DISK, EXECUTOR)
+    full = BlockStore(tmp_path, EmptyDisk.BYTES * 9 // 10, CLOCK.wall_ns, EmptyDisk(), EXECUTOR)
     with pytest.raises(NoSpace):
         plain_copy([WHOLE], full, is_wanted)
     full.close()

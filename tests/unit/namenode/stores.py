@@ -21,6 +21,7 @@ from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.runtime.system import SYSTEM
+from dfslib.wire.features import LOGGED_COMMITS, NEWEST_LEVEL
 
 CLUSTER = "c" * 32
 PAGE = 4096
@@ -39,8 +40,8 @@ def go_on(state: dict[bytes, bytes], journal: BinaryIO) -> None:
                     state[key] = value
 
 
-def begin(txn: Txn, cluster_id: str = CLUSTER) -> None:
-    records.put_cluster(txn, ClusterRecord(cluster_id, 1))
+def begin(txn: Txn, cluster_id: str, level: int) -> None:
+    records.put_cluster(txn, ClusterRecord(cluster_id, 1, level))
     make_root(txn, 1)
 
 
@@ -59,10 +60,15 @@ def remove_file(txn: Txn, number: int) -> None:
     unlink(txn, ROOT, b"file %d" % number, 9)
 
 
-def make_store(folder: Path, files: int, cluster_id: str = CLUSTER) -> None:
+def open_store(folder: Path) -> LmdbEngine:
+    """As a namenode does: LMDB is given several commits together only at a level whose values have checksums."""
+    return LmdbEngine(folder, SYSTEM, may_lag=lambda txn: records.get_level(txn) >= LOGGED_COMMITS.level)
+
+
+def make_store(folder: Path, files: int, cluster_id: str = CLUSTER, level: int = NEWEST_LEVEL) -> None:
     """A store of some commits, closed: some of its files are gone again, so that it has free pages."""
-    engine = LmdbEngine(folder, SYSTEM)
-    asyncio.run(engine.transact(partial(begin, cluster_id=cluster_id)))
+    engine = open_store(folder)
+    asyncio.run(engine.transact(partial(begin, cluster_id=cluster_id, level=level)))
     change_store(engine, files)
     engine.close()
 

@@ -26,7 +26,7 @@ from dfslib.namenode.verification.store_check import Verdict
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.deadline import DEADLINE_S
-from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store
+from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store, open_store
 
 OTHER = "d" * 32
 TIME_NS = 1_700_000_000 * 10**9
@@ -161,7 +161,7 @@ def test_a_first_start_that_was_interrupted_after_its_commit_goes_on(store: Stor
 
 def test_what_nobody_began_here_is_kept(store: Store) -> None:
     """An empty namenode waited here; then somebody put a store into its folder."""
-    change_store(engine := LmdbEngine(store.folder, SYSTEM), 100, 100)
+    change_store(engine := open_store(store.folder), 100, 100)
     engine.close()
     write_marker(store.folder, Marker(), DISK)
     harm_store(store.folder, HARMS["zero_the_metas"], 1)

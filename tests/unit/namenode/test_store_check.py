@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 from pathlib import Path
 
@@ -13,26 +14,27 @@ from msgspec.structs import replace
 
 from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.format import Header, name_of
-from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.metadata.engine import UNCOUNTED, Txn
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.verification.store_check import check_store
-from dfslib.runtime.system import DISK, SYSTEM
-from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store
+from dfslib.runtime.system import DISK
+from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store
 
 FILES = 60
 ABOUT = Header("checkpoint", CLUSTER, 3, 0, 0, 123, nodes=("n1",))
+without_checksums = pytest.mark.parametrize("good", [OLDEST_LEVEL], indirect=True)
 
 
-@pytest.fixture(scope="module")
-def good(tmp_path_factory: pytest.TempPathFactory) -> Path:
+@pytest.fixture(scope="module", params=[OLDEST_LEVEL, NEWEST_LEVEL], ids="level {}".format)
+def good(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("store") / "good"
-    make_store(folder, FILES)
+    make_store(folder, FILES, level=request.param)
     return folder
 
 
@@ -46,7 +48,7 @@ def copy_of(good: Path, name: str) -> Path:
 
 def content_after(folder: Path) -> tuple[int, dict[bytes, bytes]]:
     """All that it holds after it has been written on for a while, but for what tells runs apart."""
-    engine = LmdbEngine(folder, SYSTEM)
+    engine = open_store(folder)
     change_store(engine, 30, FILES)
     number, found = engine.read(everything)
     engine.close()
@@ -61,7 +63,7 @@ def test_a_good_store_is_right(good: Path) -> None:
 
 
 @given(st.sampled_from(sorted(HARMS)), st.integers(0, 1 << 32))
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=200, deadline=None)
 def test_every_harm_is_found_or_changes_nothing(good: Path, name: str, seed: int) -> None:
     folder = copy_of(good, "harmed")
     harm_store(folder, HARMS[name], seed)
@@ -80,6 +82,20 @@ def test_many_flipped_bits_are_found(good: Path, seed: int) -> None:
         assert content_after(folder) == content_after(copy_of(good, "other"))
 
 
+@pytest.mark.parametrize("good", [NEWEST_LEVEL], indirect=True)
+def test_a_changed_count_of_commits_is_found(good: Path) -> None:
+    """It is in no sum, and with another number the store would pass for one that has no sum."""
+    data = (good / DATA).read_bytes()
+    assert UNCOUNTED in data
+    for place in (0, len(UNCOUNTED) - 1, *range(len(UNCOUNTED), len(UNCOUNTED) + 8)):
+        harmed = bytearray(data)
+        for found in re.finditer(UNCOUNTED, data):
+            harmed[found.start() + place] ^= 1
+        folder = copy_of(good, "counted")
+        (folder / DATA).write_bytes(harmed)
+        assert check_store(folder, DISK, at_rest=True).damage
+
+
 @pytest.mark.parametrize("size", [0, 1, 4096, 8192])
 def test_what_is_too_short_is_damaged(good: Path, size: int) -> None:
     folder = copy_of(good, "short")
@@ -90,6 +106,7 @@ def test_what_is_too_short_is_damaged(good: Path, size: int) -> None:
     assert check_store(folder, DISK, at_rest=True).damage
 
 
+@without_checksums
 def test_a_changed_value_that_can_be_read_is_found(good: Path, tmp_path: Path) -> None:
     """Under the engine, so that every page is right, and nothing but what the commits say tells."""
     import lmdb
@@ -105,6 +122,7 @@ def test_a_changed_value_that_can_be_read_is_found(good: Path, tmp_path: Path) -
     assert "not what its commits made them" in check_store(folder, DISK, at_rest=True).damage
 
 
+@without_checksums
 def test_a_store_without_a_digest_is_judged_by_its_invariants(good: Path) -> None:
     """As the release before leaves it, which wrote on without a lineage."""
     import lmdb
@@ -125,7 +143,7 @@ def test_what_we_have_written_wrongly_is_no_damage(good: Path) -> None:
         txn.put(keys.TOTALS, records.encode(Totals(1, 2, 3)))
 
     folder = copy_of(good, "wrong")
-    engine = LmdbEngine(folder, SYSTEM)
+    engine = open_store(folder)
     asyncio.run(engine.transact(break_rules))
     engine.close()
     verdict = check_store(folder, DISK, at_rest=True)
@@ -134,7 +152,7 @@ def test_what_we_have_written_wrongly_is_no_damage(good: Path) -> None:
 
 
 def test_a_store_that_is_not_whole_is_right(tmp_path: Path) -> None:
-    engine = LmdbEngine(tmp_path, SYSTEM)
+    engine = open_store(tmp_path)
     asyncio.run(engine.transact(lambda txn: records.put_restoring(txn, RestoringRecord(CLUSTER))))
     engine.close()
     verdict = check_store(tmp_path, DISK, at_rest=True)
