@@ -116,6 +116,8 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
             settings = settings._replace(unchanging=True)
         elif option in _META:
             settings = settings._replace(completes=_META[option])
+        elif name == "meta":
+            raise ValueError(f"-o {option}: say {' or '.join(_META)}")
         elif name == "uid":
             settings = settings._replace(uid=_number(f"-o {option}", value, 0, ID_MAX))
         elif name == "gid":

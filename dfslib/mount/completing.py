@@ -42,17 +42,25 @@ _Naming = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
 
 
 class Completing:
-    def __init__(self, session: SessionClient, clock: Clock, tasks: Tasks, forget: Callable[[InodeId], object]) -> None:
+    def __init__(
+        self,
+        session: SessionClient,
+        clock: Clock,
+        tasks: Tasks,
+        forget: Callable[[InodeId], object],
+        path_to: Callable[[InodeId], str],
+    ) -> None:
         self._session = session
         self._clock = clock
         self._given = GivenKeys(UNTOLD_MAX)
         self._contents = OwnContents()
-        self._steps = UntoldSteps(session, tasks)
+        self._steps = UntoldSteps(session, tasks, path_to)
         self._directories = OwnDirectories(session, clock, tasks, self._given, self._steps, forget)
         self.completed = 0
         """Changes that the namenode was told of afterwards."""
         self.give_back: Final = self._directories.give_back
         self.connected: Final = self._directories.connected
+        self.raise_any_lost: Final = self._steps.raise_any_lost
         self._completers: dict[type, Callable[[Any], wire.Result]] = {
             wire.Lookup: self._look,
             wire.ReadDirectory: self._list,
@@ -281,11 +289,6 @@ class Completing:
     def lost(self) -> int:
         """How many files have lost something that no program has been told of."""
         return self._steps.lost
-
-    @property
-    def losses(self) -> int:
-        """How many steps were lost, of all time."""
-        return self._steps.losses
 
     def untold_opens(self, ino: InodeId) -> int:
         """How much more often it is open than the namenode knows."""

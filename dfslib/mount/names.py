@@ -6,6 +6,7 @@ until the kernel has dropped it. Suspect is what that name led to, and all that 
 
 from __future__ import annotations
 
+import os
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -82,6 +83,15 @@ class Names:
     def of(self, ino: InodeId) -> Sequence[Name]:
         """By which the kernel came to it."""
         return self._names.get(ino, ())
+
+    def path_to(self, ino: InodeId) -> str:
+        """For people: one by which the kernel came to it. It begins with an inode's number where no more is known."""
+        way: dict[InodeId, bytes] = {}
+        while ino != ROOT and ino not in way and (names := self.of(ino)):
+            child, (ino, name) = ino, names[-1]
+            way[child] = name
+        top = "" if ino == ROOT else f"<{ino}>"
+        return "/".join([top, *map(os.fsdecode, reversed(way.values()))]) or "/"
 
     def forget_below(self, directory: InodeId) -> list[Name]:
         """The kernel is to look up those in a directory before it uses them again: others are going to change them."""

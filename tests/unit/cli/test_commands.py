@@ -43,6 +43,7 @@ def test_bad_usage_is_one_line_and_status_2(run: Run, arguments: list[str]) -> N
         (["/mnt", "a:1,b:x"], "whole number"),
         (["-o", "nonsense", "/mnt", "localhost"], "nonsense"),
         (["-o", "cache=1", "/mnt", "localhost"], "cache=1"),
+        (["-o", "meta=async", "/mnt", "localhost"], "meta=local or meta=sync"),
         (["-o", "uid=-1", "/mnt", "localhost"], "uid=-1"),
         (["-o", "timeout=", "/mnt", "localhost"], "timeout="),
         (["--foreground", "/mnt"], "HOST"),
