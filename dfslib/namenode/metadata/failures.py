@@ -41,10 +41,15 @@ def is_of_the_disk(error: Exception) -> bool:
 def is_full(folder: Path, disk: Disk) -> bool:
     """LMDB tells a write that was cut short as EIO, and a full disk cuts writes short."""
     try:
-        space = disk.space(folder)
+        return free_bytes(folder, disk) < FULL_BYTES
     except OSError:
         return False
-    return space.f_bavail * space.f_frsize < FULL_BYTES
+
+
+def free_bytes(file: Path | int, disk: Disk) -> int:
+    """On the file system that has it. Raises OSError."""
+    space = disk.space(file)
+    return space.f_bavail * space.f_frsize
 
 
 def for_callers(error: Exception) -> DfsError:

@@ -39,7 +39,15 @@ from dfslib.namenode.metadata.engine import (
     Writes,
 )
 from dfslib.namenode.metadata.environment import DATA, Syncs, absorb_log, open_durably, own_folder
-from dfslib.namenode.metadata.failures import DAMAGE, FULL_BYTES, NO_DAMAGE, for_callers, is_full, is_of_the_disk
+from dfslib.namenode.metadata.failures import (
+    DAMAGE,
+    FULL_BYTES,
+    NO_DAMAGE,
+    for_callers,
+    free_bytes,
+    is_full,
+    is_of_the_disk,
+)
 from dfslib.namenode.metadata.fixed_commit import FixedCommit
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import RUN_BYTES, RUNS, Recorder
@@ -96,8 +104,8 @@ class LmdbEngine:
         whatever thread meets it, what is wrong with the store, and says whether it is served all the same; `on_failed`,
         why nothing can be committed any more: what `agree` has raised, or the disk. `when_copied` is given the number
         of the last commit, and how those are answered who have waited for it: on their event loop, and to be called
-        there when that may be. `may_lag`: whether a store may lack commits that a log has; it is asked again
-        behind each change of FORMAT.
+        there when that may be. `may_lag`: whether a store may lack commits that a log has; it is asked whenever a
+        memtable begins, and is to say no of a store without checksums: nothing else finds a change of UNCOUNTED.
 
         Where other namenodes have the same store, `agree` is given each commit's number and all that it writes, and
         returns once they are bound to have it, for longer than until the next one; then it is committed here. Whatever
@@ -436,7 +444,9 @@ class LmdbEngine:
         free pages for one commit where the disk has none for a memtable."""
         if not self._memtable.writes and not (self._has_log and self._may_lag(store)):
             return False
-        return self._free_bytes() >= FULL_BYTES + _MEMTABLE_KEYS * _PAGES_BYTES + 2 * _MEMTABLE_BYTES
+        return (
+            free_bytes(self._file, self._ports.disk) >= FULL_BYTES + _MEMTABLE_KEYS * _PAGES_BYTES + 2 * _MEMTABLE_BYTES
+        )
 
     def _make_durable(self, draft: Draft, *, may_lag: bool) -> None:
         """And have it seen, and told."""
@@ -484,12 +494,8 @@ class LmdbEngine:
         file_bytes = os.fstat(self._file).st_size
         pages = min(len(memtable.keys) * _PAGES_BYTES, file_bytes)
         size = memtable.size + (file_bytes if CHECKSUMS in memtable.writes else 0)
-        if self._free_bytes() < FULL_BYTES + pages + 2 * size:
+        if free_bytes(self._file, self._ports.disk) < FULL_BYTES + pages + 2 * size:
             raise NoSpace("the namenode's disk is full")
-
-    def _free_bytes(self) -> int:
-        space = self._ports.disk.space(self._file)
-        return space.f_bavail * space.f_frsize
 
 
 def _may_wait(memtable: Memtable, writes: Writes) -> bool:
