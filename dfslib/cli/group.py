@@ -22,11 +22,12 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.complain(problem)
         raise SystemExit(2)
     if args.action == "ls":
-        group = invocation.namenode.status().group
+        status = invocation.namenode.status()
         if args.json:
-            invocation.json([one.as_json() for one in group.namenodes])
+            invocation.json([one.as_json() for one in status.group.namenodes])
             return
-        for line in describe(group) or [_ALONE]:
+        waiting = [] if status.metadata.state == "open" else [f"warning: nothing is served: {status.metadata.detail}"]
+        for line in [*describe(status.group), *waiting] or [_ALONE]:
             invocation.line(line)
         return
     if args.action == "add":

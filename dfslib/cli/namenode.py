@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import sys
 import time
 from typing import TYPE_CHECKING, Final
@@ -48,7 +49,8 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "--peers",
         metavar="ID@HOST:PORT,...",
         type=nonempty,
-        help="all namenodes of a group, this one among them: the cluster goes on while most of them are there",
+        help="all namenodes of a group, this one among them: the cluster goes on while most of them are there. Without "
+        "--host it listens where they reach it",
     )
     parser.add_argument(
         "--insecure",
@@ -110,13 +112,17 @@ def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
         "DFS_INSECURE": ("--insecure", "true" if args.insecure else None),
         "DFS_LOG_LEVEL": ("--debug", "DEBUG" if args.debug else None),
     }
-    serve("namenode", args, given, invocation, DFS_HOST=HERE if _is_here(args.peers) else "0.0.0.0")
+    serve("namenode", args, given, invocation, DFS_HOST=_host(args))
 
 
-def _is_here(peers: str | None) -> bool:
-    """Whether all of a group, if there is one, are on this machine."""
-    places = [part.partition("@")[2] for part in (peers or os.environ.get("DFS_PEERS") or "").split(",")]
-    return all(is_here(place) for place in places if place)
+def _host(args: argparse.Namespace) -> str:
+    """Where it listens unless it is told: so that the others of its group, if there is one, reach it."""
+    peers = (args.peers or os.environ.get("DFS_PEERS") or "").split(",")
+    places = dict(peer.strip().partition("@")[::2] for peer in peers)
+    if not all(is_here(place) for place in places.values() if place):
+        return "0.0.0.0"
+    own = re.search(r"\b127(\.\d+){3}", places.get(str(args.id or os.environ.get("DFS_NODE_ID")), ""))
+    return HERE if own is None else own[0]
 
 
 def _agreed(invocation: Invocation, before: MetadataState) -> bool:

@@ -76,7 +76,7 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
         copied = f"{moment(metadata.copied_until)} ({duration(now_s - metadata.copied_until)} ago)"
         found.append(f"metadata: copied to the datanodes until {copied}")
     elif is_open:
-        found.append("metadata: no copy on the datanodes yet")
+        found.append("metadata: not copied to the datanodes since this namenode began")
     if metadata.logged is not None:
         copies = "" if metadata.copied is None else f", {metadata.copied} in the copies"
         found.append(f"metadata: commit {metadata.logged} in the log, {metadata.stored} in the store{copies}")
@@ -85,7 +85,7 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
     elif is_open and metadata.log_alone:
         found.append("metadata: the last changes are on the namenode's disk alone: no datanode follows its log")
     if is_open and metadata.small_files is not None:
-        found.append(f"no datanodes: {human(metadata.small_files)} of small files are kept with the metadata")
+        found.append(f"no datanodes: small files are kept with the metadata (used: {human(metadata.small_files)})")
     if metadata.checked is not None:
         checked = f"{moment(metadata.checked)} ({duration(now_s - metadata.checked)} ago)"
         found.append(f"metadata: checked {checked}" + (", and is checked again now" if metadata.checking else ""))

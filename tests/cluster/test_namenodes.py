@@ -83,6 +83,16 @@ def test_one_becomes_three_and_three_become_one(group: Group) -> None:
         assert client.cat("/alone") == b"content"
 
 
+def test_status_tells_whom_a_new_group_waits_for(group: Group) -> None:
+    first, second, third = group.namenodes
+    first.start()
+    second.start()
+    with group.client(first) as client:
+        wait_until(lambda: "not begun: namenode 3 at" in client.status().metadata.detail, "it says who is missing")
+        third.start()
+        wait_until(lambda: client.status().metadata.state == "open", "the group has begun")
+
+
 def test_no_client_sees_a_change_of_leader(group: Group) -> None:
     group.start()
     with asyncio.Runner() as runner:

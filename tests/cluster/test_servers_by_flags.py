@@ -62,6 +62,18 @@ def test_a_cluster_of_processes_that_are_told_by_options(start: Start, tmp_path:
         assert (process.returncode, out, err) == (0, "", "")
 
 
+def test_a_namenode_listens_where_its_group_asks_it_and_says_whom_it_waits_for(start: Start) -> None:
+    port, other = free_ports(2)
+    start(
+        "namenode", "--id", "2", "--port", str(port), "--data-dir", "n",
+        "--peers", f"1@127.0.0.2:{other},2@127.0.0.3:{port}",
+        says=f"the namenode serves at http://127.0.0.3:{port}/, until Ctrl-C\n",
+    )  # fmt: skip
+    command = [*DFS, "--url", f"127.0.0.3:{port}", "--timeout", str(DEADLINE_S), "namenode", "ls"]
+    said = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, check=True).stdout
+    assert said.startswith(f"warning: nothing is served: the group has not begun: namenode 1 at 127.0.0.2:{other}")
+
+
 def test_a_server_that_can_tell_nobody_serves(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with Path("/dev/full").open("w") as full:

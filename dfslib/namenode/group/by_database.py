@@ -66,6 +66,7 @@ class ByDatabase:
     """See `Group` (member.py)."""
 
     has_log = False
+    awaited = ""
     members: DatabaseMembers
     """Once it has joined."""
     _folder: Path

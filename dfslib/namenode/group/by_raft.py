@@ -80,6 +80,10 @@ class ByRaft:
     def handlers(self) -> Mapping[str, Handler]:
         return self._handlers
 
+    @property
+    def awaited(self) -> str:
+        return self._forming.awaited
+
     async def join(self, replica: StoreReplica, handover: Handover) -> RaftLog:
         await self._forming.run()
         await replica.open()

@@ -88,8 +88,10 @@ class Forming:
         self._invited = asyncio.Event()
         self._there = {directory.id}
         """Directories that are members', as they say."""
-        self.detail = "the namenodes of the group have not met yet"
+        self._detail = "the namenodes of the group have not met yet"
         """What it waits for, for people."""
+        self.awaited = ""
+        """The same, where that has lasted, and there is no group that could be asked."""
 
     def handlers(self) -> Mapping[str, Handler]:
         """By their path; each is a POST."""
@@ -110,11 +112,12 @@ class Forming:
                     self._accept(InvitationBody(self._directory.id, peers))
                     log.info(event("group begun", members=sum(bool(peer.folder) for peer in peers)))
                     break
-                if self.detail != before:
-                    before, tell_at_s = self.detail, loop.time() + _TELL_AFTER_S
+                if self._detail != before:
+                    before, tell_at_s, self.awaited = self._detail, loop.time() + _TELL_AFTER_S, ""
                 elif loop.time() > tell_at_s:
                     tell_at_s = loop.time() + _TELL_EVERY_S
-                    log.warning(event("waiting for the other namenodes", reason=self.detail))
+                    log.warning(event("waiting for the other namenodes", reason=self._detail))
+                    self.awaited = "" if _has_member(found) else self._detail
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_ASK_EVERY_S):
                         await self._invited.wait()
@@ -129,27 +132,27 @@ class Forming:
             return alone
         away = [text for text in found if isinstance(text, str)]
         present = [one for one in found if isinstance(one, PresenceBody)]
-        if any(one.state == "member" for one in present):
-            self.detail = (
+        if _has_member(found):
+            self._detail = (
                 "the others are a group already, and this directory is not in it: "
                 f"`dfs namenode add {own.id}@{_place(own.url)}` takes it in"
             )
             return None
         if away:
-            self.detail = "; ".join(away)
+            self._detail = "; ".join(away)
             return None
         if other := next((one for one in present if _urls(one.peers) != _urls(self._peers)), None):
-            self.detail = f"namenode {other.id} was told of other members: --peers has to be the same for all of them"
+            self._detail = f"namenode {other.id} was told of other members: --peers has to be the same for all of them"
             return None
         used = [one.id for one in present if one.state == "used"] + ([self._own] if state == "used" else [])
         if len(used) > 1:
-            self.detail = f"namenodes {sorted(used)} have metadata each: a group is begun by one that has, or by none"
+            self._detail = f"namenodes {sorted(used)} have metadata each: a group is begun by one that has, or by none"
             return None
         if used:
-            self.detail = f"namenode {used[0]} begins the group with its metadata"
+            self._detail = f"namenode {used[0]} begins the group with its metadata"
             return alone if used == [self._own] else None
         founder = min(one.id for one in self._peers)
-        self.detail = f"namenode {founder} begins the group"
+        self._detail = f"namenode {founder} begins the group"
         if self._own != founder:
             return None
         folders = {one.id: one.folder for one in present} | {self._own: self._directory.id}
@@ -269,6 +272,10 @@ class Forming:
         data = msgspec.json.encode(self._mine())
         headers = {} if asked is None else {_HEADER_PROOF: _proof(asked.key, asked.once, "answer", data)}
         return web.Response(body=data, content_type="application/json", headers=headers)
+
+
+def _has_member(found: Sequence[PresenceBody | str]) -> bool:
+    return any(isinstance(one, PresenceBody) and one.state == "member" for one in found)
 
 
 def _recognised(keys: Sequence[bytes], proof: str, path: str, body: bytes) -> _Asked:

@@ -31,7 +31,7 @@ from dfslib.namenode.group.metrics import text_of_follower
 from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.group.unled import Unled
+from dfslib.namenode.group.unled import Unled, answer_waiting, is_asked_from_here
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.root_key import open_root
 from dfslib.runtime.hangup import Rereads
@@ -96,6 +96,11 @@ class Group(Protocol):
         """Of what the members ask of one another, by its path; there are more once it has joined."""
         ...
 
+    @property
+    def awaited(self) -> str:
+        """Before it has joined: why the group does not begin, for people; "" where it is about to, or has."""
+        ...
+
     async def join(self, replica: StoreReplica, handover: Handover) -> SharedLog:
         """Wait until there is a log in which the directory takes part, and open the replica. `handover`: for
         operators who have another one lead. Raises DfsError, OSError."""
@@ -126,6 +131,7 @@ class GroupMember:
         self._lead = lead
         self._ports = ports
         self._credentials = credentials
+        self._started_s = ports.clock.monotonic_s()
         self._log: asyncio.Future[SharedLog]
         self._folder: Path = settings["DFS_DB_PATH"]
         self._replica: StoreReplica
@@ -267,9 +273,15 @@ class GroupMember:
         if request.path == routes.METRICS:
             text = text_of_follower(self._group.members.standing() if self._log.done() else GroupBody())
             return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
+        if self._unled is None and self._group.awaited and is_asked_from_here(request):
+            return await self._guarded(request, self._tell_awaited)
         if self._unled is not None and await self._unled.is_asked(request):
             return await self._guarded(request, self._unled.answer)
         return await self._relay.handle(request)
+
+    async def _tell_awaited(self, _: web.Request) -> web.Response:
+        uptime_s = self._ports.clock.monotonic_s() - self._started_s
+        return answer_waiting(self._settings, uptime_s, f"the group has not begun: {self._group.awaited}", GroupBody())
 
     async def _guarded(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         for middleware in reversed(self._in_front):

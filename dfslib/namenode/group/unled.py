@@ -23,10 +23,12 @@ from dfslib.namenode.params import Params
 from dfslib.runtime.audit import tell
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.transfer.answers import answer_json
+from dfslib.transfer.browsers import is_on_loopback
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.api import allowed, asked_of_namenode
 from dfslib.wire.attributes import format_replication
+from dfslib.wire.group import GroupBody
 
 _ELECTION_S: Final = 3.0
 """So long a leader is waited for."""
@@ -77,7 +79,10 @@ class Unled:
             except DfsError as error:  # also where it does
                 tell("administration", request, name_of(request), outcome=error)
                 raise
-        return answer_json(await self._standing(), headers={routes.HEADER_LEADER: ""})
+        cluster = self._replica.read(records.get_cluster)
+        cluster_id = "" if cluster is None else cluster.cluster_id
+        uptime_s = self._clock.monotonic_s() - self._started_s
+        return answer_waiting(self._settings, uptime_s, await self._detail(), self._members.standing(), cluster_id)
 
     async def _go_on_alone(self, request: web.Request) -> None:
         """See Members. Raises InvalidArgument without `force`."""
@@ -87,21 +92,6 @@ class Unled:
             raise InvalidArgument("this namenode has no metadata with which it could go on alone")
         await self._members.go_on_alone()
 
-    async def _standing(self) -> messages.ClusterBody:
-        cluster = self._replica.read(records.get_cluster)
-        return messages.ClusterBody(
-            cluster_id="" if cluster is None else cluster.cluster_id,
-            version=VERSION,
-            protocol=routes.PROTOCOL_VERSION,
-            replication=format_replication(self._settings["DFS_REPLICATION"]),
-            min_replicas=self._settings["DFS_MIN_REPLICAS"] or 1,
-            uptime_s=round(self._clock.monotonic_s() - self._started_s, 3),
-            garbage_blocks=0,
-            nodes=[],
-            metadata=messages.MetadataBody("waiting", await self._detail()),
-            group=self._members.standing(),
-        )
-
     async def _detail(self) -> str:
         head = self._replica.history.head
         until = format_utc(head.time_ns)
@@ -109,3 +99,28 @@ class Unled:
             f"no namenode of the group leads: {await self._members.who_is_away()}. This one has all changes up to "
             f"{until}, number {head.number}; others may have acknowledged later ones"
         )
+
+
+def is_asked_from_here(request: web.Request) -> bool:
+    """Whether somebody on this host asks how the cluster is. Before a group has begun, no token is known that would let
+    anybody else."""
+    return (request.method, request.path) == ("GET", routes.CLUSTER) and is_on_loopback(request.transport)
+
+
+def answer_waiting(
+    settings: Mapping[str, Any], uptime_s: float, detail: str, group: GroupBody, cluster_id: str = ""
+) -> web.Response:
+    """How the cluster is, by a namenode that knows of no leader; `detail` says why."""
+    body = messages.ClusterBody(
+        cluster_id=cluster_id,
+        version=VERSION,
+        protocol=routes.PROTOCOL_VERSION,
+        replication=format_replication(settings["DFS_REPLICATION"]),
+        min_replicas=settings["DFS_MIN_REPLICAS"] or 1,
+        uptime_s=round(uptime_s, 3),
+        garbage_blocks=0,
+        nodes=[],
+        metadata=messages.MetadataBody("waiting", detail),
+        group=group,
+    )
+    return answer_json(body, headers={routes.HEADER_LEADER: ""})

@@ -102,7 +102,7 @@ def test_status_lines() -> None:
     assert lines(STATUS, 100.0) == [head, repair, metadata, columns, row]
     assert "1 of 1 datanodes alive" in head
     assert repair == "repair: 5 blocks short of copies, 1 lost; copies: 4 waiting, 2 running, 9 done"
-    assert metadata == "metadata: no copy on the datanodes yet"
+    assert metadata == "metadata: not copied to the datanodes since this namenode began"
     assert columns.startswith("DATANODE STATE")
     assert row.split() == [
         "abcdef01",
@@ -139,13 +139,13 @@ def test_the_state_of_a_datanode(node: DatanodeInfo, text: str) -> None:
 @pytest.mark.parametrize(
     ("metadata", "text"),
     [
-        (MetadataState(), ["metadata: no copy on the datanodes yet"]),
+        (MetadataState(), ["metadata: not copied to the datanodes since this namenode began"]),
         (MetadataState("waiting", "for 2 of 3 datanodes"), ["metadata: waiting: for 2 of 3 datanodes"]),
         (MetadataState("restoring"), ["metadata: restoring"]),
         (
             MetadataState(logged=9, stored=7, copied=4),
             [
-                "metadata: no copy on the datanodes yet",
+                "metadata: not copied to the datanodes since this namenode began",
                 "metadata: commit 9 in the log, 7 in the store, 4 in the copies",
             ],
         ),
