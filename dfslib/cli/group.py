@@ -22,13 +22,7 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.complain(problem)
         raise SystemExit(2)
     if args.action == "ls":
-        status = invocation.namenode.status()
-        if args.json:
-            invocation.json([one.as_json() for one in status.group.namenodes])
-            return
-        waiting = [] if status.metadata.state == "open" else [f"warning: nothing is served: {status.metadata.detail}"]
-        for line in [*describe(status.group), *waiting] or [_ALONE]:
-            invocation.line(line)
+        _list(args, invocation)
         return
     if args.action == "add":
         number, _, url = args.namenode.partition("@")
@@ -44,6 +38,19 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.json([one.as_json() for one in found])
     else:
         invocation.line(f"namenode {args.namenode.partition('@')[0]}: {done}")
+
+
+def _list(args: argparse.Namespace, invocation: Invocation) -> None:
+    status = invocation.namenode.status()
+    group, metadata = status.group, status.metadata
+    waiting = "" if metadata.state == "open" else f"nothing is served: {metadata.detail or metadata.state}"
+    if waiting and not group.namenodes:  # it may be alone, or of a group that has not begun
+        invocation.complain(waiting)
+    elif args.json:
+        invocation.json([one.as_json() for one in group.namenodes])
+    else:
+        for line in [*describe(group), *([f"warning: {waiting}"] if waiting else [])] or [_ALONE]:
+            invocation.line(line)
 
 
 def _misused(args: argparse.Namespace) -> str:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import argparse
 import os
-import re
 import sys
 import time
 from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
 
 from dfslib.cli import group
 from dfslib.cli.arguments import nonempty, whole_number
@@ -117,12 +117,17 @@ def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _host(args: argparse.Namespace) -> str:
     """Where it listens unless it is told: so that the others of its group, if there is one, reach it."""
-    peers = (args.peers or os.environ.get("DFS_PEERS") or "").split(",")
-    places = dict(peer.strip().partition("@")[::2] for peer in peers)
-    if not all(is_here(place) for place in places.values() if place):
+    from dfslib.config import parse_peer
+
+    try:
+        peers = list(map(parse_peer, (args.peers or os.environ.get("DFS_PEERS") or "").split(",")))
+        number = args.id or int(os.environ.get("DFS_NODE_ID", ""))
+    except ValueError:  # there is no group, or the variable's own check says what is wrong
+        return HERE
+    if not all(is_here(peer.url) for peer in peers):
         return "0.0.0.0"
-    own = re.search(r"\b127(\.\d+){3}", places.get(str(args.id or os.environ.get("DFS_NODE_ID")), ""))
-    return HERE if own is None else own[0]
+    own = next((urlsplit(peer.url).hostname for peer in peers if peer.id == number), None)
+    return HERE if own is None or own == "localhost" else own
 
 
 def _agreed(invocation: Invocation, before: MetadataState) -> bool:

@@ -60,7 +60,6 @@ class Completing:
         """Changes that the namenode was told of afterwards."""
         self.give_back: Final = self._directories.give_back
         self.connected: Final = self._directories.connected
-        self.raise_any_lost: Final = self._steps.raise_any_lost
         self._completers: dict[type, Callable[[Any], wire.Result]] = {
             wire.Lookup: self._look,
             wire.ReadDirectory: self._list,
@@ -289,6 +288,11 @@ class Completing:
     def lost(self) -> int:
         """How many files have lost something that no program has been told of."""
         return self._steps.lost
+
+    @property
+    def losses(self) -> int:
+        """How many steps were lost, of all time."""
+        return self._steps.losses
 
     def untold_opens(self, ino: InodeId) -> int:
         """How much more often it is open than the namenode knows."""

@@ -7,7 +7,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from dfslib.errors import DfsError, NotFound, Unavailable
+from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import InodeId
 from dfslib.mount.completing import Completing
 from dfslib.mount.open_files import OpenFiles
@@ -38,6 +38,7 @@ class Syncing:
         self._is_trimming = False
         self._lost: DfsError | None = None
         """Why something did not come to the datanodes' disks, until a program is told."""
+        self._losses_told = 0
 
     def committed(self, ino: InodeId) -> None:
         """A file has got bytes that may be in the datanodes' memory only."""
@@ -58,7 +59,9 @@ class Syncing:
             raise Unavailable("the namenode does not take what was done")
         await self._sync_files(list(self._unsynced))
         lost, self._lost = self._lost, None
-        self._completing.raise_any_lost()
+        if self._losses_told < self._completing.losses:
+            self._losses_told = self._completing.losses
+            lost = InputOutput("something that was done is lost: the mount's log tells what")
         if (error := lost or next(iter(failures), None)) is not None:
             raise error.again()
 

@@ -41,9 +41,7 @@ class UntoldSteps:
         self._tasks = tasks
         self._path_to = path_to
         self._lost: OrderedDict[InodeId, DfsError] = OrderedDict()
-        """Why something that was done to these is not so, until an fsync of it has failed."""
-        self._unheard: set[InodeId] = set()
-        """Those of them of which no sync of the whole mount has told either."""
+        """Why something that was done to these is not so, until somebody is told."""
         self._steps: deque[wire.Step] = deque()
         self._bytes = 0
         """That files are given by them."""
@@ -79,7 +77,6 @@ class UntoldSteps:
         """Errors since all went well."""
         self.losses = 0
         """Steps, of all time."""
-        self._losses_raised = 0
         self.may_write = False
         """Whether steps may have bytes with them."""
 
@@ -106,22 +103,13 @@ class UntoldSteps:
     def raise_lost(self, ino: InodeId) -> None:
         """Raises why something that was done to it is lost, once."""
         if (error := self._lost.pop(ino, None)) is not None:
-            self._unheard.discard(ino)
             self._tasks.spawn(self.tell_lost(), "tell errors")
             raise error.again()
-
-    def raise_any_lost(self) -> None:
-        """Raises InputOutput where a step was lost since the last call, whoever else was told, as syncfs(2) does."""
-        if self._losses_raised < self.losses:
-            self._losses_raised = self.losses
-            self._unheard.clear()
-            self._tasks.spawn(self.tell_lost(), "tell errors")
-            raise InputOutput("something that was done is lost: the mount's log tells what")
 
     @property
     def lost(self) -> int:
         """Files with errors that nobody has been told of."""
-        return len(self._unheard)
+        return len(self._lost)
 
     async def tell_lost(self) -> None:
         """How many there are."""
@@ -238,8 +226,8 @@ class UntoldSteps:
     def _lose(self, step: wire.Step, error: DfsError) -> None:
         """The others are told without it, and without what builds on it."""
         operation = step.operation
-        kind, path = type(operation).__name__, self._path_of(step)
-        log.error(event("what was done is lost", step=kind, path=path, inode=step.ino, reason=error))
+        kind = type(operation).__name__
+        log.error(event("what was done is lost", step=kind, **self._paths(step), inode=step.ino, reason=error))
         self.losses += 1
         if self._unmade_by(step) is None:  # it does not follow from another loss
             self._loss = error
@@ -248,16 +236,21 @@ class UntoldSteps:
             self._unmade[step.ino] = error
         for ino in _touched(step):
             self._lost[ino] = error
-            self._unheard.add(ino)
         while len(self._lost) > _LAST_MAX:
-            self._unheard.discard(self._lost.popitem(last=False)[0])
+            self._lost.popitem(last=False)
 
-    def _path_of(self, step: wire.Step) -> str:
-        """A name that it is about may lead to somebody else's file by now."""
-        operation = step.operation
-        if isinstance(operation, wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename):
-            return f"{self._path_to(operation.parent).rstrip('/')}/{os.fsdecode(operation.name)}"
-        return self._path_to(step.ino)
+    def _paths(self, step: wire.Step) -> dict[str, str]:
+        """For the log. A name that the step is about may lead to somebody else's file by now."""
+
+        def path(parent: InodeId, name: bytes) -> str:
+            return f"{self._path_to(parent).rstrip('/')}/{os.fsdecode(name)}"
+
+        done = step.operation
+        if isinstance(done, wire.Rename):
+            return {"path": path(done.parent, done.name), "to": path(done.new_parent, done.new_name)}
+        if isinstance(done, wire.Create | wire.Link | wire.Unlink | wire.Rmdir):
+            return {"path": path(done.parent, done.name)}
+        return {"path": self._path_to(step.ino)}
 
     def _first(self) -> list[wire.Step]:
         """As many as are told at a time."""

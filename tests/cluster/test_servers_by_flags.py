@@ -70,8 +70,9 @@ def test_a_namenode_listens_where_its_group_asks_it_and_says_whom_it_waits_for(s
         says=f"the namenode serves at http://127.0.0.3:{port}/, until Ctrl-C\n",
     )  # fmt: skip
     command = [*DFS, "--url", f"127.0.0.3:{port}", "--timeout", str(DEADLINE_S), "namenode", "ls"]
-    said = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, check=True).stdout
-    assert said.startswith(f"warning: nothing is served: the group has not begun: namenode 1 at 127.0.0.2:{other}")
+    done = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True)
+    assert done.returncode == 1
+    assert f"nothing is served: the group has not begun: namenode 1 at 127.0.0.2:{other}" in done.stderr
 
 
 def test_a_server_that_can_tell_nobody_serves(tmp_path: Path) -> None:

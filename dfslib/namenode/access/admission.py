@@ -99,7 +99,7 @@ def admit(clients: Clients, cluster: Cluster, request: web.Request, what: Who, p
             cluster.require_open()
         return
     request[_WHO] = who = clients.who(shown)
-    if what is Who.ADMIN and cluster.state is not State.OPEN and clients.are_closed and not _is_here(request):
+    if what is Who.ADMIN and cluster.state is not State.OPEN and clients.are_closed and not is_from_here(request):
         if not who.is_trusted:
             raise NoToken(
                 "while the metadata is not served this is for who has the cluster's key, or is on the namenode's host"
@@ -122,7 +122,7 @@ def _require_keeper(clients: Clients, request: web.Request, who: Principal) -> N
     """Raises NoToken, AccessDenied."""
     if who is THE_CLUSTER or (who.token and who.rights is Rights.ADMIN):
         return
-    if _is_here(request) and not clients.had_admin():
+    if is_from_here(request) and not clients.had_admin():
         return
     if who.token:
         raise AccessDenied("tokens are given by who runs the cluster: it takes an admin token")
@@ -132,7 +132,7 @@ def _require_keeper(clients: Clients, request: web.Request, who: Principal) -> N
     )
 
 
-def _is_here(request: web.Request) -> bool:
+def is_from_here(request: web.Request) -> bool:
     """Whether it comes from the namenode's host, as far as proxies there tell."""
     return is_on_loopback(request.transport) and not any(name in request.headers for name in _FORWARDED)
 

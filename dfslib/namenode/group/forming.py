@@ -121,6 +121,7 @@ class Forming:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_ASK_EVERY_S):
                         await self._invited.wait()
+        self.awaited = ""
 
     def _decide(self, found: Sequence[PresenceBody | str]) -> list[PeerBody] | None:
         """The members of the group that this one is to begin, and without a folder who is to be added as it comes; None

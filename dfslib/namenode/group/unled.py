@@ -13,7 +13,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument
-from dfslib.namenode.access.admission import admit, name_of
+from dfslib.namenode.access.admission import admit, is_from_here, name_of
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.group.port import Members
@@ -23,7 +23,6 @@ from dfslib.namenode.params import Params
 from dfslib.runtime.audit import tell
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.transfer.answers import answer_json
-from dfslib.transfer.browsers import is_on_loopback
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.api import allowed, asked_of_namenode
@@ -104,7 +103,7 @@ class Unled:
 def is_asked_from_here(request: web.Request) -> bool:
     """Whether somebody on this host asks how the cluster is. Before a group has begun, no token is known that would let
     anybody else."""
-    return (request.method, request.path) == ("GET", routes.CLUSTER) and is_on_loopback(request.transport)
+    return (request.method, request.path) == ("GET", routes.CLUSTER) and is_from_here(request)
 
 
 def answer_waiting(

@@ -65,28 +65,26 @@ def test_what_is_lost_is_known_until_programs_have_been_told(monkeypatch: pytest
     with_mounts(2, run, completes=True)
 
 
-def test_the_log_names_what_is_lost_and_a_sync_of_all_has_told_it(
+def test_the_log_names_what_is_lost_and_no_sync_of_all_hides_it(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Its name leads to the other one's file, so that nobody can sync the lost one by itself any more."""
+    """sync(2) tells nobody of its error."""
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         top = await own_directory(one)
         directory = (await one.mkdir(PROGRAM, top, b"reports", 0o755)).ino
         await one._completing.told()
         monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
-        await one.mkdir(PROGRAM, directory, b"new", 0o755)
+        await make(one, directory, b"new", b"x")
+        await one.rename(PROGRAM, directory, b"new", directory, b"final", 0)
         await namenode.cut(0)
         await other.mkdir(PROGRAM, directory, b"new", 0o755)
         namenode.doors[0].is_open = True
-        await until(lambda: session_of(namenode, "m0").lost == 2)
-        assert re.search(r"is lost step=Create path=/\w+/reports/new ", caplog.text)
         with pytest.raises(InputOutput):
             await one.syncfs()
-        await until(lambda: session_of(namenode, "m0").lost == 0)
-        await one.syncfs()
-        with pytest.raises(DfsError):  # who syncs the directory is told all the same
-            await one._completing.told(directory)
+        assert re.search(r"is lost step=Create path=/\w+/reports/new ", caplog.text)
+        assert re.search(r"is lost step=Rename path=/\w+/reports/new to=/\w+/reports/final ", caplog.text)
+        assert one._completing.lost == 2
 
     with_mounts(2, run, completes=True)
 
