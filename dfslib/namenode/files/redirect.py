@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Container, Sequence
+from itertools import islice
 from random import Random
 from typing import Final
 
@@ -15,6 +16,8 @@ from dfslib.namenode.namespace import records
 
 _CHUNKS_LOOKED_AT: Final = 4
 """Of a large file: who has its first blocks most likely has the others, and any datanode can get them."""
+_EXTENTS_LOOKED_AT: Final = 256
+"""Of a file that was written here and there: the event loop waits for each."""
 _READERS_AT_HOME: Final = 4
 """Readers in a second that one datanode has to itself: one streams to a few at the network's speed."""
 _FILES_REMEMBERED: Final = 10_000
@@ -75,14 +78,12 @@ def choose_source(
         raise NotEnoughDatanodes("no datanode is alive")
     best = list(alive)
     home: NodeId | None = None
-    for seen, (_, chunk) in enumerate(records.scan_chunks(txn, attr.ino)):
-        if seen == _CHUNKS_LOOKED_AT:
-            break
-        for extent in chunk:
-            record = records.used_block(txn, extent.block)
-            home = home or (record.nodes[0] if record.nodes else None)
-            holders = [node for node in best if node.id in record.nodes]
-            best = holders or best
+    chunks = islice(records.scan_chunks(txn, attr.ino), _CHUNKS_LOOKED_AT)
+    for extent in islice((extent for _, chunk in chunks for extent in chunk), _EXTENTS_LOOKED_AT):
+        record = records.used_block(txn, extent.block)
+        home = home or (record.nodes[0] if record.nodes else None)
+        holders = [node for node in best if node.id in record.nodes]
+        best = holders or best
     near = [node for node in best if node.host == reader_host]
     candidates = near or best
     if not popular:

@@ -1,0 +1,40 @@
+"""Which datanode a reader is sent to is decided on the event loop: by the beginning of the file."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from contextlib import closing
+from pathlib import Path
+
+from dfslib.model import ROOT, Attr, BlockId, Extent, FileType
+from dfslib.namenode.files.redirect import choose_source
+from dfslib.namenode.membership.registry import Datanode
+from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.namespace import holders, keys, records
+from dfslib.namenode.namespace.content import replace_content
+from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.namespace.records import BlockRecord
+from tests.unit.namenode.stores import NODES, make_store, open_store
+
+EXTENTS = 2000
+
+
+def scattered(txn: Txn) -> Attr:
+    """A file of which both datanodes have all, but for the last byte: the second one alone has that."""
+    attr = create(txn, ROOT, b"scattered", NewInode(type=FileType.FILE, mode=0o644), 1)
+    both, last = BlockId(1), BlockId(2)
+    for block, nodes in (both, NODES), (last, NODES[1:]):
+        holders.put_block(txn, block, BlockRecord(EXTENTS, 7, 0, nodes))
+        records.put_state(txn, keys.garbage(block))
+    extents = [Extent(2 * at, 1, both if at < EXTENTS - 1 else last, at) for at in range(EXTENTS)]
+    return replace_content(txn, attr.ino, 2 * EXTENTS, extents, 1)
+
+
+def test_not_all_extents_of_a_scattered_file_are_looked_at(tmp_path: Path) -> None:
+    make_store(tmp_path, 0)
+    alive = [Datanode(node, "http://a/", "http://a/") for node in NODES]
+    with closing(open_store(tmp_path)) as engine:
+        attr = asyncio.run(engine.transact(scattered))
+        source = engine.read(lambda txn: choose_source(txn, attr, alive, "", False, random.Random(0)))
+    assert source.id == NODES[0]
