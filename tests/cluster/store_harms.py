@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 PAGE: Final = 4096
+_META_NUMBERS: Final = (144, PAGE + 144)
 Harm = Callable[[bytearray], None]
 
 
@@ -40,12 +41,19 @@ def zero_the_metas(data: bytearray) -> None:
     data[: 2 * PAGE] = bytes(2 * PAGE)
 
 
+def meta_numbers(data: bytes | bytearray) -> list[int]:
+    """Of the commits that the two meta pages are of, in order."""
+    return sorted(int.from_bytes(data[place : place + 8], "little") for place in _META_NUMBERS)
+
+
+def renumber(data: bytearray, old: int, new: int) -> None:
+    """The meta page of one commit says that it is another one's."""
+    (place,) = (one for one in _META_NUMBERS if int.from_bytes(data[one : one + 8], "little") == old)
+    data[place : place + 8] = new.to_bytes(8, "little")
+
+
 def go_back_one_commit(data: bytearray) -> None:
-    """The last commit's meta page says that it is the first one's."""
-    place = 16 + 128
-    numbers = [int.from_bytes(data[page * PAGE + place :][:8], "little") for page in (0, 1)]
-    last = numbers.index(max(numbers))
-    data[last * PAGE + place : last * PAGE + place + 8] = bytes(8)
+    renumber(data, meta_numbers(data)[1], 0)
 
 
 def empty(data: bytearray) -> None:

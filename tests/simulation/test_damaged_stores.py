@@ -5,7 +5,7 @@ from __future__ import annotations
 from asyncio import sleep
 from pathlib import Path
 
-from tests.cluster.store_harms import HARMS, Harm
+from tests.cluster.store_harms import HARMS, Harm, meta_numbers, renumber
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
@@ -171,3 +171,28 @@ async def test_damaged_again_before_what_was_restored_is_copied(scene: Scene) ->
     await require_open(scene, files)
     await sleep(15)
     assert list(scene.namenode.folder.glob("db/recent/*")) == []
+
+
+@scenario(2)
+async def test_meta_pages_that_have_changed_their_order(scene: Scene) -> None:
+    """By one bit LMDB goes on from its commit before the last, and the two numbers still follow one another. The store
+    is right in itself: `recent` or the datanodes know that it is not the newest."""
+
+    def raise_the_older(data: bytearray) -> None:
+        older, newer = meta_numbers(data)
+        renumber(data, older, newer + 1)
+
+    def lower_the_newer(data: bytearray) -> None:
+        older, newer = meta_numbers(data)
+        renumber(data, newer, older - 1)
+
+    files = await write_files(scene)
+    for harm in (raise_the_older, lower_the_newer):
+        for number in range(3):
+            await sleep(12)  # each is a commit of LMDB's
+            files[path := f"/{harm.__name__}{number}"] = b""
+            await scene.write(path, b"")
+        await scene.stop(scene.namenode)
+        harm_store(scene, harm)
+        scene.namenode.start()
+        await require_open(scene, files)

@@ -8,7 +8,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -24,6 +24,7 @@ from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import DISK
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from tests.cluster.store_harms import meta_numbers
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store
 
 FILES = 60
@@ -67,6 +68,9 @@ def test_a_good_store_is_right(good: Path) -> None:
 def test_every_harm_is_found_or_changes_nothing(good: Path, name: str, seed: int) -> None:
     folder = copy_of(good, "harmed")
     harm_store(folder, HARMS[name], seed)
+    # The store alone does not tell this one: see test_meta_pages_that_have_changed_their_order.
+    older, newer = meta_numbers((good / DATA).read_bytes())
+    assume(meta_numbers((folder / DATA).read_bytes()) not in ([newer, newer + 1], [older - 1, older]))
     if not check_store(folder, DISK, at_rest=True).damage:
         assert content_after(folder) == content_after(copy_of(good, "other"))
         assert check_store(folder, DISK, at_rest=True).damage == ""
