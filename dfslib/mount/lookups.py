@@ -290,6 +290,13 @@ class Lookups:
         if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(*name, mark):
             self._tree.enter(*name, ino)
 
+    def leads_to(self, name: Name) -> InodeId | None:
+        """None where that is not sure: the kernel may have kept a name that others have changed."""
+        if (ino := self._tree.find(*name)) is not None:
+            return ino
+        ino = self._names.find(*name)
+        return None if ino is None or self._names.are_suspect(ino) else ino
+
     def removed(self, parent: InodeId, name: bytes, mark: int) -> None:
         """This mount has done so, asked after the mark was taken."""
         if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(parent, name, mark):

@@ -374,7 +374,8 @@ class VFS:
             await self._files.before_renaming(new_parent, new_name)
         operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
         old, new, mark = (parent, name), (new_parent, new_name), self._invalidations.now()
-        moved, replaced = await self._change_names(operation, old, new)
+        moved, replaced = self._lookups.leads_to(old), self._lookups.leads_to(new) if exchange else None
+        await self._change_names(operation, old, new)
         if moved is None or (exchange and replaced is None):
             self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
         else:

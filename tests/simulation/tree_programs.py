@@ -162,6 +162,7 @@ class Program:
         }
 
         async def rename() -> None:
+            await _find(self._vfs, old)  # as the kernel does
             await self._vfs.rename(caller(), *await _named(self._vfs, old), *await _named(self._vfs, new), 0)
 
         await self._change(f"rename {'/'.join(old)} to", new, tree, rename)
