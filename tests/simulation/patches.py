@@ -5,6 +5,7 @@ For a process that does nothing else.
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import os
 import random
@@ -41,6 +42,8 @@ def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.
     masks.seed(chance.random())
     vars(random)["SystemRandom"] = lambda: random.Random(chance.random())
     aiohappyeyeballs.start_connection = _start_connection
+    # As every wait, however short, it takes time: added to the loop's time, what is left of a lease may be nothing.
+    vars(asyncio)["timeout"] = lambda delay_s: asyncio.timeout_at(None if delay_s is None else loop.after(delay_s))
     _patch_parts(chance)
 
 
