@@ -24,6 +24,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Commit
 from dfslib.namenode.events.names import Names, key_of
 from dfslib.namenode.events.telling import Event, tell
+from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
@@ -97,7 +98,7 @@ class Kept:
         self._closed = False
         self._env = lmdb.open(str(folder), map_size=_MAP_BYTES, sync=False, metasync=False, max_spare_txns=8)
         self._paths: dict[InodeId, bytes] = {}
-        with self._env.begin() as txn:
+        with Reader(self._env) as txn:
             data = txn.get(_ABOUT)
         self._about = None if data is None else _decode_about(data)
 
@@ -146,7 +147,7 @@ class Kept:
 
     def _read(self, after: EventCursor, most: int) -> Page | None:
         found: list[tuple[EventCursor, Event]] = []
-        with self._env.begin() as txn, txn.cursor() as cursor:
+        with Reader(self._env) as txn, txn.cursor() as cursor:
             about = _decode_about(txn.get(_ABOUT) or b"")
             if after < (about.since_number, about.since_index):
                 return None

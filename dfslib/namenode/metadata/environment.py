@@ -14,6 +14,7 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.metadata.fixed_commit import forget, go_back
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.local_log import LOG, read_log, remove_log
+from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.disk import Disk
 
 MAP_BYTES: Final = 1 << 40
@@ -77,7 +78,7 @@ def absorb_log(path: Path, disk: Disk) -> None:
     if not (path / LOG).exists():
         return
     with open_durably(path, disk) as env:
-        with env.begin() as txn:
+        with Reader(env) as txn:
             commits = read_log(path, LmdbTxn(txn))
         if commits.writes:
             with env.begin(write=True) as txn:

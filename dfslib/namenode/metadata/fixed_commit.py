@@ -21,6 +21,7 @@ import lmdb
 
 from dfslib.errors import NoSpace
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.disk import NO_ROOM, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.wire.frames import frame, read_frames
@@ -124,10 +125,10 @@ class _Fixing:
         self._executor = executor
         self._path = store.with_name(FIXED)
         self._env = env
-        self._reader = env.begin()
-        self.number: Final[int] = LmdbTxn(self._reader).number
         with store.open("rb") as file:
             self._metas = file.read(_METAS * env.stat()["psize"])
+        self._reader = Reader(env)
+        self.number: Final[int] = LmdbTxn(self._reader.txn).number
         self._error: Exception | None = None
         self._is_done = executor.event()
 
@@ -161,7 +162,7 @@ class _Fixing:
 
     def release(self) -> None:
         """Another one is fixed."""
-        self._reader.abort()
+        self._reader.close()
 
 
 def go_back(store: Path, disk: Disk) -> str:

@@ -56,6 +56,7 @@ from dfslib.namenode.metadata.lmdb_txn import OTHER_STORE, LmdbTxn
 from dfslib.namenode.metadata.local_log import LOG, LocalLog, read_log, remove_log, sync_log
 from dfslib.namenode.metadata.memtable import EMPTY, Memtable
 from dfslib.namenode.metadata.read_cache import ReadCache
+from dfslib.namenode.metadata.reader import Reader
 from dfslib.namenode.metadata.sequencer import Queued, Sequencer, Settlement
 from dfslib.namenode.metadata.undo import UndoLog, past_commit
 from dfslib.runtime.logs import event
@@ -166,7 +167,7 @@ class LmdbEngine:
             if self._on_fixed is not None:
                 self._fixed = FixedCommit(self._path / DATA, self._env, self._ports.disk, self._ports.executor)
                 self._on_fixed(self._fixed.number)
-            with self._env.begin() as txn:
+            with Reader(self._env) as txn:
                 store, run = LmdbTxn(txn), self._ports.chance.randbytes(RUN_BYTES)
                 self._memtable = read_log(self._path, store)  # and not given to LMDB here: the disk may be full
                 self._recorder = Recorder.load(self._memtable.over(store), run, self._ports.clock.wall_ns)
@@ -212,7 +213,7 @@ class LmdbEngine:
             self._require_untouched()
             memtable = self._memtable
             if undo is None:
-                with self._env.begin() as txn:
+                with Reader(self._env) as txn:
                     cached = self._cache.over(txn)
                     result = fn(memtable.over(cached))
             else:
@@ -406,7 +407,7 @@ class LmdbEngine:
                 self._fixed.go_on()
                 self._on_fixed(self._fixed.number)
             self._require_untouched()
-            with self._env.begin() as txn:
+            with Reader(self._env) as txn:
                 store = self._cache.over(txn)
                 if not self._recorder.has_head(self._memtable.over(store.store)):
                     raise DamagedMetadata(OTHER_STORE)

@@ -10,8 +10,7 @@ missing only where the two on both sides of its place are right, and in order.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Iterator
 from typing import Any, Final
 
 from crc32c import crc32c
@@ -33,8 +32,20 @@ class LmdbTxn:
     def __init__(self, txn: Any) -> None:
         self._txn = txn
         self._has_checksums = bool(txn.get(CHECKSUMS))  # its value is empty, but for its own checksum
-        # No method of this object: in a cycle the transaction would outlive its use, with one of LMDB's 126 readers.
-        self.get: Callable[[bytes], bytes | None] = partial(_get, txn) if self._has_checksums else txn.get
+
+    def get(self, key: bytes) -> bytes | None:
+        stored: bytes | None = self._txn.get(key)
+        if not self._has_checksums:
+            return stored
+        if stored is not None:
+            return _checked(key, stored)
+        with self._txn.cursor() as cursor:
+            if _seek(cursor, key):
+                behind, value = cursor.item()
+                _checked(behind, value)
+                if behind == key:
+                    raise DamagedMetadata(f"the search for key {key!r} ends on another page than it is on")
+        return None
 
     @property
     def number(self) -> int:
@@ -90,18 +101,6 @@ class LmdbTxn:
                     cursor.delete()
                 cursor.put(key, convert(key, stored))
         return True
-
-
-def _get(txn: Any, key: bytes) -> bytes | None:
-    if (stored := txn.get(key)) is not None:
-        return _checked(key, stored)
-    with txn.cursor() as cursor:
-        if _seek(cursor, key):
-            behind, stored = cursor.item()
-            _checked(behind, stored)
-            if behind == key:
-                raise DamagedMetadata(f"the search for key {key!r} ends on another page than it is on")
-    return None
 
 
 def _seek(cursor: Any, key: bytes) -> bool:

@@ -18,6 +18,7 @@ from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, plac
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
@@ -106,7 +107,7 @@ class RepeatedStore:
         with self._turn:
             self._require_open()
             try:
-                with self._env.begin() as txn:
+                with Reader(self._env) as txn:
                     self._require_head(LmdbTxn(txn))
             except _DAMAGE as error:
                 self._has_failed = True
@@ -122,7 +123,7 @@ class RepeatedStore:
         with self._turn:
             self._require_open()
             try:
-                with self._env.begin() as txn:
+                with Reader(self._env) as txn:
                     return fn(LmdbTxn(txn))
             except (lmdb.Error, DamagedMetadata) as error:
                 raise InputOutput(f"the metadata cannot be read: {error}", str(self._path)) from error
@@ -172,7 +173,7 @@ class RepeatedStore:
             self._env = open_durably(self._path, self._disk, self._syncs)
             if self._syncs is Syncs.FIXED:
                 self._fixed = FixedCommit(self._path / DATA, self._env, self._disk, self._executor)
-            with self._env.begin() as txn:
+            with Reader(self._env) as txn:
                 self._recorder = Recorder.load(LmdbTxn(txn), b"", lambda: 0)
         except (lmdb.Error, DamagedMetadata) as error:
             self._end()

@@ -28,6 +28,7 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.metadata.lineage import OWN_KEYS, lineage_of
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.memtable import Memtable
+from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
@@ -113,7 +114,7 @@ def past_commit(env: Any, file: int | None) -> Iterator[ReadTxn]:
     """The last commit of an LMDB environment, whatever is committed later. `file`: of `UndoLog.kept`, in this process
     or in another one; without it this is a plain snapshot. Reading raises as `LmdbTxn`, and OSError."""
     if file is None:
-        with env.begin() as txn:
+        with Reader(env) as txn:
             yield LmdbTxn(txn)
         return
     commit = _PastCommit(env, file)
@@ -129,8 +130,8 @@ class _PastCommit:
         self._file: int | None = file
         """None where it lacks a commit."""
         self._read_bytes = 0
-        self._txn = env.begin()
-        self._snapshot = LmdbTxn(self._txn)
+        self._reader = Reader(env)
+        self._snapshot = LmdbTxn(self._reader.txn)
         self.number: Final = self._snapshot.number
         self._undone = {key: self._snapshot.get(key) for key in OWN_KEYS}
         """What the commit has of all keys that may have changed since."""
@@ -139,7 +140,7 @@ class _PastCommit:
         """Keys, in the present snapshot."""
 
     def close(self) -> None:
-        self._txn.abort()
+        self._reader.close()
 
     def get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._undone[key] if key in self._undone else self._snapshot.get(key)
@@ -165,14 +166,14 @@ class _PastCommit:
     def _move_on(self) -> None:
         """To the newest snapshot, if the file has all that leads to it."""
         self._scanned = 0
-        newer = self._env.begin()
+        newer = Reader(self._env)
         try:
-            head = lineage_of(LmdbTxn(newer))
+            head = lineage_of(LmdbTxn(newer.txn))
             if head is not None and head.chain in self._read_on():
-                self._txn, newer = newer, self._txn
-                self._snapshot = LmdbTxn(self._txn)
+                self._reader, newer = newer, self._reader
+                self._snapshot = LmdbTxn(self._reader.txn)
         finally:
-            newer.abort()
+            newer.close()
 
     def _read_on(self) -> set[bytes]:
         """The chains of the commits that were noted since the last time."""
