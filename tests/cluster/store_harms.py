@@ -56,6 +56,16 @@ def go_back_one_commit(data: bytearray) -> None:
     renumber(data, meta_numbers(data)[1], 0)
 
 
+def raise_the_older(data: bytearray) -> None:
+    older, newer = meta_numbers(data)
+    renumber(data, older, newer + 1)
+
+
+def lower_the_newer(data: bytearray) -> None:
+    older, newer = meta_numbers(data)
+    renumber(data, newer, older - 1)
+
+
 def empty(data: bytearray) -> None:
     data.clear()
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from asyncio import sleep
 from pathlib import Path
 
-from tests.cluster.store_harms import HARMS, Harm, meta_numbers, renumber
+from tests.cluster.store_harms import HARMS, Harm, lower_the_newer, raise_the_older
+from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
@@ -18,10 +19,10 @@ async def write_files(scene: Scene) -> dict[str, bytes]:
     return dict(_FILES)
 
 
-def harm_store(scene: Scene, harm: Harm) -> bytes:
-    """Of a namenode that is down. What it is then."""
-    scene.namenode.disk.may_end_readers = True
-    path = scene.namenode.folder / "db" / "data.mdb"
+def harm_store(namenode: Server, harm: Harm) -> bytes:
+    """Of one that is down. What it is then."""
+    namenode.disk.may_end_readers = True
+    path = namenode.folder / "db" / "data.mdb"
     data = bytearray(path.read_bytes())
     harm(data)
     path.write_bytes(data)
@@ -53,7 +54,7 @@ async def damage_again_and_again(scene: Scene, *, is_stopped: bool) -> None:
         else:
             scene.kill(scene.namenode)
         copies = checkpoints(scene)
-        damaged = harm_store(scene, harm)
+        damaged = harm_store(scene.namenode, harm)
         scene.namenode.start()
         await require_open(scene, files)
         assert damaged in [(path / "data.mdb").read_bytes() for path in aside(scene)], name
@@ -114,7 +115,7 @@ async def test_what_was_acknowledged_since_the_last_copy_is_not_lost(scene: Scen
         await require_open(scene, files)
         await change(scene, files, number)
         scene.kill(scene.namenode)
-        harm_store(scene, HARMS[harm])
+        harm_store(scene.namenode, HARMS[harm])
         await require_restored(scene, files, number)
 
 
@@ -122,7 +123,7 @@ async def lose_what_was_never_copied(scene: Scene, harm: str) -> None:
     files = await write_files(scene)
     await change(scene, files, 0)
     scene.kill(scene.namenode)
-    harm_store(scene, HARMS[harm])
+    harm_store(scene.namenode, HARMS[harm])
     await require_restored(scene, files, 0)
 
 
@@ -153,7 +154,7 @@ async def test_damaged_again_before_what_was_restored_is_copied(scene: Scene) ->
     scene.namenode.set("DFS_CHECKPOINT_EVERY", "3600")  # from now on nothing more is copied
     for number, harm in enumerate(("change names", "zero the metas", "cut in half"), 1):
         scene.kill(scene.namenode)
-        harm_store(scene, HARMS[harm])
+        harm_store(scene.namenode, HARMS[harm])
         scene.namenode.start()
         await require_open(scene, files)
         assert len(aside(scene)) == number
@@ -165,7 +166,7 @@ async def test_damaged_again_before_what_was_restored_is_copied(scene: Scene) ->
     files["/last"] = b"last"
     await scene.write("/last", b"last")
     scene.kill(scene.namenode)
-    harm_store(scene, HARMS["empty"])
+    harm_store(scene.namenode, HARMS["empty"])
     scene.namenode.set("DFS_CHECKPOINT_EVERY", "5")
     scene.namenode.start()
     await require_open(scene, files)
@@ -175,17 +176,8 @@ async def test_damaged_again_before_what_was_restored_is_copied(scene: Scene) ->
 
 @scenario(2)
 async def test_meta_pages_that_have_changed_their_order(scene: Scene) -> None:
-    """By one bit LMDB goes on from its commit before the last, and the two numbers still follow one another. The store
-    is right in itself: `recent` or the datanodes know that it is not the newest."""
-
-    def raise_the_older(data: bytearray) -> None:
-        older, newer = meta_numbers(data)
-        renumber(data, older, newer + 1)
-
-    def lower_the_newer(data: bytearray) -> None:
-        older, newer = meta_numbers(data)
-        renumber(data, newer, older - 1)
-
+    """By one bit LMDB goes on from its commit before the last, and the two numbers still follow one another. Where the
+    newer one was lowered, the store is right in itself: `recent` or the datanodes know that it is not the newest."""
     files = await write_files(scene)
     for harm in (raise_the_older, lower_the_newer):
         for number in range(3):
@@ -193,6 +185,22 @@ async def test_meta_pages_that_have_changed_their_order(scene: Scene) -> None:
             files[path := f"/{harm.__name__}{number}"] = b""
             await scene.write(path, b"")
         await scene.stop(scene.namenode)
-        harm_store(scene, harm)
+        harm_store(scene.namenode, harm)
         scene.namenode.start()
         await require_open(scene, files)
+
+
+@scenario(namenodes=3)
+async def test_a_member_whose_meta_pages_have_changed_their_order_leads_with_all_commits(scene: Scene) -> None:
+    files = await write_files(scene)
+    for harm in (raise_the_older, lower_the_newer):
+        for number, member in enumerate(scene.cluster.namenodes, 1):
+            files[path := f"/{harm.__name__}{number}"] = b""
+            await scene.write(path, b"")
+            await sleep(3)
+            await scene.stop(member)
+            harm_store(member, harm)
+            member.start()
+            await sleep(5)
+            assert (await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}")).status == 204
+            await require_open(scene, files)

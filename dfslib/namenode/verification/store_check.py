@@ -21,7 +21,7 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, prefix_end
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, prefix_end
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage, runs_of
 from dfslib.namenode.metadata.lmdb_file import (
@@ -193,7 +193,8 @@ def _check(txn: ReadTxn, progress: Progress, checkpoint: tuple[Header, Path] | N
 
 
 def _expected(txn: ReadTxn) -> bytes | None:
-    """What the last commit says that everything adds up to; None where the store does not know."""
+    """What the last commit says that everything adds up to; None where the store does not know. Raises
+    DamagedStore."""
     data = txn.get(LINEAGE)
     if data is None:
         return None
@@ -201,6 +202,9 @@ def _expected(txn: ReadTxn) -> bytes | None:
         lineage = decode_lineage(data)
     except DfsError as error:
         raise DamagedStore(str(error)) from error
+    # Each release that reads checksums keeps the lineage. One bit in LMDB's older meta page has it pass for the newer.
+    if lineage.number < txn.number and txn.get(CHECKSUMS) is not None:
+        raise DamagedStore(f"it passes for commit {txn.number}, and has only those up to {lineage.number}")
     return lineage.digest if lineage.number == txn.number else None
 
 

@@ -29,13 +29,18 @@ from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything,
 
 FILES = 60
 ABOUT = Header("checkpoint", CLUSTER, 3, 0, 0, 123, nodes=("n1",))
-without_checksums = pytest.mark.parametrize("good", [OLDEST_LEVEL], indirect=True)
+without_checksums = pytest.mark.parametrize("level", [OLDEST_LEVEL], indirect=True)
 
 
 @pytest.fixture(scope="module", params=[OLDEST_LEVEL, NEWEST_LEVEL], ids="level {}".format)
-def good(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def level(request: pytest.FixtureRequest) -> int:
+    return int(request.param)
+
+
+@pytest.fixture(scope="module")
+def good(level: int, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("store") / "good"
-    make_store(folder, FILES, level=request.param)
+    make_store(folder, FILES, level=level)
     return folder
 
 
@@ -65,12 +70,13 @@ def test_a_good_store_is_right(good: Path) -> None:
 
 @given(st.sampled_from(sorted(HARMS)), st.integers(0, 1 << 32))
 @settings(max_examples=200, deadline=None)
-def test_every_harm_is_found_or_changes_nothing(good: Path, name: str, seed: int) -> None:
+def test_every_harm_is_found_or_changes_nothing(good: Path, level: int, name: str, seed: int) -> None:
     folder = copy_of(good, "harmed")
     harm_store(folder, HARMS[name], seed)
-    # The store alone does not tell this one: see test_meta_pages_that_have_changed_their_order.
+    # The store alone does not tell these: see test_meta_pages_that_have_changed_their_order.
     older, newer = meta_numbers((good / DATA).read_bytes())
-    assume(meta_numbers((folder / DATA).read_bytes()) not in ([newer, newer + 1], [older - 1, older]))
+    numbers = meta_numbers((folder / DATA).read_bytes())
+    assume(numbers != [older - 1, older] and (numbers != [newer, newer + 1] or level == NEWEST_LEVEL))
     if not check_store(folder, DISK, at_rest=True).damage:
         assert content_after(folder) == content_after(copy_of(good, "other"))
         assert check_store(folder, DISK, at_rest=True).damage == ""
@@ -86,7 +92,7 @@ def test_many_flipped_bits_are_found(good: Path, seed: int) -> None:
         assert content_after(folder) == content_after(copy_of(good, "other"))
 
 
-@pytest.mark.parametrize("good", [NEWEST_LEVEL], indirect=True)
+@pytest.mark.parametrize("level", [NEWEST_LEVEL], indirect=True)
 def test_a_changed_count_of_commits_is_found(good: Path) -> None:
     """It is in no sum, and with another number the store would pass for one that has no sum."""
     data = (good / DATA).read_bytes()
