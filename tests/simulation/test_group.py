@@ -8,7 +8,7 @@ from asyncio import sleep
 from collections.abc import AsyncIterator, Awaitable
 from itertools import pairwise
 
-from dfslib.namenode.group.raft.timing import ALONE_S, LEASE_S
+from dfslib.namenode.group.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -57,6 +57,27 @@ async def test_a_leader_that_is_stopped_is_followed_without_an_error_or_a_long_w
     scene.world.later(0.1, leader.terminate)
     waits = await asyncio.gather(*map(longest_wait, others))
     assert max(waits) < 0.15, waits
+
+
+@scenario(namenodes=3)
+async def test_a_leader_that_is_silent_for_a_moment_leads_on(scene: Scene) -> None:
+    leader, *others = await members(scene)
+    scene.world.network.delay_s = 1e-5
+    process = leader.process
+    for other in others:
+        scene.world.network.cut(process, other.process)
+    await sleep((SILENCE_MAX_S + ALONE_S) / 2)
+    scene.world.network.mend()
+    assert (await members(scene))[0].process is process
+
+
+@scenario(namenodes=3)
+async def test_a_leader_whose_process_has_ended_is_given_no_grace(scene: Scene) -> None:
+    leader, other, _ = await members(scene)
+    scene.world.network.delay_s = 1e-5
+    scene.kill(leader)
+    async with asyncio.timeout(SILENCE_S + GRACE_S):
+        assert (await scene.call("PUT", "/fs/file", b"content", server=other)).status == 201
 
 
 PIECE = bytes(range(256)) * 128

@@ -82,6 +82,10 @@ class Connections:
         heard = self._heard.get(name)
         return heard.peer if heard is not None else next((one for one in self._members if one.folder == name), None)
 
+    def hears(self, name: str) -> bool:
+        """Whether a connection is open over which it speaks. One from a host that is lost stays so for a while."""
+        return name in self._heard
+
     def _connect(self) -> None:
         own = self._identity.own.folder
         names = {*(one.folder for one in self._members), *self._heard} - {own}

@@ -39,7 +39,7 @@ from dfslib.namenode.group.raft.messages import (
     TakeSnapshot,
     Vote,
 )
-from dfslib.namenode.group.raft.timing import BEAT_S, SILENCE_S, STALL_S
+from dfslib.namenode.group.raft.timing import BEAT_S, GRACE_S, SILENCE_S, STALL_S
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
@@ -195,13 +195,13 @@ class Core:
         if self.leader and self.leader != self.own:
             self._answers.append(Appended(self.own, self.leader, self.term, self.log.committed))
 
-    def tick(self, now_s: float) -> None:
-        """To be called every BEAT_S / 2, about."""
+    def tick(self, now_s: float, *, is_connected: bool = False) -> None:
+        """To be called every BEAT_S / 2, about. `is_connected`: to `leader`, as far as it is known."""
         has_stalled, self._now_s = now_s - self._now_s > STALL_S, now_s
         if self.leading is not None:
             self.leading.tick(now_s)
             self._end_leading()
-        elif now_s >= self._deadline_s and self._may_lead:
+        elif now_s >= self._deadline_s + (GRACE_S if is_connected else 0) and self._may_lead:
             if has_stalled and not self._has_waited:
                 self._has_waited = True  # once: what others have said meanwhile is heard before the next tick
             else:

@@ -277,7 +277,7 @@ class RaftLog:
 
     async def _pass_time(self) -> None:
         while True:
-            self._core.tick(self._clock())
+            self._core.tick(self._clock(), is_connected=self._connections.hears(self._core.leader))
             self._turn()
             self._trim()
             await asyncio.sleep(BEAT_S / 2)

@@ -11,6 +11,9 @@ SILENCE_S: Final = 0.4
 100 ms at times, and that is no reason for another leader."""
 SILENCE_MAX_S: Final = 0.7
 """Each member waits for a time between these two before it wants to lead: so one is the first."""
+GRACE_S: Final = 0.8
+"""It waits so much longer while the leader's connection is open. A process that ends closes it, and one that stands
+still mostly goes on; to depose it costs a start of that process, on a machine that is busy already."""
 LEASE_S: Final = SILENCE_S * 0.9
 """Who leads is sure of it for so long after a sign of life that most have answered. The clocks of two machines may
 differ by a tenth in how fast they go; those that anybody uses differ by less than a thousandth."""
