@@ -1,6 +1,7 @@
 """`python -m bench.namenodes`: a group of three namenodes beside three members of etcd, in turns, all on this machine.
 
 Each commit is one small value under a new name, sent over HTTP, and answered once most members have it on their disks.
+"At the log" is the same without HTTP and without a file: see raft_log.py.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import threading
 import time
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import count, pairwise
 from pathlib import Path
 from typing import Final, Protocol
@@ -24,10 +25,10 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.load import Address, request, run
+from bench.raft_log import VALUE, LogMembers
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import free_ports, wait_until
 
-VALUE: Final = b"x" * 100
 _TRY_S: Final = 0.25
 """So long a client waits for a member before it asks the next one."""
 _names = count()
@@ -275,6 +276,10 @@ def main() -> None:
                 rates = [[commits(peers, clients, args.seconds) for peers in both] for _ in range(args.rounds)]
                 print(clients, rates, flush=True)
                 row(f"commits/s, {clients} in flight", map(statistics.median, zip(*rates, strict=True)))
+            with closing(LogMembers(Path(name))) as log:
+                rates = [[log.commits(64, args.seconds), commits(etcd, 64, args.seconds)] for _ in range(args.rounds)]
+            print("at the log", rates, flush=True)
+            row("the same, DFS at the log", map(statistics.median, zip(*rates, strict=True)))
             ends = [[failover(peers) for peers in both] for _ in range(args.ends)]
             print("killed", ends, flush=True)
             if args.ends > 1:

@@ -1,0 +1,106 @@
+"""Commits of a group at its log: three processes with Raft and a store each, and no request, name or inode before that.
+
+As a program this is one of them. It prints a line once it leads, and then answers each line with a number of clients
+and seconds by the commits that those have made in a second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import uvloop
+from aiohttp import web
+
+from dfslib.namenode.group.leading import agreeing
+from dfslib.namenode.group.raft.driver import RaftLog
+from dfslib.namenode.group.raft.log import begin
+from dfslib.namenode.group.raft.members import Peer
+from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
+from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.runtime.checkout import command_of
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
+from tests.cluster.real_cluster import free_ports
+from tests.deadline import DEADLINE_S
+
+VALUE: Final = b"x" * 100
+_keys = count()
+
+
+class LogMembers:
+    """Raises TimeoutError where none of them is elected."""
+
+    def __init__(self, folder: Path) -> None:
+        ports = [str(port) for port in free_ports(3)]
+        command = partial(subprocess.Popen, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self._processes = [command([*command_of(__name__), str(folder / port), port, *ports]) for port in ports]
+        outputs = {process.stdout: process for process in self._processes if process.stdout is not None}
+        ready, _, _ = select.select(outputs, [], [], DEADLINE_S)
+        if not ready:
+            self.close()
+            raise TimeoutError("no member of the log leads")
+        self._leader = outputs[ready[0]]
+        ready[0].readline()
+
+    def commits(self, clients: int, seconds: float) -> float:
+        """In a second."""
+        assert self._leader.stdout is not None
+        print(clients, seconds, file=self._leader.stdin, flush=True)
+        return float(self._leader.stdout.readline())
+
+    def close(self) -> None:
+        for process in self._processes:
+            with process:
+                process.kill()
+
+
+async def take_part(folder: Path, port: int, ports: Sequence[int]) -> None:
+    peers = [Peer(number, f"http://127.0.0.1:{one}/", f"{one:032x}") for number, one in enumerate(ports, 1)]
+    own = peers[ports.index(port)]
+    replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
+    await replica.open()
+    begin(folder / "log", own.folder, peers, DISK)
+    log = RaftLog(folder / "log", own, replica, lambda: [bytes(32)], SYSTEM)
+    app = web.Application()
+    app.add_routes(log.routes())
+    runner = web.AppRunner(app)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", port).start()
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(log.run())
+        await log.until_leading()
+        replica.close()
+        engine = LmdbEngine(folder, SYSTEM, agree=agreeing(log, EXECUTOR), on_fixed=log.on_fixed)
+        await engine.transact(lambda txn: txn.put(CHECKSUMS, b""))
+        print("leads", flush=True)
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            clients, seconds = line.split()
+            print(await _rate(engine, int(clients), float(seconds)), flush=True)
+
+
+async def _rate(engine: LmdbEngine, clients: int, seconds: float) -> float:
+    def put(txn: Txn) -> None:
+        txn.put(b"%d" % next(_keys), VALUE)
+
+    async def client() -> int:
+        done = 0
+        while time.perf_counter() < began_s + seconds:
+            await engine.transact(put)
+            done += 1
+        return done
+
+    began_s = time.perf_counter()
+    return sum(await asyncio.gather(*(client() for _ in range(clients)))) / (time.perf_counter() - began_s)
+
+
+if __name__ == "__main__":
+    uvloop.run(take_part(Path(sys.argv[1]), int(sys.argv[2]), [int(port) for port in sys.argv[3:]]))
