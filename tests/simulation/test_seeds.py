@@ -91,6 +91,27 @@ def test_a_mount_that_cannot_begin_again_ends_the_seed(simulator: Simulator, tmp
 
 
 @scenario(1)
+async def test_the_loop_gets_a_lock_though_another_thread_sleeps_again_and_again(scene: Scene) -> None:
+    lock, is_over = threads.Lock(), threads.Event()
+
+    def hold() -> None:
+        with lock:
+            threads.sleep(10)
+
+    def doze() -> None:
+        for _ in range(1000):
+            if is_over.wait(0.5):
+                return
+        raise AssertionError("the loop has waited for this thread alone")
+
+    both = asyncio.gather(asyncio.to_thread(hold), asyncio.to_thread(doze))
+    await asyncio.sleep(0.1)
+    with lock:
+        is_over.set()
+    await both
+
+
+@scenario(1)
 async def test_the_shortest_wait_takes_time(scene: Scene) -> None:
     def wait() -> float:
         began_s = scene.world.loop.time()

@@ -155,7 +155,8 @@ class Scheduler:
         while not until():
             if not self.run_ready():
                 sleeping = (one for one in self._waiting.values() if one.process.is_alive and one.until_s is not None)
-                first = min(sleeping, key=lambda one: one.until_s or 0.0, default=None)
+                # In turns, not by their times: no time passes here, and one that sleeps again would always be first.
+                first = min(sleeping, key=lambda one: (one.process is not process, one.turn), default=None)
                 if first is None:
                     raise RuntimeError("the event loop waits for a lock that nobody is going to release")
                 self._go_on(first)
