@@ -187,6 +187,57 @@ def test_a_database_that_went_back_in_time_is_not_followed(one_server: RedisServ
     assert asyncio.run(start(11, 12, begin_anew=True)) == set(keys(0, 12))  # it has been, and there is nothing to mend
 
 
+@pytest.mark.parametrize("noticed", ["while idle", "by a commit", "at its next start"])
+def test_who_lacks_the_lost_commits_too_does_not_lead(one_server: RedisServer, tmp_path: Path, noticed: str) -> None:
+    async def lose_a_commit() -> None:
+        async with Member(tmp_path / "a", one_server.connect()) as leader:
+            engine = await leader.lead()
+            await put(engine, b"kept")
+            one_server.stop()
+            copy = one_server.copy()
+            one_server.start()
+            await put(engine, b"lost")
+            if noticed == "at its next start":
+                leader.life.cancel()
+                await asyncio.wait([leader.life])
+            one_server.stop()
+            one_server.put_back(copy)
+            one_server.start()
+            if noticed == "by a commit":
+                with pytest.raises(Unavailable):
+                    await put(engine, b"refused")
+            await until(leader.life.done)
+
+    async def start(name: str, *, begin_anew: bool = False) -> set[bytes]:
+        async with Member(tmp_path / name, one_server.connect(), begin_anew=begin_anew) as member:
+            return keys_of(await member.lead())
+
+    asyncio.run(lose_a_commit())
+    if noticed == "at its next start":
+        with pytest.raises(InputOutput, match="ends with commit 1, and commit 2 is here"):
+            asyncio.run(start("a"))
+    with pytest.raises(InputOutput, match="ends with commit 1, and the namenode at http://a has commit 2"):
+        asyncio.run(start("b"))
+    assert asyncio.run(start("a", begin_anew=True)) == asyncio.run(start("b")) == {b"kept", b"lost"}
+
+
+def test_a_commit_that_has_waited_in_vain_fails_at_once(
+    one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A process that is to begin anew waits a moment for its answers, and no longer."""
+
+    async def run() -> None:
+        async with Member(tmp_path / "a", one_server.connect()) as leader:
+            engine = await leader.lead()
+            monkeypatch.setattr(database_log, "_PATIENCE_S", -1.0)
+            monkeypatch.setattr(database_log, "_AGAIN_S", 10 * DEADLINE_S)
+            one_server.stop()
+            with pytest.raises(Unavailable, match="the database is away"):
+                await asyncio.wait_for(put(engine, b"a"), DEADLINE_S)
+
+    asyncio.run(run())
+
+
 def test_who_leads_deletes_nothing_of_a_log_that_is_begun_anew(server: DatabaseServer, tmp_path: Path) -> None:
     """It may clean up at any moment: here with each part of the checkpoint that is to take the place of its own."""
 

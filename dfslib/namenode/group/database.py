@@ -30,7 +30,8 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 class Seat(NamedTuple):
     """`log`: which one it is, by chance. `epoch`: of who leads; `beat` counts what that one has done since. `url`:
-    where it is reached; empty where it has given up. `number` and `chain`: the last commit's."""
+    where it is reached; empty where it has given up, and a mark where the log has lost commits. `number` and `chain`:
+    the last commit's."""
 
     log: str
     epoch: int

@@ -8,7 +8,8 @@ the others wait. And a lease is needed for reading only: each append names its e
 begins, so that who was paused and wakes up appends nothing.
 
 A database can come back without its last commits. Then a store has more than the log, or another past than the log's
-last commits (metadata/lineage.py): this is refused until an operator says whose metadata is right.
+last commits (metadata/lineage.py): this is refused until an operator says whose metadata is right. Who has led last
+leaves a mark in the database, so that the others refuse it, too.
 """
 
 from __future__ import annotations
@@ -62,6 +63,8 @@ _PART: Final = "checkpoint.part"
 _NOTE: Final = "shared-log"
 """Beside the store: which log it is of, so that an empty database is not taken for a new one."""
 _LOG_BYTES: Final = 16
+_LOST: Final = "lost: "
+"""Begins what stands in the place of the leader's URL once that one has found commits missing."""
 
 
 class DatabaseLog:
@@ -155,6 +158,8 @@ class DatabaseLog:
         known = note.read_text().strip() if note.exists() else ""
         fault = self._fault(seat, known)
         if fault and not self._begin_anew:
+            if seat is not None and (seat.log, seat.url) == (known, self._url) and seat.number < self._replica.number:
+                await self._patiently(partial(self._mark_loss, seat, self._replica.number))
             raise InputOutput(f"{fault}: {_HOW_TO_MEND}", str(self._folder))
         if fault or seat is None:
             seat = await self._begin(seat)
@@ -255,6 +260,8 @@ class DatabaseLog:
             return f"the log ends with commit {seat.number}, and commit {head.number} is here"
         if head.number == seat.number and head.number and head.chain != seat.chain:
             return f"commit {head.number} of the log is another one than is here"
+        if seat.url.startswith(_LOST):
+            return f"the log ends with commit {seat.number}, and {seat.url.removeprefix(_LOST)}"
         return ""
 
     def _require_past(self, seat: Seat) -> None:
@@ -358,6 +365,7 @@ class DatabaseLog:
         self._leading.set()
         begun_s = -_CHECKPOINT_EVERY_S
         while True:
+            await self._patiently(self._look_for_loss)
             now_s = self._clock.monotonic_s()
             if self._is_checkpoint_due(now_s - begun_s):
                 begun_s, self._bytes = now_s, 0
@@ -404,11 +412,13 @@ class DatabaseLog:
                     self._last = commit.number
                     self._bytes += len(commit.data)
                     return
-                self._depose("another namenode has taken over, or the database has lost commits")
+                await self._look_for_loss()
+                self._depose("another namenode has taken over")
             except Away as error:
-                if asked_s > until_s:
+                if asked_s > until_s:  # at once: the process ends, and who waits is to be answered before
                     self._depose(f"the database is away: {error}")
-                await asyncio.sleep(_AGAIN_S)
+                else:
+                    await asyncio.sleep(_AGAIN_S)
         raise Deposed(self._deposed)
 
     async def _has(self, commit: Commit, chain: bytes) -> bool:
@@ -417,6 +427,17 @@ class DatabaseLog:
         seat = await self._database.seat()
         is_there = seat is not None and (seat.epoch, seat.number, seat.chain) == (self._epoch, commit.number, chain)
         return is_there and await self._database.beat(self._epoch)
+
+    async def _look_for_loss(self) -> None:
+        """Lead no more where the log lacks what was acknowledged. Raises Away."""
+        last = self._last  # before the database is asked: it may grow meanwhile
+        while (seat := await self._database.seat()) is not None and seat.url == self._url and seat.number < last:
+            if await self._mark_loss(seat, last):
+                self._depose(f"the database has lost commits: the log ends with {seat.number}, and not {last}")
+
+    async def _mark_loss(self, seat: Seat, number: int) -> bool:
+        """Keep all others from leading: one that lacks the same commits cannot know of them. As `Database.take`."""
+        return await self._database.take(seat, f"{_LOST}the namenode at {self._url} has commit {number}")
 
     async def resign(self) -> None:
         if not self._epoch or self._deposed:
