@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from dfslib.config import ConfigError
+from dfslib.errors import InvalidArgument
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
@@ -43,7 +44,9 @@ class ByRaft:
         """Raises ConfigError."""
         peers, number = settings["DFS_PEERS"], settings["DFS_NODE_ID"]
         if number not in {peer.id for peer in peers}:
-            raise ConfigError(f"DFS_NODE_ID is to say which of DFS_PEERS this one is, and is {number or 'not set'}")
+            raise ConfigError(
+                f"DFS_NODE_ID (--id) is to say which of DFS_PEERS (--peers) this one is, and is {number or 'not set'}"
+            )
         self._ports = ports
         self._secret = credentials.secret
         self._is_open: bool = settings["DFS_INSECURE"]
@@ -91,6 +94,12 @@ class ByRaft:
         keys = open_root(self._directory.path, self._secret, self._ports.chance, self._ports.disk).of_namenodes
         self._parting = Parting(self._directory, Identity(own, keys, self._ports.chance), self._tls)
         self.log = RaftLog(self._directory.log, own, replica, keys, self._ports, self._tls.for_aiohttp)
+        if known := [one.id for one in self.log.peers if one.folder == own.folder and one.id != own.id]:
+            raise InvalidArgument(
+                f"this is the folder of namenode {known[0]}, and not of {own.id}: start each with its own (--id and "
+                "--data-dir, or DFS_NODE_ID and DFS_DB_PATH)",
+                str(self._directory.path),
+            )
         self.members = RaftMembers(self.log, self._forming, self._directory, handover, self._scheme)
         self._handlers.update(self._parting.handlers())
         self._handlers.update({route.path: route.handler for route in self.log.routes()})

@@ -136,7 +136,8 @@ class Forming:
         if _has_member(found):
             self._detail = (
                 "the others are a group already, and this directory is not in it: "
-                f"`dfs namenode add {own.id}@{_place(own.url)}` takes it in"
+                f"`dfs namenode add {own.id}@{_place(own.url)}` takes it in, after "
+                f"`dfs namenode remove {own.id}` where another directory has had that number"
             )
             return None
         if away:
