@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import AsyncIterator, Iterator, Mapping
-from typing import Final
+from collections.abc import AsyncIterator, Awaitable, Iterator, Mapping
+from typing import Any, Final
 
 import aiohttp
 from yarl import URL
 
 from dfslib.client.bodies import Body, SourceFailed
-from dfslib.client.connections import Response
+from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.retrying import Timing
-from dfslib.client.suspending import wait
-from dfslib.client.transport import CONNECT_TIMEOUT_S, NoAnswer, Transport, WrongServer
+from dfslib.client.suspending import run, wait
+from dfslib.client.transport import NoAnswer, Transport, WrongServer
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.runtime.tls import why_no_tls
 from dfslib.transfer.peer_session import tls_error_of, why_no_answer
@@ -46,6 +46,21 @@ class _Raw:
 
     def close(self) -> None:
         self._response.release()
+
+
+class _Sent(aiohttp.AsyncIterablePayload):
+    """The body of a request."""
+
+    _transport: asyncio.Transport | None = None
+
+    async def write_with_length(self, writer: Any, content_length: int | None) -> None:
+        self._transport = writer.transport
+        await super().write_with_length(writer, content_length)
+
+    def give_up(self) -> None:
+        """In the event loop. aiohttp keeps the connection until all is sent, and a server that hangs takes nothing."""
+        if self._transport is not None and self._transport.get_write_buffer_size():
+            self._transport.abort()
 
 
 class AsyncTransport(Transport):
@@ -86,28 +101,43 @@ class AsyncTransport(Transport):
         wait(asyncio.sleep(seconds), self._loop)
 
     def _send(
-        self, method: str, url: str, headers: Mapping[str, str], body: Body | None, answer_timeout_s: float
+        self,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        body: Body | None,
+        answer_timeout_s: float,
+        watched: str | None = None,
     ) -> Response:
         assert self._loop is not None
         assert self._connections is not None
-        timeout = aiohttp.ClientTimeout(
-            total=None, sock_connect=min(CONNECT_TIMEOUT_S, self.timeout_s), sock_read=answer_timeout_s
-        )
+        connect_s = self._connect_s(answer_timeout_s)
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=connect_s, sock_read=answer_timeout_s)
+        data = _Sent(_pieces(body)) if body is not None and body.size != 0 else None
         request = self._connections.request(
-            method,
-            URL(url, encoded=True),
-            headers=headers,
-            data=_pieces(body) if body is not None and body.size != 0 else None,
-            allow_redirects=False,
-            timeout=timeout,
+            method, URL(url, encoded=True), headers=headers, data=data, allow_redirects=False, timeout=timeout
         )
         try:
-            answer = wait(request, self._loop)
+            answer = wait(request if watched is None else self._while_alive(request, watched), self._loop)
         except (aiohttp.ClientError, OSError) as error:  # TimeoutError is one
+            if data is not None:
+                self._loop.call_soon_threadsafe(data.give_up)
             if isinstance(error.__cause__, SourceFailed):
                 raise error.__cause__ from error
             raise _failure(error, url) from error
         return Response(answer.status, answer.headers, _Raw(answer, self._loop))
+
+    async def _while_alive(self, request: Awaitable[aiohttp.ClientResponse], server: str) -> aiohttp.ClientResponse:
+        """Raises what the request does; TimeoutError once the server gives no sign of life."""
+        sending = asyncio.ensure_future(request)
+        try:
+            while not (await asyncio.wait([sending], timeout=QUIET_S))[0]:
+                if not await run(self._is_alive, server) and not sending.done():
+                    raise TimeoutError
+            return sending.result()
+        finally:
+            if sending.cancel():  # and waited for: it reads the body, which is going to be sent again
+                await asyncio.wait([sending])
 
 
 async def _pieces(body: Body) -> AsyncIterator[bytes]:

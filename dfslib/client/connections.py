@@ -8,12 +8,15 @@ end of an answer's headers: a size would be believed that lacks its last digits.
 from __future__ import annotations
 
 import http.client
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager
 from urllib3.connection import HTTPConnection, HTTPSConnection
+from urllib3.util import wait_for_read, wait_for_write
 
 from dfslib.runtime.tls import ClientTls
 
@@ -21,6 +24,11 @@ POOL_CONNECTIONS: Final = 32
 """Connections kept to each server; more threads than this work too, and then open one each time."""
 SEND_TIMEOUT_S: Final = 30.0
 """For one piece of a body. Longer than DFS_STALL_TIMEOUT (10 s), in which a datanode that stalls is given up."""
+QUIET_S: Final = 1.5
+"""So long a server of several may be silent before it is asked for a sign of life, and so long that is waited for."""
+IS_ALIVE: Final[ContextVar[Callable[[], bool] | None]] = ContextVar("is_alive", default=None)
+"""Asks for that sign, of the server to which a request is being sent; None where it is waited for in any case. urllib3
+hands nothing of a request's own down to its connection."""
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -69,21 +77,48 @@ class _Connection(HTTPConnection):
     response_class = _Response
 
     def send(self, data: Any) -> None:
-        _be_patient(self)
-        super().send(data)
+        _send(self, data, super().send)
+
+    def getresponse(self) -> Any:
+        _await_answer(self)
+        return super().getresponse()
 
 
 class _TlsConnection(HTTPSConnection):
     response_class = _Response
 
     def send(self, data: Any) -> None:
-        _be_patient(self)
-        super().send(data)
+        _send(self, data, super().send)
+
+    def getresponse(self) -> Any:
+        _await_answer(self)
+        return super().getresponse()
 
 
-def _be_patient(connection: HTTPConnection) -> None:
-    if connection.sock is not None:  # else the headers are sent, and it connects now
-        connection.sock.settimeout(SEND_TIMEOUT_S)
+def _send(connection: HTTPConnection, data: Any, send_all: Callable[[Any], None]) -> None:
+    socket, is_alive = connection.sock, IS_ALIVE.get()
+    if socket is not None:  # else the headers are sent, and it connects now
+        socket.settimeout(SEND_TIMEOUT_S)
+    if socket is None or is_alive is None:
+        send_all(data)
+        return
+    rest = memoryview(data)
+    while rest:
+        _wait(partial(wait_for_write, socket), SEND_TIMEOUT_S, is_alive)
+        rest = rest[socket.send(rest) :]
+
+
+def _await_answer(connection: HTTPConnection) -> None:
+    if (is_alive := IS_ALIVE.get()) is not None and isinstance(connection.timeout, int | float):
+        _wait(partial(wait_for_read, connection.sock), connection.timeout, is_alive)
+
+
+def _wait(is_ready_within: Callable[[float], bool], timeout_s: float, is_alive: Callable[[], bool]) -> None:
+    """Raises TimeoutError after that time, or once the server gives no sign of life."""
+    while not is_ready_within(min(timeout_s, QUIET_S)):
+        timeout_s -= QUIET_S
+        if timeout_s <= 0 or not (is_alive() or is_ready_within(0)):
+            raise TimeoutError("timed out")
 
 
 class _Pool(HTTPConnectionPool):

@@ -19,6 +19,7 @@ import os
 import ssl
 import uuid
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, TypeVar
 from urllib.parse import urlsplit, urlunsplit
 
@@ -28,7 +29,7 @@ from urllib3 import Retry, Timeout
 
 from dfslib import errors
 from dfslib.client.bodies import Body, SourceFailed
-from dfslib.client.connections import Response, new_pools
+from dfslib.client.connections import IS_ALIVE, QUIET_S, Response, new_pools
 from dfslib.client.retrying import Retries, Timing
 from dfslib.errors import DfsError, NoToken
 from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization, why_refused
@@ -203,7 +204,8 @@ class Transport:
     """Sends requests to the server at `url`. Raises ValueError where that is no http or https URL, nor `host:port`.
 
     Of several servers, with commas between them, it is the first that answers, until that one does not: then the next
-    is asked. They are of one cluster, and what the one before may have done each of them knows by its id.
+    is asked. They are of one cluster, and what the one before may have done each of them knows by its id. One
+    that hangs, or whose host is gone, is left within seconds by a request that can be sent again.
 
     `timeout_s`: how long a call goes on trying, counted from its first failure; also how long one answer,
     or one piece of a body, is waited for.
@@ -354,23 +356,44 @@ class Transport:
             self._process = os.getpid()
             self.renew_connections()
         sent = _headers(method, headers, body)
+        ours = next((server for server in self.urls if url.startswith(server)), None)
+        may_leave = len(self.urls) > 1 and _can_be_sent_again(method, headers, body)
         try:
-            response = self._send(method, url, sent, body, answer_timeout_s or self.timeout_s)
+            watched = ours if may_leave else None
+            response = self._send(method, url, sent, body, answer_timeout_s or self.timeout_s, watched)
         except SourceFailed as failure:
             raise failure.error from failure
-        ours = next((server for server in self.urls if url.startswith(server)), None)
         wrong = wrong_server(response.status_code, response.headers, self._role if ours else Role.DATANODE)
         if wrong:
             response.close()
             raise WrongServer(ours or url, wrong)
         return response
 
+    def _connect_s(self, answer_timeout_s: float) -> float:
+        return min(CONNECT_TIMEOUT_S, self.timeout_s, answer_timeout_s)
+
+    def _is_alive(self, server: str) -> bool:
+        """One that takes no more connections may be finishing what it has begun."""
+        url = server[:-1] + routes.HEALTHZ
+        try:
+            read_all(self._send("GET", url, _headers("GET", {}, None), None, QUIET_S), url)
+        except NoAnswer as failure:
+            return failure.number in (errno.ECONNREFUSED, errno.ECONNRESET)
+        return True
+
     def _send(
-        self, method: str, url: str, headers: Mapping[str, str], body: Body | None, answer_timeout_s: float
+        self,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        body: Body | None,
+        answer_timeout_s: float,
+        watched: str | None = None,
     ) -> Response:
-        """Raises NoAnswer, SourceFailed."""
+        """`watched`: the server, if it is waited for only while it `_is_alive`. Raises NoAnswer, SourceFailed."""
         parts = urlsplit(url)
         target = urlunsplit(("", "", parts.path or "/", parts.query, ""))
+        before = IS_ALIVE.set(None if watched is None else partial(self._is_alive, watched))
         try:
             raw = self._pools.connection_from_url(url).urlopen(
                 method,
@@ -380,14 +403,21 @@ class Transport:
                 retries=Retry(0, read=False),
                 redirect=False,
                 assert_same_host=False,
-                timeout=Timeout(connect=min(CONNECT_TIMEOUT_S, self.timeout_s), read=answer_timeout_s),
+                timeout=Timeout(connect=self._connect_s(answer_timeout_s), read=answer_timeout_s),
                 preload_content=False,
                 decode_content=False,
                 chunked=body is not None and body.size is None,
             )
         except (urllib3.exceptions.HTTPError, OSError) as error:
             raise failure_of(error, url) from error
+        finally:
+            IS_ALIVE.reset(before)
         return Response(raw.status, raw.headers, raw)
+
+
+def _can_be_sent_again(method: str, headers: Mapping[str, str], body: Body | None) -> bool:
+    is_done_once = method in routes.SAFE_METHODS or routes.HEADER_REQUEST_ID in headers
+    return is_done_once and (body is None or body.replayable)
 
 
 def _headers(method: str, headers: Mapping[str, str], body: Body | None) -> dict[str, str]:

@@ -191,8 +191,10 @@ class NamenodeClient:
             signed, reply = await self._send(method, path, data, timeout)
         if reply.status != 200:
             error = messages.decode_error(reply.body, reply.status)
-            if isinstance(error, Unavailable):  # it may wait to be taken into the group that the others are
-                self._leave(reply.url)
+            # One whose leader has ended under this request is well, and the next on the list may be that leader.
+            has_lost_leader = reply.status == 502 and routes.HEADER_SERVER in reply.headers
+            if isinstance(error, Unavailable) and not has_lost_leader:
+                self._leave(reply.url)  # it may wait to be taken into the group that the others are
             if signed is not None and isinstance(error, Unproven):
                 self._trust.refused(signed, reply.body, reply.headers.get(routes.HEADER_SIGNATURE))
             raise error

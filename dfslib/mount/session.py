@@ -468,6 +468,8 @@ class SessionClient:
             await asyncio.gather(reading, return_exceptions=True)
             if not self._closing:
                 self._listener.disconnected()
+            if isinstance(socket.exception(), TimeoutError):  # one that hangs would take the next connection, too
+                self._turn_to_next()
             await socket.close()  # which waits for a peer that may be gone
 
     async def _recovered(self, reading: asyncio.Task[None]) -> bool:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from http_client import AsyncNameNode, HttpNameNode
 from tests.cluster.group import Group, is_leading
 from tests.cluster.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
@@ -104,6 +107,43 @@ def test_an_emptied_member_is_a_stranger(group: Group) -> None:
         server.start()
     with group.client() as dfs:
         assert dfs.exists("/goes-on")
+
+
+def test_a_folder_is_refused_under_another_number(group: Group) -> None:
+    _, second, third = group.namenodes
+    for server in (second, third):
+        server.kill()
+    second.env["DFS_DB_PATH"] = third.env["DFS_DB_PATH"]
+    second.start()
+    wait_until(lambda: not second.running(), "it ends")
+    assert "this is the folder of namenode 3, and not of 2" in second.log.read_text()
+
+
+def test_clients_with_all_addresses_leave_a_namenode_that_hangs(group: Group) -> None:
+    """Long before their time is over: whether they wait for an answer, or for a body to be taken."""
+    hanging = group.leader()
+    urls = ",".join(server.url for server in sorted(group.namenodes, key=lambda server: server is not hanging))
+    bodies = {"/short": b"short", "/long": LARGE * 32}
+
+    def write(path: str) -> None:
+        with HttpNameNode(urls, timeout_s=10 * DEADLINE_S) as dfs:
+            dfs.tee(path, bodies[path])
+
+    async def write_in_loop(path: str) -> None:
+        async with AsyncNameNode(urls, timeout_s=10 * DEADLINE_S) as dfs:
+            await dfs.tee(f"{path}-async", bodies[path])
+
+    with ThreadPoolExecutor(4) as pool:
+        hanging.pause()
+        try:
+            writes = [pool.submit(write, path) for path in bodies]
+            writes += [pool.submit(asyncio.run, write_in_loop(path)) for path in bodies]
+            for one in writes:
+                one.result(DEADLINE_S)
+        finally:
+            hanging.resume()
+    with group.client() as dfs:
+        assert all(dfs.cat(path) == dfs.cat(f"{path}-async") == body for path, body in bodies.items())
 
 
 def zero_the_pages(data: bytes) -> bytes:

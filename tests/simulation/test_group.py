@@ -8,8 +8,10 @@ from asyncio import sleep
 from collections.abc import AsyncIterator, Awaitable
 from itertools import pairwise
 
+from dfslib.model import ROOT
 from dfslib.namenode.group.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
-from tests.simulation.cluster import Server
+from tests.simulation.cluster import Mount, Server
+from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
@@ -95,6 +97,28 @@ async def test_datanodes_do_not_wait_long_for_a_namenode_whose_host_is_gone(scen
                 assert (await scene.call("PUT", "/fs/file", PIECE * 8, server=other)).status in (200, 201)
         gone.start()
         await sleep(5)
+
+
+async def write_behind_a_lost_leader(scene: Scene, leader: int, within_s: float) -> None:
+    """By a mount that is connected to namenode 1."""
+    await members(scene)
+    assert (await scene.call("POST", f"/cluster/namenodes/transfer?namenode={leader}")).status == 204
+    gone, *_ = await members(scene)
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    scene.kill(gone, silently=True)
+    async with asyncio.timeout(within_s):
+        await scene.world.run(mount.process, mount.vfs.mkdir(caller(), ROOT, b"d", 0o755))
+
+
+@scenario(namenodes=3)
+async def test_a_mount_does_not_ask_a_namenode_again_that_has_fallen_silent(scene: Scene) -> None:
+    await write_behind_a_lost_leader(scene, 1, within_s=10)
+
+
+@scenario(namenodes=3)
+async def test_a_mount_at_a_follower_is_let_go_once_another_one_leads(scene: Scene) -> None:
+    await write_behind_a_lost_leader(scene, 2, within_s=5)
 
 
 async def upload(scene: Scene, path: str, server: Server, seconds: int, after_s: float = 0.0) -> None:

@@ -228,12 +228,13 @@ class Relay:
         self._sockets[ours] = None
         try:
             await ours.prepare(request)
-            await carry_frames(theirs, ours)
+            with contextlib.suppress(TimeoutError):
+                async with self._while_leading(url):
+                    await carry_frames(theirs, ours)
         finally:
             self._sockets.pop(ours, None)
-            await theirs.close()
-            if ours.prepared:  # else who asked has gone, or asked for no WebSocket that there is
-                await ours.close()
+            # Together, since either may hang. Ours is not prepared where who asked has gone, or asked for no WebSocket.
+            await asyncio.gather(theirs.close(), *([ours.close()] if ours.prepared else []))
         return ours
 
     def _headers(self, request: web.Request) -> CIMultiDict[str]:
