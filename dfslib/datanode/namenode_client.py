@@ -50,8 +50,8 @@ T = TypeVar("T", bound=msgspec.Struct)
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=5)
 """A heartbeat is held for about a second; ten times that is silence."""
 _IN_GROUP_TIMEOUT: Final = aiohttp.ClientTimeout(total=3)
-"""Of a heartbeat where there are other namenodes to ask. A host that loses its power ends no connection, and writes
-wait until this datanode is heard again."""
+"""Of a heartbeat, and of a first attempt to join, where there are other namenodes to ask. A host that loses its power
+ends no connection, and writes wait until this datanode is heard again."""
 _LISTED: Final = 1000
 _REPORT_TIMEOUT: Final = aiohttp.ClientTimeout(total=60, sock_connect=5)
 """A page of a report is a transaction over thousands of keys."""
@@ -72,6 +72,8 @@ class NamenodeClient:
         self._trust = trust
         self._urls = deque(url.rstrip("/") for url in urls.split(","))
         """That of the namenode that is asked first: the others come once it does not answer."""
+        self._unanswered = 0
+        """Requests in a row."""
         self._refusal = ""
         """Why it was given no key; told once."""
 
@@ -96,8 +98,9 @@ class NamenodeClient:
         self, path: str, kind: type[T], request: JoinRequest | ExporterRequest
     ) -> tuple[T, Signed | None]:
         """As `_ask`; who has no key yet gets one first."""
+        is_another_left = len(self._urls) > 1 and self._unanswered < len(self._urls)  # else all may be slow
         try:
-            return await self._ask("POST", path, kind, request)
+            return await self._ask("POST", path, kind, request, _IN_GROUP_TIMEOUT if is_another_left else _TIMEOUT)
         except Unproven:
             if not self._trust.lacks_key:
                 raise
@@ -222,11 +225,13 @@ class NamenodeClient:
             async with self._session.request(
                 method, address, data=data or None, headers=headers, timeout=timeout
             ) as response:
+                self._unanswered = 0
                 if wrong := wrong_server(response.status, response.headers, Role.NAMENODE):
                     self._leave(url)
                     raise Unavailable(f"{url}/ {wrong}")
                 return signed, _Reply(url, response.status, response.headers, await response.read())
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
+            self._unanswered += 1
             self._leave(url)
             raise Unavailable(f"the namenode {url} does not answer: {why_no_answer(error)}") from error
 

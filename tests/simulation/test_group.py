@@ -99,6 +99,22 @@ async def test_datanodes_do_not_wait_long_for_a_namenode_whose_host_is_gone(scen
         await sleep(5)
 
 
+@scenario(namenodes=3)
+async def test_datanodes_do_not_wait_long_for_a_leader_that_takes_no_connection(scene: Scene) -> None:
+    """They may turn to it from a follower that has waited for it."""
+    for _ in range(3):
+        gone, other, _ = await members(scene)
+        scene.kill(gone, silently=True)
+        for datanode in scene.datanodes:
+            scene.world.network.cut(datanode.process, gone.process)
+        await sleep(7)
+        nodes = (await scene.call("GET", "/cluster", server=other)).json()["nodes"]
+        assert [node["state"] for node in nodes] == ["alive"] * len(scene.datanodes)
+        scene.world.network.mend()
+        gone.start()
+        await sleep(5)
+
+
 async def write_behind_a_lost_leader(scene: Scene, leader: int, within_s: float) -> None:
     """By a mount that is connected to namenode 1."""
     await members(scene)
@@ -107,6 +123,7 @@ async def write_behind_a_lost_leader(scene: Scene, leader: int, within_s: float)
     mount = Mount(scene.world, 0, completes=False)
     await mount.start()
     scene.kill(gone, silently=True)
+    scene.world.network.cut(mount.process, gone.process)  # else new connections are refused
     async with asyncio.timeout(within_s):
         await scene.world.run(mount.process, mount.vfs.mkdir(caller(), ROOT, b"d", 0o755))
 
