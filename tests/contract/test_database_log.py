@@ -221,6 +221,30 @@ def test_who_lacks_the_lost_commits_too_does_not_lead(one_server: RedisServer, t
     assert asyncio.run(start("a", begin_anew=True)) == asyncio.run(start("b")) == {b"kept", b"lost"}
 
 
+def test_a_log_of_an_earlier_leader_is_marked_and_none_of_it_is_given_up(
+    one_server: RedisServer, tmp_path: Path
+) -> None:
+    async def run() -> None:
+        async with Member(tmp_path / "a", one_server.connect()) as first:
+            await put(await first.lead(), b"kept")
+        one_server.stop()
+        copy = one_server.copy()
+        one_server.start()
+        async with Member(tmp_path / "b", one_server.connect()) as second:
+            await put(await second.lead(), b"lost")
+            one_server.stop()
+            one_server.put_back(copy)
+            one_server.start()
+            await until(second.life.done)
+        async with Member(tmp_path / "empty", one_server.connect()) as third:
+            with pytest.raises(InputOutput, match="the namenode at http://b has commit 2"):
+                await third.lead()
+        async with Member(tmp_path / "empty", one_server.connect(), begin_anew=True) as third:
+            assert keys_of(await third.lead()) == {b"kept"}
+
+    asyncio.run(run())
+
+
 def test_a_commit_that_has_waited_in_vain_fails_at_once(
     one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -96,8 +96,9 @@ class DatabaseLog:
         self._accept_unsafe = accept_unsafe
         self._begin_anew = begin_anew
         self._leader_url: str | None = None
+        self._log = ""
         self._epoch = 0
-        """This process's, once it leads."""
+        """Both of this process, once it leads."""
         self._seen_epoch = 0
         self._believed_until_s = 0.0
         self._leading = asyncio.Event()
@@ -161,6 +162,8 @@ class DatabaseLog:
             if seat is not None and (seat.log, seat.url) == (known, self._url) and seat.number < self._replica.number:
                 await self._patiently(partial(self._mark_loss, seat, self._replica.number))
             raise InputOutput(f"{fault}: {_HOW_TO_MEND}", str(self._folder))
+        if seat is not None and seat.url.startswith(_LOST):  # the operator's word may have come to who has less
+            await self._catch_up(seat)
         if fault or seat is None:
             seat = await self._begin(seat)
         if seat.log != known:
@@ -243,6 +246,7 @@ class DatabaseLog:
             await self._wait_for_database(error)
             return False
         if is_ours:
+            self._log = seat.log
             self._epoch = self._seen_epoch = seat.epoch + 1
             self._leader_url = self._url
             self._believe(asked_s)
@@ -337,6 +341,7 @@ class DatabaseLog:
             asked_s = self._clock.monotonic_s()
             try:
                 if not await self._database.beat(self._epoch):
+                    await self._look_for_loss()
                     self._depose("another namenode has taken over")
                     return
             except Away as error:
@@ -431,9 +436,10 @@ class DatabaseLog:
     async def _look_for_loss(self) -> None:
         """Lead no more where the log lacks what was acknowledged. Raises Away."""
         last = self._last  # before the database is asked: it may grow meanwhile
-        while (seat := await self._database.seat()) is not None and seat.url == self._url and seat.number < last:
-            if await self._mark_loss(seat, last):
+        while (seat := await self._database.seat()) is not None and seat.log == self._log and seat.number < last:
+            if seat.url.startswith(_LOST) or await self._mark_loss(seat, last):
                 self._depose(f"the database has lost commits: the log ends with {seat.number}, and not {last}")
+                return
 
     async def _mark_loss(self, seat: Seat, number: int) -> bool:
         """Keep all others from leading: one that lacks the same commits cannot know of them. As `Database.take`."""
