@@ -8,7 +8,9 @@ end of an answer's headers: a size would be believed that lacks its last digits.
 from __future__ import annotations
 
 import http.client
+import io
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
@@ -16,7 +18,6 @@ from typing import Any, Final
 import msgspec
 from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager
 from urllib3.connection import HTTPConnection, HTTPSConnection
-from urllib3.util import wait_for_read, wait_for_write
 
 from dfslib.runtime.tls import ClientTls
 
@@ -26,8 +27,10 @@ SEND_TIMEOUT_S: Final = 30.0
 """For one piece of a body. Longer than DFS_STALL_TIMEOUT (10 s), in which a datanode that stalls is given up."""
 QUIET_S: Final = 1.5
 """So long a server of several may be silent before it is asked for a sign of life, and so long that is waited for."""
+_LAST_LOOK_S: Final = 0.01
+"""The answer may have come while a sign of life was waited for."""
 IS_ALIVE: Final[ContextVar[Callable[[], bool] | None]] = ContextVar("is_alive", default=None)
-"""Asks for that sign, of the server to which a request is being sent; None where it is waited for in any case. urllib3
+"""Asks for that sign, until the head of an answer is there; None where the server is waited for in any case. urllib3
 hands nothing of a request's own down to its connection."""
 
 
@@ -61,7 +64,31 @@ class _Lines:
         self._stream.close()
 
 
+class _Watched(io.RawIOBase):
+    """In the place of a socket's `file`, which reads nothing more after one timeout."""
+
+    def __init__(self, socket: Any, file: Any) -> None:
+        self._socket = socket
+        self._file = file
+        self._timeout_s: float = socket.gettimeout()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return _while_alive(self._socket, partial(self._socket.recv_into, buffer), self._timeout_s)
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
+
+
 class _Response(http.client.HTTPResponse):
+    def __init__(self, socket: Any, *arguments: Any, **named: Any) -> None:
+        super().__init__(socket, *arguments, **named)
+        if IS_ALIVE.get() is not None:
+            self.fp = io.BufferedReader(_Watched(socket, self.fp))
+
     def begin(self) -> None:
         stream = self.fp
         lines = _Lines(stream)
@@ -79,10 +106,6 @@ class _Connection(HTTPConnection):
     def send(self, data: Any) -> None:
         _send(self, data, super().send)
 
-    def getresponse(self) -> Any:
-        _await_answer(self)
-        return super().getresponse()
-
 
 class _TlsConnection(HTTPSConnection):
     response_class = _Response
@@ -90,35 +113,29 @@ class _TlsConnection(HTTPSConnection):
     def send(self, data: Any) -> None:
         _send(self, data, super().send)
 
-    def getresponse(self) -> Any:
-        _await_answer(self)
-        return super().getresponse()
-
 
 def _send(connection: HTTPConnection, data: Any, send_all: Callable[[Any], None]) -> None:
-    socket, is_alive = connection.sock, IS_ALIVE.get()
+    socket = connection.sock
     if socket is not None:  # else the headers are sent, and it connects now
         socket.settimeout(SEND_TIMEOUT_S)
-    if socket is None or is_alive is None:
+    if socket is None or IS_ALIVE.get() is None:
         send_all(data)
         return
     rest = memoryview(data)
     while rest:
-        _wait(partial(wait_for_write, socket), SEND_TIMEOUT_S, is_alive)
-        rest = rest[socket.send(rest) :]
+        rest = rest[_while_alive(socket, partial(socket.send, rest), SEND_TIMEOUT_S) :]
 
 
-def _await_answer(connection: HTTPConnection) -> None:
-    if (is_alive := IS_ALIVE.get()) is not None and isinstance(connection.timeout, int | float):
-        _wait(partial(wait_for_read, connection.sock), connection.timeout, is_alive)
-
-
-def _wait(is_ready_within: Callable[[float], bool], timeout_s: float, is_alive: Callable[[], bool]) -> None:
-    """Raises TimeoutError after that time, or once the server gives no sign of life."""
-    while not is_ready_within(min(timeout_s, QUIET_S)):
-        timeout_s -= QUIET_S
-        if timeout_s <= 0 or not (is_alive() or is_ready_within(0)):
-            raise TimeoutError("timed out")
+def _while_alive(socket: Any, call: Callable[[], int], timeout_s: float) -> int:
+    """What a call of the socket gives. Raises TimeoutError after that time, or once there is no sign of life."""
+    is_alive = IS_ALIVE.get()
+    while is_alive is not None and timeout_s > QUIET_S:
+        socket.settimeout(QUIET_S)
+        with suppress(TimeoutError):
+            return call()
+        timeout_s = timeout_s - QUIET_S if is_alive() else _LAST_LOOK_S
+    socket.settimeout(timeout_s)
+    return call()
 
 
 class _Pool(HTTPConnectionPool):

@@ -311,7 +311,10 @@ class Transport:
     def attempt(self, request: HttpRequest, server: str | None = None) -> HttpAnswer:
         """Send once, to one of the servers. Raises NoAnswer, or the DfsError in the answer."""
         url = (server or self.url)[:-1] + request.target
-        response = self.ask(request.method, url, request.headers, request.body, request.answer_timeout_s)
+        may_repeat = request.repeat is not Repeat.UNCHANGED
+        response = self.ask(
+            request.method, url, request.headers, request.body, request.answer_timeout_s, may_repeat=may_repeat
+        )
         data = read_all(response, url)
         if response.status_code >= 400:
             raise error_of(response, data, url)
@@ -324,14 +327,17 @@ class Transport:
         headers: Mapping[str, str],
         body: Body | None = None,
         answer_timeout_s: float | None = None,
+        *,
+        may_repeat: bool = False,
     ) -> Response:
         """`stream` to one of the servers themselves, and to nowhere else: the token goes along. Where it is refused, it
         is read anew, once. Raises NoToken, too."""
+        send = partial(self.stream, method, url, body=body, answer_timeout_s=answer_timeout_s, may_repeat=may_repeat)
         if self._token is None:
-            return self.stream(method, url, headers, body, answer_timeout_s)
+            return send(headers)
         token, is_new = self._token.text(), False
         while True:
-            response = self.stream(method, url, {**headers, **authorization(token)}, body, answer_timeout_s)
+            response = send({**headers, **authorization(token)})
             if response.headers.get(routes.HEADER_ERROR) != NoToken.code:
                 return response
             response.close()
@@ -347,8 +353,11 @@ class Transport:
         headers: Mapping[str, str],
         body: Body | None = None,
         answer_timeout_s: float | None = None,
+        *,
+        may_repeat: bool = False,
     ) -> Response:
-        """Send once to `url`, on whatever server it is, and give the answer with its body unread.
+        """Send once to `url`, on whatever server it is, and give the answer with its body unread. `may_repeat`: though
+        it changes something.
 
         Redirects are not followed. Raises NoAnswer, and WrongServer where something answers that is not of DFS.
         """
@@ -357,9 +366,9 @@ class Transport:
             self.renew_connections()
         sent = _headers(method, headers, body)
         ours = next((server for server in self.urls if url.startswith(server)), None)
-        may_leave = len(self.urls) > 1 and _can_be_sent_again(method, headers, body)
+        can_repeat = (may_repeat or method in routes.SAFE_METHODS) and (body is None or body.replayable)
+        watched = ours if can_repeat and len(self.urls) > 1 else None
         try:
-            watched = ours if may_leave else None
             response = self._send(method, url, sent, body, answer_timeout_s or self.timeout_s, watched)
         except SourceFailed as failure:
             raise failure.error from failure
@@ -413,11 +422,6 @@ class Transport:
         finally:
             IS_ALIVE.reset(before)
         return Response(raw.status, raw.headers, raw)
-
-
-def _can_be_sent_again(method: str, headers: Mapping[str, str], body: Body | None) -> bool:
-    is_done_once = method in routes.SAFE_METHODS or routes.HEADER_REQUEST_ID in headers
-    return is_done_once and (body is None or body.replayable)
 
 
 def _headers(method: str, headers: Mapping[str, str], body: Body | None) -> dict[str, str]:

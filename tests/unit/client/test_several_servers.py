@@ -3,15 +3,25 @@
 from __future__ import annotations
 
 import pickle
+import socket
+import ssl
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 
+from dfslib.client import connections
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.transport import HttpRequest, NoAnswer, Transport
 from dfslib.errors import Unavailable
 from dfslib.wire.messages import encode_error
+from tests.cluster.tls_cluster import Authority
+from tests.deadline import DEADLINE_S
 from tests.unit.client.fake_cluster import FakeCluster
-from tests.unit.client.fake_server import Reply, Serve
+from tests.unit.client.fake_server import Reply, Seen, Serve
 from tests.unit.client.fake_time import Connect, FakeTime
 from tests.unit.client.test_transport import free_port
 
@@ -59,3 +69,37 @@ def test_nobody_answers(connect: Connect) -> None:
     with pytest.raises(ConnectionRefusedError):
         dfs.stat("/")
     assert not dfs.ping_alive()
+
+
+def test_one_that_hangs_behind_the_handshake_of_tls_is_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has sent its session tickets by then, which are no answer."""
+    authority, certificate = Authority(tmp_path / "ca"), tmp_path / "server.pem"
+    authority.issue(certificate)
+    monkeypatch.setenv("DFS_TLS_CA", str(authority.file))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate)
+    with ThreadPoolExecutor(1) as pool, socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"https://127.0.0.1:{listener.getsockname()[1]}/"
+        with closing(Transport(f"{url},https://127.0.0.1:{free_port()}/", 10 * DEADLINE_S)) as transport:
+            asked = pool.submit(transport.attempt, HttpRequest("POST", "/anything"))
+            with (
+                context.wrap_socket(listener.accept()[0], server_side=True),
+                pytest.raises(NoAnswer, match="timed out"),
+            ):
+                asked.result(DEADLINE_S)
+
+
+def test_one_that_is_slow_and_alive_is_waited_for(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "QUIET_S", 0.01)
+    monkeypatch.setattr("dfslib.client.transport.QUIET_S", DEADLINE_S)
+    signs = threading.Semaphore(0)
+
+    def answer(seen: Seen) -> Reply:
+        if seen.method == "GET":
+            signs.release()
+            return Reply(200)
+        assert all(signs.acquire(timeout=DEADLINE_S) for _ in range(3))
+        return Reply(200, b"late")
+
+    with closing(Transport(f"{serve(answer).url},127.0.0.1:{free_port()}", 10 * DEADLINE_S)) as transport:
+        assert transport.attempt(HttpRequest("POST", "/anything")).data == b"late"
