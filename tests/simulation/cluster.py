@@ -147,8 +147,12 @@ class Server:
     @property
     def leads(self) -> bool:
         """It takes itself for the leader of a group."""
+        return self.follows(self)
+
+    def follows(self, leader: Server) -> bool:
+        """It takes that one for the leader of its group."""
         url = self._node._leader_url() if isinstance(self._node, GroupMember) else None
-        return self.process.is_alive and f"//{self.process.ip}:" in (url or "")
+        return self.process.is_alive and f"//{leader.process.ip}:" in (url or "")
 
     def start(self) -> None:
         self.starts += 1

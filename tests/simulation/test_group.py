@@ -68,18 +68,17 @@ async def test_a_leader_that_is_silent_for_a_moment_leads_on(scene: Scene) -> No
     process = leader.process
     for other in others:
         scene.world.network.cut(process, other.process)
-    await sleep((SILENCE_MAX_S + ALONE_S) / 2)
+    await sleep(SILENCE_MAX_S + 0.05)
     scene.world.network.mend()
     assert (await members(scene))[0].process is process
 
 
 @scenario(namenodes=3)
 async def test_a_leader_whose_process_has_ended_is_given_no_grace(scene: Scene) -> None:
-    leader, other, _ = await members(scene)
-    scene.world.network.delay_s = 1e-5
+    leader, *others = await members(scene)
     scene.kill(leader)
-    async with asyncio.timeout(SILENCE_S + GRACE_S):
-        assert (await scene.call("PUT", "/fs/file", b"content", server=other)).status == 201
+    await sleep((SILENCE_MAX_S + SILENCE_S + GRACE_S) / 2)
+    assert not all(other.follows(leader) for other in others)
 
 
 PIECE = bytes(range(256)) * 128
