@@ -451,17 +451,24 @@ def test_a_datanode_that_comes_late_opens_it(make_cluster: MakeCluster) -> None:
     require(cluster, contents)
 
 
+def join_again(cluster: Cluster) -> None:
+    """The first datanode, which has just been killed: the namenode may still take it for alive."""
+    datanode, joined = cluster.datanodes[0], "dfs.registration joined"
+    before = datanode.log.read_text().count(joined)
+    datanode.start()
+    wait_until(lambda: datanode.log.read_text().count(joined) > before, "the new process has joined")
+    cluster.wait_alive()
+
+
 def test_an_old_volume_of_a_datanode_changes_nothing(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, DFS_CHECKPOINT_EVERY="1")
     contents = write(cluster, "before")
     cluster.datanodes[0].kill()
     shutil.copytree(folder(cluster, "data1"), folder(cluster, "kept"))
-    cluster.datanodes[0].start()
-    cluster.wait_alive()
+    join_again(cluster)
     contents |= write(cluster, "after")
     cluster.datanodes[0].kill()
-    cluster.datanodes[0].start()  # a copy that has been started as often as the original is taken for a clone of it
-    cluster.wait_alive()
+    join_again(cluster)  # a copy that has been started as often as the original is taken for a clone of it
     cluster.datanodes[0].kill()
     shutil.rmtree(folder(cluster, "data1"))
     (folder(cluster, "kept")).rename(folder(cluster, "data1"))
