@@ -1,4 +1,4 @@
-"""The datanode's calls to its namenode, each one request: no retries, no state.
+"""The datanode's calls to its namenode, or to one of a group: none is asked twice.
 
 Raises the error the namenode answered with, or Unavailable where it did not answer as a namenode does.
 """
@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar
 
 import aiohttp
@@ -145,25 +146,39 @@ class NamenodeClient:
     async def layout(self, ino: InodeId, version: int, path: bytes) -> LayoutBody:
         """Where the file's bytes lie now. Raises NotFound where there is no such file; with a `path`, Stale where it
         has another version and is no longer there."""
-        return await self._call("GET", routes.layout(ino, version, path), LayoutBody)
+        return await self._read("GET", routes.layout(ino, version, path), LayoutBody)
 
     async def locate(self, block: BlockId) -> list[str]:
         """URLs of the datanodes that hold a block; none where it is not known."""
-        return (await self._call("GET", routes.locate(block), LocateBody)).urls
+        return (await self._read("GET", routes.locate(block), LocateBody)).urls
 
     async def list_directory(self, path: bytes, after: bytes, within: bytes) -> ListingBody:
         """Some entries behind the name `after`, for who is bound to the directory `within`, if that is given. Raises
         NotFound, NotADirectory, AccessDenied."""
         query = f"?limit={_LISTED}" + (f"&after={encode_name(after)}" if after else "")
         try:
-            return await self._call("GET", f"{routes.entries(path, within)}&{query[1:]}", ListingBody)
+            return await self._read("GET", f"{routes.entries(path, within)}&{query[1:]}", ListingBody)
         except NoSuchAddress:  # a namenode of before, which binds nobody
-            return await self._call("GET", routes.fs(path) + "/" + query, ListingBody)
+            return await self._read("GET", routes.fs(path) + "/" + query, ListingBody)
 
     async def layouts(self, batch: BatchBody, within: bytes) -> list[LayoutBody]:
         """Of files, by their paths; `within` as above. Raises what keeps one of them from being read, with its path."""
         address = routes.layouts(within)
-        return (await self._call("POST", address, LayoutsBody, batch, _REPORT_TIMEOUT)).layouts
+        return (await self._read("POST", address, LayoutsBody, batch, _REPORT_TIMEOUT)).layouts
+
+    async def _read(
+        self,
+        method: str,
+        path: str,
+        kind: type[T],
+        body: msgspec.Struct | None = None,
+        timeout: aiohttp.ClientTimeout = _TIMEOUT,
+    ) -> T:
+        """As `_call`, of the first namenode that answers: a reader waits, who may not ask twice."""
+        for _ in range(len(self._urls) - 1):
+            with suppress(Unavailable):
+                return await self._call(method, path, kind, body, timeout)
+        return await self._call(method, path, kind, body, timeout)
 
     async def _call(
         self,

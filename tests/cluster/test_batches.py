@@ -43,9 +43,9 @@ def test_they_come_with_one_request(dfs: HttpNameNode, monkeypatch: pytest.Monke
     asked = []
     stream = dfs.transport.stream
 
-    def counted(method: str, url: str, *how: Any) -> Response:
+    def counted(method: str, url: str, *how: Any, **named: Any) -> Response:
         asked.append(url)
-        return stream(method, url, *how)
+        return stream(method, url, *how, **named)
 
     monkeypatch.setattr(dfs.transport, "stream", counted)
     list(dfs.read_many(CONTENTS))
