@@ -13,7 +13,7 @@ from dfslib.namenode.group.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
-from tests.simulation.scene import Scene
+from tests.simulation.scene import Scene, blocks
 
 
 async def members(scene: Scene) -> list[Server]:
@@ -112,6 +112,28 @@ async def test_datanodes_do_not_wait_long_for_a_leader_that_takes_no_connection(
         scene.world.network.mend()
         gone.start()
         await sleep(5)
+
+
+@scenario(namenodes=3)
+async def test_a_block_that_comes_late_from_a_leader_of_before_is_deleted(scene: Scene) -> None:
+    """Its datanode has reported to the next one by then."""
+    leader, *_ = await members(scene)
+    late = scene.datanodes[0]
+    assert (await scene.call("PUT", "/fs/kept", PIECE * 4, server=leader)).status == 201
+    await sleep(1)
+    for datanode in scene.datanodes:
+        scene.world.network.cut(leader.process, datanode.process)
+    lost = asyncio.create_task(scene.call("PUT", "/fs/lost", PIECE * 4, server=leader))
+    await sleep(0.5)
+    scene.kill(leader, silently=True)
+    lost.cancel()
+    await asyncio.gather(lost, return_exceptions=True)
+    await sleep(8)
+    scene.world.network.mend()
+    await sleep(1)
+    assert len(blocks(late)) == 2
+    await sleep(30)
+    assert len(blocks(late)) == 1
 
 
 async def write_behind_a_lost_leader(scene: Scene, leader: int, within_s: float) -> None:

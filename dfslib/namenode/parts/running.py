@@ -55,6 +55,8 @@ class Running:
         def joined(node: NodeId) -> None:
             copies.shipper.joined(node)
             blocks.unsynced.joined(node)
+            if given.shared is not None:  # who has led before may send it blocks yet, behind its first report
+                registry.gave_up(node)
 
         finder = Finder(peers.session, engine, status.urls, wall_ns)
         acceptance = Acceptance(
