@@ -9,8 +9,9 @@ import asyncio
 import random
 import shutil
 import signal
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextvars import copy_context
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -22,7 +23,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.node import NameNode
 from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.session import WAITED_S, Session
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain, serve_in_loop
 from dfslib.wire.session import Step
@@ -330,8 +331,9 @@ class Cluster:
         self._follow_fences()
 
     def _follow_fences(self) -> None:
-        """Others see what a mount that is silent has not told as if it had not been done."""
-        fence = Delegations._fence
+        """Others see what a mount that is silent has not told as if it had not been done: behind a recall, and once a
+        namenode that has just begun has waited for it."""
+        fence, load = Delegations._fence, Delegations.load
 
         def fenced(delegations: Delegations, session: Session, directories: list[InodeId]) -> None:
             for mount in self.mounts:
@@ -339,7 +341,17 @@ class Cluster:
                     mount.tell_loss()
             fence(delegations, session, directories)
 
+        def loaded(delegations: Delegations, sessions: Collection[str]) -> None:
+            load(delegations, sessions)
+            self._world.later(WAITED_S, partial(has_waited, delegations, CURRENT.get()))
+
+        def has_waited(delegations: Delegations, namenode: Process) -> None:
+            for mount in self.mounts:
+                if namenode.is_alive and mount.is_there.is_set() and mount.vfs._session._id in delegations._unsure:
+                    mount.tell_loss()
+
         Delegations._fence = fenced  # type: ignore[method-assign,assignment]
+        Delegations.load = loaded  # type: ignore[method-assign,assignment]
 
     @property
     def is_group(self) -> bool:
