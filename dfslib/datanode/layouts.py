@@ -79,8 +79,8 @@ class Layouts:
     async def get(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
         """The layout of this version, or of the current one where the file has been replaced since.
 
-        Raises NotFound where the file is gone, Unavailable where the namenode does not answer, and Stale where the
-        current one is not what `path` has, by which the file was found.
+        Raises Unavailable where the namenode does not answer, Stale where the current one is not what `path` has, by
+        which the file was found, and else NotFound where the file is gone.
         """
         layout = self._kept.get((ino, version))
         if layout is not None:

@@ -71,11 +71,9 @@ class Steps:
         """
 
         def read(txn: ReadTxn) -> tuple[Attr, T, int | None]:
-            attr = records.get_attr(txn, ino)
+            attr = records.get_attr(txn, ino) if seen is None else seen.get_attr(txn, ino)
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
-            if seen is not None:
-                seen.require(txn, attr)
             found, rest = content.read_some(txn, ino, at, span.stop, limit)
             return attr, use(txn, found), rest
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import io
 import json
+import tarfile
 from urllib.parse import quote, urlsplit
 
 import aiohttp
@@ -13,6 +16,8 @@ from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
 OLD, NEW = b"old" * 50_000, b"new" * 50_000
+COLLECTED_S = 10
+"""By then a file without a name is gone."""
 
 
 async def sent_to(scene: Scene, path: str) -> str:
@@ -50,6 +55,42 @@ async def test_a_reader_never_gets_what_was_written_under_another_path(scene: Sc
         assert (await arrive(scene, address)).status == 410
         await scene.write(path, OLD)
         assert (await arrive(scene, address)).status == 410, "the path leads to another file"
+
+
+@scenario()
+async def test_a_reader_is_not_told_that_a_path_has_no_file_where_it_always_had_one(scene: Scene) -> None:
+    """Seed 151755 of `group`: the namenode that had sent him, and kept the file for him, was no more."""
+    replaced, removed = await sent_to(scene, "/replaced"), await sent_to(scene, "/removed")
+    await scene.stop(scene.namenode)
+    scene.namenode.start()
+    await scene.until(scene.all_alive, "the namenode is back")
+    await scene.write("/new", NEW)
+    await move(scene, "/new", "/replaced")
+    assert (await scene.call("DELETE", "/fs/removed")).status < 300
+    await asyncio.sleep(COLLECTED_S)
+    assert (await arrive(scene, replaced)).status == 410
+    assert (await arrive(scene, removed)).status == 404
+
+
+@scenario()
+async def test_an_archive_has_a_file_that_is_replaced_while_it_is_made(scene: Scene) -> None:
+    """The first one's path is too long to ask for, so the datanode asks for each file when its turn comes."""
+    folder = f"/{'d' * 200}" * 20
+    await scene.write(f"/top/{'a' * 200}", OLD * 100)
+    await scene.write("/top/removed", OLD)
+    await scene.write("/top/replaced", OLD)
+    await scene.write(f"{folder}/made", b"")
+    await move(scene, "/top", f"{folder}/top")
+    http = aiohttp.ClientSession()
+    scene.world.users.append(http)
+    async with http.get(f"http://{scene.namenode.process.ip}:{PORT}/fs{folder}/top/?archive=tar") as answer:
+        begin = await answer.content.readexactly(tarfile.BLOCKSIZE)
+        await scene.write("/new", NEW + NEW)
+        await move(scene, "/new", f"{folder}/top/replaced")
+        assert (await scene.call("DELETE", f"/fs{folder}/top/removed")).status < 300
+        await asyncio.sleep(COLLECTED_S)
+        with tarfile.open(fileobj=io.BytesIO(begin + await answer.read())) as archive:
+            assert [(member.name, member.size) for member in archive][1:] == [("top/replaced", 2 * len(NEW))]
 
 
 @scenario()

@@ -15,9 +15,9 @@ from urllib.parse import quote_from_bytes
 from aiohttp import web
 
 from dfslib.datanode.layouts import VersionLayout
-from dfslib.datanode.services import SERVICES, Services
+from dfslib.datanode.services import SERVICES
 from dfslib.datanode.web.archive import Archive, Member
-from dfslib.errors import DfsError, InvalidArgument, NotFound, Stale
+from dfslib.errors import DfsError, InvalidArgument, IsADirectory, NotADirectory, NotFound, Stale
 from dfslib.model import InodeId
 from dfslib.transfer.body import whole_body
 from dfslib.wire import tar
@@ -62,7 +62,7 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
     top = name.removesuffix(b".tar") + b"/"  # so that it is unpacked into one directory
     try:
         async for below, entry in listing.walk(first):
-            if member := await _member(request.app[SERVICES], listing.path_of(below), top + below, entry):
+            if member := await _member(listing, below, top + below, entry):
                 await archive.add(member)
         await archive.end()
     except Exception as error:
@@ -102,8 +102,16 @@ class _Listing:
         self._layouts = request.app[SERVICES].layouts
         self._root = root.rstrip(b"/")
 
-    def path_of(self, below: bytes) -> bytes:
-        return self._root + b"/" + below
+    async def layout(self, below: bytes, entry: AttrBody) -> VersionLayout | None:
+        """Of the file that was listed, or of the one that has taken its name since; None where that has no file now."""
+        path = self._root + b"/" + below
+        with suppress(NotFound, NotADirectory, IsADirectory):
+            try:
+                return await self._layouts.get(InodeId(entry.ino), entry.version, path)
+            except Stale:
+                (body,) = await self._namenode.layouts(BatchBody([BatchPart(encode_path(path))]), self._within)
+                return VersionLayout(body)
+        return None
 
     async def page(self, directory: bytes, after: bytes) -> tuple[list[AttrBody], bool]:
         listing = await self._namenode.list_directory(directory, after, self._within)
@@ -152,15 +160,14 @@ def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:
     return about
 
 
-async def _member(services: Services, path: bytes, name: bytes, entry: AttrBody) -> Member | None:
+async def _member(listing: _Listing, below: bytes, name: bytes, entry: AttrBody) -> Member | None:
     """The entry with its bytes, as they are now; None where it was removed meanwhile, or has no place in archives.
     `name`: in the archive."""
     about = member_of(name, entry)
     if about is None or entry.type != "file":
         return None if about is None else Member(tar_header(about))
-    try:
-        layout = await services.layouts.get(InodeId(entry.ino), entry.version, path)
-    except (NotFound, Stale):
+    layout = await listing.layout(below, entry)
+    if layout is None:
         return None
     about.size = layout.body.size
     return Member(tar_header(about), layout, 0, layout.body.size)

@@ -13,11 +13,12 @@ from typing import Final
 
 from aiohttp import web
 
+from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.blocks.deferral import DEFERRED_MAX, Deferral
 from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import content, records
+from dfslib.namenode.namespace import content
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.namespace.sighting import Sighting
 from dfslib.transfer.content_answer import plan
@@ -40,7 +41,7 @@ class KeptFiles:
     async def answer(
         self, request: web.Request, ino: InodeId, seen: Sighting, name: bytes, *, to_be_saved: bool
     ) -> web.Response | None:
-        """To GET and HEAD; None where the file is for datanodes to send. Raises ConditionFailed, Stale."""
+        """To GET and HEAD; None where the file is for datanodes to send. Raises ConditionFailed."""
         is_alone = self._deferral.is_alone
         if request.headers.get("User-Agent") == _FOLLOWS_ONLY or not (is_alone or self._deferral.has_any):
             return None
@@ -60,10 +61,12 @@ class KeptFiles:
 
 def _find(txn: ReadTxn, ino: InodeId, seen: Sighting, extents: range) -> tuple[Attr, bytes] | None:
     """A small file with its bytes; None where any of them are on datanodes, or it has more or fewer extents."""
-    attr = records.find_attr(txn, ino)
-    if attr is None or attr.type is not FileType.FILE or attr.size > DEFERRED_MAX:
+    try:
+        attr = seen.get_attr(txn, ino)
+    except (NotFound, Stale):
+        return None  # a datanode says so: clients ask again after its refusal, and not after a namenode's
+    if attr.type is not FileType.FILE or attr.size > DEFERRED_MAX:
         return None
-    seen.require(txn, attr)
     found, _ = content.read_some(txn, ino, 0, attr.size, extents.stop)
     if len(found) not in extents:
         return None

@@ -1,6 +1,7 @@
 """A file as a reader has found it by a path, and whether its bytes are still that path's when he comes for them.
 
 A file keeps its inode when it is written anew. One that was moved first has bytes then that the path never had.
+One that was replaced by a rename may be gone, although the path has always had a file.
 """
 
 from __future__ import annotations
@@ -8,23 +9,34 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from dfslib.errors import Exported, NameTooLong, NotADirectory, NotFound, Stale, TooManySymlinks
-from dfslib.model import Attr
+from dfslib.model import Attr, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace.lookup import TreePath, find
+from dfslib.namenode.namespace.records import find_attr
 
 
 class Sighting(NamedTuple):
     path: TreePath
     version: int
 
-    def require(self, txn: ReadTxn, attr: Attr) -> None:
-        """`attr`: of the file, in this snapshot. Raises Stale where it has another content, and the path no longer
-        leads to it."""
-        if attr.version != self.version and not self._leads_to(txn, attr):
-            raise Stale("the file was moved or removed, and changed, since it was found here: ask for its path again")
+    def get_attr(self, txn: ReadTxn, ino: InodeId) -> Attr:
+        """Of the file, in this snapshot.
 
-    def _leads_to(self, txn: ReadTxn, attr: Attr) -> bool:
+        Raises Stale where it has another content and the path no longer leads to it, or where it is gone and the path
+        has another one; NotFound where the path has none, either.
+        """
+        attr = find_attr(txn, ino)
+        if attr is not None and attr.version == self.version:
+            return attr
+        present = self._present(txn)
+        if attr is None and present is None:
+            raise NotFound
+        if attr is None or present != ino:
+            raise Stale("the file was replaced, or moved and changed, since it was found here: ask for its path again")
+        return attr
+
+    def _present(self, txn: ReadTxn) -> InodeId | None:
         try:
-            return find(txn, self.path).ino == attr.ino
+            return find(txn, self.path).ino
         except (NotFound, NotADirectory, NameTooLong, TooManySymlinks, Exported):
-            return False
+            return None
