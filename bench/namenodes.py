@@ -1,7 +1,7 @@
 """`python -m bench.namenodes`: a group of three namenodes beside three members of etcd, in turns, all on this machine.
 
 Each commit is one small value under a new name, sent over HTTP, and answered once most members have it on their disks.
-"At the log" is the same without HTTP and without a file: see raft_log.py.
+"At the log" is the same without HTTP and without a file: see raft_log.py. The machine's limit: bare_group.py.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import time
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from itertools import count, pairwise
 from pathlib import Path
 from typing import Final, Protocol
@@ -24,6 +25,7 @@ import requests
 from rich.console import Console
 from rich.table import Table
 
+from bench.bare_group import BareGroup
 from bench.load import Address, request, run
 from bench.raft_log import VALUE, LogMembers
 from tests.cluster.group import Group
@@ -169,9 +171,9 @@ class Etcd:
             member.kill()
 
 
-def commits(peers: Peers, clients: int, seconds: float) -> float:
+def commits(peers: Peers | BareGroup, clients: int, seconds: float) -> float:
     """In a second, at the member that leads."""
-    _, address = peers.leader()
+    address = peers.address() if isinstance(peers, BareGroup) else peers.leader()[1]
     run(address, [peers.put() for _ in range(clients * 4)], clients)
     size, took = clients * 50, 0.0
     done = 0
@@ -272,14 +274,15 @@ def main() -> None:
         namenodes, etcd = Namenodes(Path(name)), Etcd(Path(name))
         both: Sequence[Peers] = (namenodes, etcd)
         try:
-            for clients in (1, 64):
-                rates = [[commits(peers, clients, args.seconds) for peers in both] for _ in range(args.rounds)]
-                print(clients, rates, flush=True)
-                row(f"commits/s, {clients} in flight", map(statistics.median, zip(*rates, strict=True)))
-            with closing(LogMembers(Path(name))) as log:
-                rates = [[log.commits(64, args.seconds), commits(etcd, 64, args.seconds)] for _ in range(args.rounds)]
-            print("at the log", rates, flush=True)
-            row("the same, DFS at the log", map(statistics.median, zip(*rates, strict=True)))
+            with closing(LogMembers(Path(name))) as log, closing(BareGroup(Path(name))) as bare:
+                ways = partial(commits, etcd), partial(commits, namenodes), log.commits, partial(commits, bare)
+                for clients in (1, 64):
+                    rates = [[way(clients, args.seconds) for way in ways] for _ in range(args.rounds)]
+                    print(clients, rates, flush=True)
+                    of_etcd, whole, at_log, limit = map(statistics.median, zip(*rates, strict=True))
+                    row(f"commits/s, {clients} in flight", (whole, of_etcd))
+                    row("the same, DFS at the log", (at_log, of_etcd))
+                    row("the same, the machine's limit", (limit, of_etcd))
             ends = [[failover(peers) for peers in both] for _ in range(args.ends)]
             print("killed", ends, flush=True)
             if args.ends > 1:
