@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import bisect
 from collections import OrderedDict
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -79,8 +78,8 @@ class Layouts:
     async def get(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
         """The layout of this version, or of the current one where the file has been replaced since.
 
-        Raises Unavailable where the namenode does not answer, Stale where the current one is not what `path` has, by
-        which the file was found, and else NotFound where the file is gone.
+        Raises Unavailable where the namenode does not answer. With the `path` by which the file was found: Stale where
+        it is gone, or its current version is not what that has. Without: NotFound where it is gone.
         """
         layout = self._kept.get((ino, version))
         if layout is not None:
@@ -90,11 +89,6 @@ class Layouts:
         if layout.body.version == version:
             self._keep((ino, version), layout)
         return layout
-
-    def learn(self, bodies: Iterable[LayoutBody]) -> None:
-        """Remember what the namenode has told of many files. Raises InputOutput."""
-        for body in bodies:
-            self._keep((InodeId(body.ino), body.version), VersionLayout(body))
 
     async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
         """As `get`, without believing what is remembered."""

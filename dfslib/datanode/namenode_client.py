@@ -144,8 +144,8 @@ class NamenodeClient:
                 log.warning(event("another key cannot be kept", reason=error))
 
     async def layout(self, ino: InodeId, version: int, path: bytes) -> LayoutBody:
-        """Where the file's bytes lie now. Raises NotFound where there is no such file; with a `path`, Stale where
-        this version is gone and the path no longer leads to the file."""
+        """Where the file's bytes lie now. Raises NotFound where there is no such file; with a `path` Stale instead,
+        and where it has another version and is no longer there."""
         return await self._read("GET", routes.layout(ino, version, path), LayoutBody)
 
     async def locate(self, block: BlockId) -> list[str]:

@@ -110,6 +110,19 @@ def test_an_archive_has_no_more_than_she_may_read(guarded: Cluster, keeper: Http
             pass
 
 
+def test_an_archive_breaks_off_at_a_file_that_she_may_not_read(guarded: Cluster, keeper: HttpNameNode) -> None:
+    keeper.mkdir("/open")
+    keeper.write_bytes("/open/private", b"root's")
+    keeper.chmod("/open/private", 0o600)
+
+    def archive(token: str) -> bytes:
+        return requests.get(f"{guarded.url}fs/open?archive=tar", headers={"Authorization": f"Bearer {token}"}).content
+
+    assert b"root's" in archive(keeper.create_token().token)
+    with pytest.raises(requests.RequestException):
+        archive(keeper.create_token(uid=1000).token)
+
+
 def test_conditions_tell_nothing_of_where_she_may_not_search(
     guarded: Cluster, keeper: HttpNameNode, ann: HttpNameNode
 ) -> None:

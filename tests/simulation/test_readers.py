@@ -16,8 +16,8 @@ from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
 OLD, NEW = b"old" * 50_000, b"new" * 50_000
-COLLECTED_S = 10
-"""By then a file without a name is gone."""
+COLLECTED_S = 15
+"""By then a file without a name is gone; with a short DFS_GARBAGE_DELAY its blocks, too."""
 
 
 async def sent_to(scene: Scene, path: str) -> str:
@@ -60,37 +60,54 @@ async def test_a_reader_never_gets_what_was_written_under_another_path(scene: Sc
 @scenario()
 async def test_a_reader_is_not_told_that_a_path_has_no_file_where_it_always_had_one(scene: Scene) -> None:
     """Seed 151755 of `group`: the namenode that had sent him, and kept the file for him, was no more."""
-    replaced, removed = await sent_to(scene, "/replaced"), await sent_to(scene, "/removed")
+    address = await sent_to(scene, "/replaced")
     await scene.stop(scene.namenode)
     scene.namenode.start()
     await scene.until(scene.all_alive, "the namenode is back")
     await scene.write("/new", NEW)
     await move(scene, "/new", "/replaced")
-    assert (await scene.call("DELETE", "/fs/removed")).status < 300
     await asyncio.sleep(COLLECTED_S)
-    assert (await arrive(scene, replaced)).status == 410
-    assert (await arrive(scene, removed)).status == 404
+    assert (await arrive(scene, address)).status == 410
 
 
-@scenario()
-async def test_an_archive_has_a_file_that_is_replaced_while_it_is_made(scene: Scene) -> None:
-    """The first one's path is too long to ask for, so the datanode asks for each file when its turn comes."""
-    folder = f"/{'d' * 200}" * 20
-    await scene.write(f"/top/{'a' * 200}", OLD * 100)
-    await scene.write("/top/removed", OLD)
-    await scene.write("/top/replaced", OLD)
-    await scene.write(f"{folder}/made", b"")
-    await move(scene, "/top", f"{folder}/top")
+async def archive_a_folder_that_changes(scene: Scene, above: str, long_name: str) -> None:
+    """Its reader takes his time over the first file."""
+    await scene.write(f"/top/{long_name}", OLD * 100)
+    for name in ("file", "folder", "link", "removed"):
+        await scene.write(f"/top/{name}", OLD)
+    await scene.write(f"{above}/outside", b"not below it")
+    top = f"{above}/top"
+    await move(scene, "/top", top)
     http = aiohttp.ClientSession()
     scene.world.users.append(http)
-    async with http.get(f"http://{scene.namenode.process.ip}:{PORT}/fs{folder}/top/?archive=tar") as answer:
+    async with http.get(f"http://{scene.namenode.process.ip}:{PORT}/fs{top}/?archive=tar") as answer:
         begin = await answer.content.readexactly(tarfile.BLOCKSIZE)
-        await scene.write("/new", NEW + NEW)
-        await move(scene, "/new", f"{folder}/top/replaced")
-        assert (await scene.call("DELETE", f"/fs{folder}/top/removed")).status < 300
+        for method, path, body in (
+            ("PUT", "/new?mode=600", NEW + NEW),
+            ("POST", f"/new?op=rename&to={top}/file", b""),
+            ("POST", "/new?op=symlink&to=../outside", b""),
+            ("POST", f"/new?op=rename&to={top}/link", b""),
+            ("DELETE", f"{top}/removed", b""),
+            ("DELETE", f"{top}/folder", b""),
+            ("PUT", f"{top}/folder/in?parents=true&mode=644", b"in"),
+        ):
+            assert (await scene.call(method, f"/fs{path}", body)).status < 300
         await asyncio.sleep(COLLECTED_S)
         with tarfile.open(fileobj=io.BytesIO(begin + await answer.read())) as archive:
-            assert [(member.name, member.size) for member in archive][1:] == [("top/replaced", 2 * len(NEW))]
+            found = {one.name: one for one in archive}
+    assert list(found) == [f"top/{name}" for name in (long_name, "file", "folder", "link", "folder/in")]
+    assert (found["top/file"].size, found["top/file"].mode) == (2 * len(NEW), 0o600)
+    assert found["top/link"].linkname == "../outside"
+
+
+@scenario(DFS_GARBAGE_DELAY="5")
+async def test_an_archive_has_what_takes_the_place_of_files_while_it_is_made(scene: Scene) -> None:
+    await archive_a_folder_that_changes(scene, "/above", "a")
+
+
+@scenario(DFS_GARBAGE_DELAY="5")
+async def test_an_archive_has_a_file_whose_path_is_too_long_to_ask_for(scene: Scene) -> None:
+    await archive_a_folder_that_changes(scene, f"/{'d' * 200}" * 20, "a" * 200)
 
 
 @scenario()

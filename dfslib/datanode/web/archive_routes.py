@@ -7,8 +7,6 @@ An archive that broke off has no end, and its connection none either: tar, brows
 from __future__ import annotations
 
 import tarfile
-from collections.abc import AsyncIterator
-from contextlib import suppress
 from typing import Final
 from urllib.parse import quote_from_bytes
 
@@ -17,13 +15,12 @@ from aiohttp import web
 from dfslib.datanode.layouts import VersionLayout
 from dfslib.datanode.services import SERVICES
 from dfslib.datanode.web.archive import Archive, Member
-from dfslib.errors import DfsError, InvalidArgument, IsADirectory, NotADirectory, NotFound, Stale
-from dfslib.model import InodeId
+from dfslib.datanode.web.tree_walk import Found, TreeWalk
+from dfslib.errors import InvalidArgument
 from dfslib.transfer.body import whole_body
 from dfslib.wire import tar
-from dfslib.wire.attributes import name_of_body
-from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, decode
-from dfslib.wire.paths import decode_component, encode_path, parse_query
+from dfslib.wire.messages import AttrBody, BatchBody, decode
+from dfslib.wire.paths import decode_component, parse_query
 
 _TYPES: Final = {
     "file": tarfile.REGTYPE,
@@ -51,8 +48,8 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
     path = values.get("path", b"")
     if not path.startswith(b"/"):
         raise InvalidArgument("parameter 'path' must be an absolute path")
-    listing = _Listing(request, path, values.get("within", b""))
-    first = await listing.page(path, b"")
+    walk = TreeWalk(request.app[SERVICES].namenode, path, values.get("within", b""))
+    first = await walk.first_page()
     name = decode_component(request.match_info["name"])
     response = web.StreamResponse(headers=archive_headers(name))
     if request.method == "HEAD":
@@ -61,8 +58,8 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
     archive = Archive(request.app[SERVICES], response)
     top = name.removesuffix(b".tar") + b"/"  # so that it is unpacked into one directory
     try:
-        async for below, entry in listing.walk(first):
-            if member := await _member(listing, below, top + below, entry):
+        async for below, found in walk.below(first):
+            if member := _member(top + below, found):
                 await archive.add(member)
         await archive.end()
     except Exception as error:
@@ -92,62 +89,6 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
     return response
 
 
-class _Listing:
-    """All that is below a directory, a directory before what is in it."""
-
-    def __init__(self, request: web.Request, root: bytes, within: bytes) -> None:
-        """`within`: the directory that who asks is bound to, if any."""
-        self._within = within
-        self._namenode = request.app[SERVICES].namenode
-        self._layouts = request.app[SERVICES].layouts
-        self._root = root.rstrip(b"/")
-
-    async def layout(self, below: bytes, entry: AttrBody) -> VersionLayout | None:
-        """Of the file that was listed, or of the one that has taken its name since; None where that has no file now."""
-        path = self._root + b"/" + below
-        with suppress(NotFound, NotADirectory, IsADirectory):
-            try:
-                return await self._layouts.get(InodeId(entry.ino), entry.version, path)
-            except Stale:
-                (body,) = await self._namenode.layouts(BatchBody([BatchPart(encode_path(path))]), self._within)
-                return VersionLayout(body)
-        return None
-
-    async def page(self, directory: bytes, after: bytes) -> tuple[list[AttrBody], bool]:
-        listing = await self._namenode.list_directory(directory, after, self._within)
-        return listing.entries, listing.more
-
-    async def walk(self, first: tuple[list[AttrBody], bool]) -> AsyncIterator[tuple[bytes, AttrBody]]:
-        """The path of each entry below the root, and its attributes."""
-        waiting = [b""]
-        while waiting:
-            directory = waiting.pop()
-            entries, more = first if not directory else await self._page_of(directory, b"")
-            while entries:
-                await self._learn_layouts(directory, entries)
-                for entry in entries:
-                    path = directory + b"/" + name_of_body(entry).encode("utf-8", "surrogateescape")
-                    yield path.lstrip(b"/"), entry
-                    if entry.type == "directory":
-                        waiting.append(path)
-                last = name_of_body(entries[-1]).encode("utf-8", "surrogateescape")
-                entries, more = await self._page_of(directory, last) if more else ([], False)
-
-    async def _learn_layouts(self, directory: bytes, entries: list[AttrBody]) -> None:
-        """With one request for all files of a page."""
-        names = [name_of_body(entry).encode("utf-8", "surrogateescape") for entry in entries if entry.type == "file"]
-        if names:
-            files = [BatchPart(encode_path(self._root + directory + b"/" + name)) for name in names]
-            with suppress(DfsError):  # one was removed meanwhile, or their paths are too long: each is asked for alone
-                self._layouts.learn(await self._namenode.layouts(BatchBody(files), self._within))
-
-    async def _page_of(self, directory: bytes, after: bytes) -> tuple[list[AttrBody], bool]:
-        try:
-            return await self.page(self._root + directory, after)
-        except NotFound:  # removed meanwhile
-            return [], False
-
-
 def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:
     """What an archive says of an entry; None where that has no place in archives."""
     if entry.type not in _TYPES:
@@ -160,17 +101,13 @@ def member_of(path: bytes, entry: AttrBody) -> tarfile.TarInfo | None:
     return about
 
 
-async def _member(listing: _Listing, below: bytes, name: bytes, entry: AttrBody) -> Member | None:
-    """The entry with its bytes, as they are now; None where it was removed meanwhile, or has no place in archives.
-    `name`: in the archive."""
-    about = member_of(name, entry)
-    if about is None or entry.type != "file":
+def _member(name: bytes, found: Found) -> Member | None:
+    """None where it has no place in archives. `name`: in the archive."""
+    about = member_of(name, found.entry)
+    if about is None or found.layout is None:
         return None if about is None else Member(tar_header(about))
-    layout = await listing.layout(below, entry)
-    if layout is None:
-        return None
-    about.size = layout.body.size
-    return Member(tar_header(about), layout, 0, layout.body.size)
+    about.size = found.layout.body.size
+    return Member(tar_header(about), found.layout, 0, about.size)
 
 
 def tar_header(about: tarfile.TarInfo) -> bytes:

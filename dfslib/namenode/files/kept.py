@@ -13,7 +13,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import NotFound, Stale
+from dfslib.errors import Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.blocks.deferral import DEFERRED_MAX, Deferral
 from dfslib.namenode.files.conditions import selected
@@ -63,7 +63,7 @@ def _find(txn: ReadTxn, ino: InodeId, seen: Sighting, extents: range) -> tuple[A
     """A small file with its bytes; None where any of them are on datanodes, or it has more or fewer extents."""
     try:
         attr = seen.get_attr(txn, ino)
-    except (NotFound, Stale):
+    except Stale:
         return None  # a datanode says so: clients ask again after its refusal, and not after a namenode's
     if attr.type is not FileType.FILE or attr.size > DEFERRED_MAX:
         return None

@@ -20,23 +20,15 @@ class Sighting(NamedTuple):
     version: int
 
     def get_attr(self, txn: ReadTxn, ino: InodeId) -> Attr:
-        """Of the file, in this snapshot.
-
-        Raises Stale where it has another content and the path no longer leads to it, or where it is gone and the path
-        has another one; NotFound where the path has none, either.
-        """
+        """Of the file, in this snapshot. Raises Stale where it is gone, or has another content and the path no longer
+        leads to it. What the path has instead is not told: a reader may name any path here."""
         attr = find_attr(txn, ino)
-        if attr is not None and attr.version == self.version:
-            return attr
-        present = self._present(txn)
-        if attr is None and present is None:
-            raise NotFound
-        if attr is None or present != ino:
-            raise Stale("the file was replaced, or moved and changed, since it was found here: ask for its path again")
+        if attr is None or (attr.version != self.version and not self._leads_to(txn, attr)):
+            raise Stale("the file is gone, or was moved and changed, since it was found here: ask for its path again")
         return attr
 
-    def _present(self, txn: ReadTxn) -> InodeId | None:
+    def _leads_to(self, txn: ReadTxn, attr: Attr) -> bool:
         try:
-            return find(txn, self.path).ino
+            return find(txn, self.path).ino == attr.ino
         except (NotFound, NotADirectory, NameTooLong, TooManySymlinks, Exported):
-            return None
+            return False
