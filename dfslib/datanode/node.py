@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import ClassVar, Final
 
@@ -30,7 +31,7 @@ from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.metadata_files import MetadataFiles
 from dfslib.datanode.store.second_log import SecondLog
 from dfslib.datanode.store.volume import Volume
-from dfslib.datanode.store.volume_sync import VolumeSync
+from dfslib.datanode.store.volume_sync import NOTE_EVERY_S, VolumeSync
 from dfslib.datanode.trust import Trust
 from dfslib.datanode.web.short_requests import ShortRequests
 from dfslib.model import BlockId
@@ -41,6 +42,7 @@ from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
 from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
 from dfslib.security.keys import root_of
 from dfslib.transfer.block_client import BlockClient
@@ -194,10 +196,14 @@ class DataNode:
                 BlockStore, volume.root, settings.reserved_bytes, clock.wall_ns, disk, executor, on_finding=on_finding
             )
             stack.callback(store.close)
-            sync = VolumeSync(store, volume.root, clock, executor, is_told=losses.is_told)
+            sync = await asyncio.to_thread(VolumeSync, store, volume.root, clock, executor, is_told=losses.is_told)
             stack.callback(sync.close)
             # Ended before the volume is unlocked: whatever still writes is waited for.
             pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
+            tasks = Tasks()
+            stack.push_async_callback(tasks.close)
+            note_synced = partial(asyncio.get_running_loop().run_in_executor, pool, sync.note_synced)
+            tasks.spawn(run_forever(note_synced, NOTE_EVERY_S, "note what is synced"), "note what is synced")
             usage = store.usage()
             log.info(event("volume open", root=volume.root, node=volume.node_id, blocks=usage.blocks, used=usage.used))
             metrics.watch(store)

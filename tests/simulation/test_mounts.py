@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 from asyncio import create_task, gather, sleep
+from contextlib import suppress
 
+from dfslib.errors import InputOutput
 from dfslib.model import ROOT
-from dfslib.mount.filesystem import AttrUpdate
+from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.mount.vfs import VFS
 from tests.simulation.clients import Missing, MountFiles, close
 from tests.simulation.cluster import Mount
@@ -50,3 +52,24 @@ async def test_a_time_of_access_that_is_set_stays_while_the_read_before_it_is_to
     mount = Mount(scene.world, 0, completes=True)
     await mount.start()
     await scene.world.run(mount.process, work(mount.vfs))
+
+
+@scenario()
+async def test_fsync_fails_for_what_was_lost_with_the_power_of_all_servers(scene: Scene) -> None:
+    """Also where it comes so late that all datanodes have synced since."""
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+
+    async def write_and_sync(vfs: VFS) -> None:
+        _, opened = await vfs.create(caller(), ROOT, b"file", 0o644, os.O_WRONLY | os.O_CREAT)
+        await vfs.write(caller(), opened.handle, 0, b"x" * 1_000_000, append=False)
+        await vfs.flush(opened.handle, LockOwner(1))
+        for server in scene.cluster.servers:
+            server.kill(loses_power=True, away_s=2)
+            server.process.end()
+        await sleep(25)
+        with suppress(InputOutput):
+            await vfs.fsync(opened.handle, data_only=False)
+            assert len(await scene.read("/file")) == 1_000_000  # a disk may have got it all the same
+
+    await scene.world.run(mount.process, write_and_sync(mount.vfs))

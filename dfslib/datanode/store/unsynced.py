@@ -29,6 +29,7 @@ class Unsynced:
         self._confirmed: set[BlockId] | None = set()
         """Until a sync of the volume: the blocks that are known to be on disk all the same, whatever a process before
         this one has left. None after that."""
+        self.published_count = 0
         self.is_failing = False
         """A sync has failed and none has succeeded since: what comes is to be synced at once."""
 
@@ -41,6 +42,11 @@ class Unsynced:
     def is_new(self) -> bool:
         """Whether what a process before this one has left may not be on disk."""
         return self._confirmed is not None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether all that this process has got is on disk."""
+        return not self._unsynced
 
     def waiting(self) -> set[BlockId]:
         """Blocks that are on disk once a sync of the volume has succeeded that begins now."""
@@ -55,6 +61,7 @@ class Unsynced:
     def published(self, block: BlockId) -> None:
         with self._lock:
             self._unsynced.add(block)
+            self.published_count += 1
 
     def confirmed(self, block: BlockId) -> None:
         """Its own file and name have been synced."""

@@ -5,7 +5,11 @@ what is read comes from memory, and the next sync succeeds for nothing. So after
 was to make durable is written anew from what the memory has, to a file of its own that is synced for itself. What
 cannot be written for a minute is given up: it goes to the quarantine, and the namenode is told that it is lost here.
 
+A host that loses its power may leave an unsynced block with its name and without its bytes. So the first sync of the
+next process reads those that came last: else it would vouch for them.
+
     sync-failed     there while blocks are to be written anew, for a process that comes after this one
+    unsynced-since  nanoseconds since the epoch: older blocks are on disk; a stop with all on disk removes it
 """
 
 from __future__ import annotations
@@ -13,8 +17,9 @@ from __future__ import annotations
 import logging
 import mmap
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.datanode.store.block_check import BlockCheck, new_buffer
 from dfslib.datanode.store.block_store import BlockStore
@@ -36,6 +41,17 @@ _TURN_S: Final = 30.0
 _PIECE_BYTES: Final = 1 << 20
 _RECENT_NS: Final = 3600 * 10**9
 """What an earlier process wrote longer ago than this has been written by the kernel, which begins after 30 s."""
+NOTE_EVERY_S: Final = 10.0
+"""For `note_synced`. What comes in this time is read again after a crash."""
+_NAMED_WITHIN_NS: Final = 5 * 10**9
+"""A block's file has the time of its last write, and gets its name later."""
+
+
+class _Moment(NamedTuple):
+    """`published`: how many blocks this process had got by then."""
+
+    wall_ns: int
+    published: int
 
 
 class VolumeSync:
@@ -58,8 +74,16 @@ class VolumeSync:
         self._turn = executor.lock()
         self._filesystem = FilesystemSync(store.tmp, store.disk)
         self._mark = root / "sync-failed"
+        self._wall_ns = clock.wall_ns
         self._opened_ns = clock.wall_ns()
         self._failing_since_s: float | None = None
+        self._since = root / "unsynced-since"
+        self._left_since_ns = _read_time(self._since)
+        """From when on the process before this one may have left unsynced blocks; None where it has left none."""
+        self._synced = self._noted = self._now()
+        """Up to when all blocks are on disk, and up to when the file says so."""
+        if self._left_since_ns is None:
+            self._write_since(self._synced)
 
     def sync(self) -> None:
         """Make every block durable that was published before. Raises InputOutput where that fails, and as long as the
@@ -68,6 +92,7 @@ class VolumeSync:
         if not self._turn.acquire(timeout=_TURN_S):
             raise Unavailable("the datanode's disk is still busy with another sync")
         try:
+            began = self._now()
             if self._unsynced.is_new or self._unsynced.waiting():
                 self._sync_all()
             if doubtful := self._unsynced.doubtful():
@@ -77,14 +102,35 @@ class VolumeSync:
             self._mark.unlink(missing_ok=True)
             if count := self._unsynced.count_lost(self._is_told):
                 raise InputOutput(f"{count} blocks were lost here before they were on disk")
+            self._synced = began
         except OSError as error:
             raise InputOutput(f"the datanode's disk failed: {error}") from error
         finally:
             self._turn.release()
 
+    def note_synced(self) -> None:
+        """Write down up to when all blocks are on disk, if that has grown. For one thread at a time."""
+        now = self._now()
+        synced = now if self._unsynced.is_empty else self._synced
+        if synced.published > self._noted.published and not self._unsynced.is_new:
+            self._write_since(synced)
+
     def close(self) -> None:
-        """Does nothing the second time."""
+        """Nothing writes blocks any more. Does nothing the second time."""
         self._filesystem.close()
+        if self._unsynced.is_empty and not self._unsynced.is_new:
+            with suppress(OSError):  # then the next process reads some blocks for nothing
+                self._since.unlink()
+
+    def _now(self) -> _Moment:
+        return _Moment(self._wall_ns(), self._unsynced.published_count)
+
+    def _write_since(self, moment: _Moment) -> None:
+        self._noted = moment
+        try:
+            self._store.disk.replace_file(self._since, b"%d\n" % moment.wall_ns)
+        except OSError as error:  # the disk is full or fails, and blocks are still to be served
+            log.warning(event("what is synced cannot be noted", path=self._since, reason=error))
 
     def _sync_all(self) -> None:
         blocks = self._unsynced.waiting()
@@ -98,7 +144,9 @@ class VolumeSync:
             failed = True
             log.error(event("sync failed", reason=error, unsynced=len(blocks), action="written anew"))  # noqa: TRY400
         if failed_before or (failed and self._unsynced.is_new):
-            self._unsynced.doubt(self._not_on_disk())
+            self._unsynced.doubt(self._not_on_disk(self._opened_ns - _RECENT_NS))
+        if self._unsynced.is_new and self._left_since_ns is not None:
+            self._unsynced.doubt(self._not_on_disk(self._left_since_ns - _NAMED_WITHIN_NS))
         self._unsynced.checked()
 
     def _note(self) -> None:
@@ -108,10 +156,10 @@ class VolumeSync:
         except OSError as error:
             log.warning(event("failed sync cannot be noted", path=self._mark, reason=error))
 
-    def _not_on_disk(self) -> list[BlockId]:
-        """Blocks that were written shortly before this process began, and that the disk does not have as they are."""
+    def _not_on_disk(self, since_ns: int) -> list[BlockId]:
+        """Blocks that were written since then, and that the disk does not have as they should be."""
         buffer = new_buffer()
-        recent = self._store.recent(self._opened_ns - _RECENT_NS)
+        recent = self._store.recent(since_ns)
         return [block for block in recent if not _is_on_disk(block, self._store.path(block), buffer)]
 
     def _write_anew(self, blocks: Iterable[BlockId]) -> None:
@@ -154,6 +202,16 @@ class VolumeSync:
                         writer.abort()  # does nothing after success
             except BadBlock as error:
                 raise NotFound(f"block {format_block(block)} is bad: {error}") from error
+
+
+def _read_time(path: Path) -> int | None:
+    """None without the file; the beginning of time where it is damaged."""
+    try:
+        return int(path.read_bytes())
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError):
+        return 0
 
 
 def _is_on_disk(block: BlockId, path: Path, buffer: mmap.mmap) -> bool:

@@ -113,7 +113,8 @@ class Unsynced:
         self._blocks: dict[InodeId, dict[BlockId, int]] = {}
         """Blocks of files that are not known to be on enough disks, and how many that are."""
         self._counted: set[InodeId] = set()
-        """Files of which all that was written before this process began has been looked at."""
+        """Files of which all that was written before this process began has been looked at. That all datanodes have
+        synced since says nothing of it: they may have lost their power first."""
 
     def joined(self, node: NodeId) -> None:
         """What it holds from before is not known."""
@@ -144,7 +145,7 @@ class Unsynced:
         """
         blocks = dict(self._blocks.get(ino, {}))
         dues = {node: due for node, debts in self._nodes.items() if (due := debts.due(ino))}
-        uncounted = ino not in self._counted and self._is_uncounted()
+        uncounted = ino not in self._counted
         if uncounted:
             found = await asyncio.to_thread(self._engine.read, lambda txn: _blocks_of(txn, ino))
             blocks = dict.fromkeys(found, 1) | blocks
@@ -215,11 +216,6 @@ class Unsynced:
         if len(self._counted) >= _COUNTED_MAX:
             self._counted.clear()
         self._counted.add(ino)
-
-    def _is_uncounted(self) -> bool:
-        """Whether there may be blocks in memory somewhere that were written before this process began."""
-        debts = (self._nodes.get(node.id) for node in self._registry.all())
-        return any(one is None or one.may_owe_anything for one in debts)
 
     async def _look_at(self, ino: InodeId, blocks: Mapping[BlockId, int], unpaid: Collection[NodeId]) -> _Short | None:
         """Forget those of the blocks that are on enough disks, or that nobody needs; the others, if there are any.

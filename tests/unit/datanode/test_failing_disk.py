@@ -23,7 +23,7 @@ from dfslib.datanode.store import block_index, block_store, volume_sync
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock, Stored, write_batch
 from dfslib.datanode.store.volume import Volume
-from dfslib.datanode.store.volume_sync import GIVE_UP_S, VolumeSync
+from dfslib.datanode.store.volume_sync import GIVE_UP_S, VolumeSync, _is_on_disk
 from dfslib.errors import DfsError, Exists, InputOutput
 from dfslib.model import BlockId
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
@@ -150,6 +150,44 @@ def test_a_process_syncs_what_the_one_before_it_left(datanode: Datanode) -> None
     datanode.start()
     datanode.sync.sync()
     assert datanode.has(ONE)
+
+
+def test_a_process_vouches_for_no_block_that_a_power_cut_has_left_without_its_bytes(
+    datanode: Datanode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(volume_sync, "_is_on_disk", _is_on_disk)  # the true one, which reads the file
+    datanode.sync.sync()
+    datanode.put(ONE, b"one", sync=False)
+    datanode.sync.note_synced()
+    datanode.end()
+    os.truncate(datanode.store.path(ONE), 0)
+    datanode.start()
+    with pytest.raises(InputOutput, match="1 blocks were lost"):
+        datanode.sync.sync()
+    assert datanode.tell() == {ONE}
+    datanode.sync.sync()
+
+
+def test_a_process_reads_no_block_that_was_noted_as_synced(datanode: Datanode, monkeypatch: pytest.MonkeyPatch) -> None:
+    read: list[BlockId] = []
+
+    def is_on_disk(block: BlockId, *_: object) -> bool:
+        read.append(block)
+        return True
+
+    monkeypatch.setattr(volume_sync, "_is_on_disk", is_on_disk)
+    monkeypatch.setattr(volume_sync, "_NAMED_WITHIN_NS", 0)
+    datanode.put(ONE, b"one", sync=False)
+    datanode.sync.sync()
+    datanode.sync.note_synced()
+    datanode.put(TWO, b"two", sync=False)
+    os.utime(datanode.store.path(TWO), ns=(CLOCK.wall_ns(),) * 2)  # the kernel's own times are coarse
+    for expected in ([TWO], []):  # the second process stops with all on disk
+        datanode.end()
+        datanode.start()
+        datanode.sync.sync()
+        assert read == expected
+        read.clear()
 
 
 def test_a_process_takes_nothing_for_synced_that_the_one_before_it_left(datanode: Datanode) -> None:
