@@ -75,6 +75,17 @@ class HeldLocks:
     def holds(self, holder: Holder) -> bool:
         return holder in self._locks
 
+    def gaps(self, holder: Holder, lock: Lock) -> list[Lock]:
+        """The parts of the lock of which it holds nothing, of either kind."""
+        found, start = [], lock.start
+        for held in self._locks.get(holder, ()):
+            if held.start > lock.end:
+                break
+            if start < held.start:
+                found.append(lock._replace(start=start, end=held.start - 1))
+            start = max(start, held.end + 1)
+        return [*found, lock._replace(start=start)] if start <= lock.end else found
+
     def drop(self, holder: Holder) -> None:
         self._locks.pop(holder, None)
         holders = self._holders.get(holder.ino, set())

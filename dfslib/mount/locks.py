@@ -10,6 +10,9 @@ What was written under a lock is committed before it is given up: who has it nex
 it. To see it, the kernel here has dropped what it knew from before when a lock is granted. A lock that is lost (the
 mount was away for too long) takes along what was written and is not committed, and what has the file open is of no use
 any more (open_files.py).
+
+What is held here is claimed from a namenode that has started anew, which believes it. So a lock counts as given up, or
+as shared, from before that is asked for.
 """
 
 from __future__ import annotations
@@ -17,9 +20,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable
-from typing import Final, Protocol
+from contextlib import suppress
+from typing import Final, NamedTuple, Protocol
 
-from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable
+from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable, WouldBlock
 from dfslib.model import InodeId
 from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
 from dfslib.mount.held_locks import HeldLocks, Holder, LockedThrough
@@ -49,8 +53,15 @@ class LockedFiles(Protocol):
         ...
 
 
+class _Granted(NamedTuple):
+    """`gained`: the parts of which the holder had nothing before. `is_seen`: as LockedFiles.seen."""
+
+    gained: list[Lock]
+    is_seen: bool
+
+
 class Locks:
-    """`timeout_s`: how long a program waits until the namenode has heard that it gives up a lock."""
+    """`timeout_s`: how long a program waits for the namenode, unless it waits for a lock."""
 
     def __init__(self, session: SessionClient, content: LockedFiles, tasks: Tasks, timeout_s: float) -> None:
         self._session = session
@@ -59,6 +70,7 @@ class Locks:
         self._timeout_s = timeout_s
         self._held = HeldLocks()
         self._through = LockedThrough()
+        self._taking_back: dict[asyncio.Task[None], Holder] = {}
         self._unsure: set[InodeId] = set()
         """Locked in a session that was lost, and not claimed in this one."""
         self._lost: set[int] = set()
@@ -91,34 +103,62 @@ class Locks:
             if not await self._tell(holder, lock):
                 raise Unavailable("the namenode has not heard yet that the lock is given up")
             return
-        self._through.add(handle, holder)
-        seq, call = self._session.begin(_request(holder, lock, wait=wait), patient=wait)
+        try:
+            async with asyncio.timeout(None if wait else self._timeout_s):
+                while earlier := [task for task, whose in self._taking_back.items() if whose == holder]:
+                    await asyncio.wait(earlier)  # else they would take this one along
+                self._through.add(handle, holder)
+                is_conversion = holder.flock and wait and self._held.holds(holder)
+                await (self._convert(holder, lock) if is_conversion else self._ask(holder, lock, wait=wait))
+        except TimeoutError:
+            raise Unavailable(f"no answer from the namenode for {self._timeout_s:g} s") from None
+
+    async def _convert(self, holder: Holder, lock: Lock) -> None:
+        """A flock that has to wait gives up what it had (flock(2)), and this mount has to know."""
+        try:
+            await self._ask(holder, lock, wait=False)
+        except WouldBlock:
+            self._held.drop(holder)
+            await self._tell(holder, _EVERYTHING)
+            await self._ask(holder, lock, wait=True)
+
+    async def _ask(self, holder: Holder, lock: Lock, *, wait: bool) -> None:
+        """The request is never dropped: only its answer tells whether there is something to be taken back."""
+        if lock.kind is LockKind.READ and not self._held.gaps(holder, lock):
+            self._held.set(holder, lock)  # others may share it before the answer is here
+        seq, call = self._session.begin(_request(holder, lock, wait=wait), patient=True)
         asking = asyncio.ensure_future(self._acquire(holder, lock, call))
         try:
-            seen = await asyncio.shield(asking)
+            granted = await asyncio.shield(asking)
         except asyncio.CancelledError:
-            self._tasks.spawn(self._take_back(holder, lock, asking, seq), "lock taken back")
+            task = self._tasks.spawn(self._take_back(holder, asking, seq), "lock taken back")
+            self._taking_back[task] = holder
+            task.add_done_callback(self._taking_back.pop)
             raise
-        if not seen:  # the lock is kept until the close: it may have been a part of what the program had already
+        if not granted.is_seen:  # the lock is kept until the close: it may have been a part of what the program had
             raise Unavailable("the kernel still has pages from before the lock was had")
 
-    async def _acquire(self, holder: Holder, lock: Lock, call: Awaitable[wire.Result]) -> bool:
+    async def _acquire(self, holder: Holder, lock: Lock, call: Awaitable[wire.Result]) -> _Granted:
         """The namenode tells of what the last holder wrote before it grants. The kernel is told of that on another way
         than it is answered on: without waiting, the program could find the size and the pages from before."""
         answer = await call
         assert isinstance(answer, wire.Done)
+        gained = self._held.gaps(holder, lock)
         self._held.set(holder, lock, answer.generation)
-        return await self._content.seen(holder.ino)
+        return _Granted(gained, await self._content.seen(holder.ino))
 
-    async def _take_back(self, holder: Holder, lock: Lock, asking: asyncio.Future[bool], seq: int) -> None:
-        try:
+    async def _take_back(self, holder: Holder, asking: asyncio.Future[_Granted], seq: int) -> None:
+        """The program relies on what it had before, which stays, if as a write lock."""
+        with suppress(DfsError):  # the session has ended, and the request with it
             await self._session.call(wire.CancelLock(seq), patient=True)
-            await asking
+        try:
+            granted = await asking
         except DfsError:
-            return  # not granted
-        unlock = lock._replace(kind=LockKind.UNLOCK)
-        self._held.set(holder, unlock)
-        await self._give_up(holder, unlock)
+            return
+        for gained in granted.gained:
+            unlock = gained._replace(kind=LockKind.UNLOCK)
+            self._held.set(holder, unlock)
+            await self._give_up(holder, unlock)
 
     def were_asked_for(self, handle: Handle) -> bool:
         """Through this open file."""
@@ -199,10 +239,13 @@ class Locks:
         self._unsure.discard(ino)
         self._content.fence(ino)
 
+    def doubt(self) -> None:
+        """The session has ended. To be called before anything is waited for: a namenode that starts meanwhile does not
+        know that, and would grant whatever is claimed."""
+        self._unsure.update(self._held.inodes())
+
     async def reclaim(self, call: Call, *, lost: bool) -> None:
         """Tell a namenode that does not know them of all locks. `lost`: they were held in a session that has ended."""
-        if lost:
-            self._unsure.update(self._held.inodes())
         for ino in self._held.inodes():
             if self._may_claim(ino, lost=lost) and await self._claim(ino, call):
                 self._unsure.discard(ino)

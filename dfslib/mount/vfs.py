@@ -253,6 +253,8 @@ class VFS:
         self._tell_refused(refusal)
 
     async def recover(self, call: Call, *, lost: bool) -> None:
+        if lost:
+            self._locks.doubt()
         await self._files.recover(call)
         await self._locks.reclaim(call, lost=lost)
         await call(wire.Forget([]))  # the first request of another kind says that this was all

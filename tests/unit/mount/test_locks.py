@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from dfslib.errors import DfsError, LockLost, NoSpace, SessionLost, Unavailable
 from dfslib.model import InodeId
@@ -21,6 +23,7 @@ INO, OTHER = InodeId(5), InodeId(6)
 HANDLE = Handle(1)
 FIRST, SECOND = Holder(INO, LockOwner(1), False), Holder(INO, LockOwner(2), False)
 ELSEWHERE = Holder(OTHER, LockOwner(1), True)
+_RANGES = st.lists(st.integers(0, 12), min_size=2, max_size=2).map(sorted)
 
 
 def write(start: int = 0, end: int = 9) -> Lock:
@@ -80,6 +83,11 @@ class Namenode:
 
     def set(self, holder: Holder, lock: Lock) -> Awaitable[None]:
         return self.locks.set(HANDLE, holder, lock, wait=False)
+
+    async def reclaim(self, *, lost: bool) -> None:
+        if lost:
+            self.locks.doubt()
+        await self.locks.reclaim(self.call, lost=lost)
 
     @property
     def kinds(self) -> list[int]:
@@ -225,7 +233,7 @@ async def test_of_an_inode_that_is_lost_nothing_is_kept_and_of_the_others_all(na
     await namenode.set(ELSEWHERE, write())
     namenode.asked.clear()
     namenode.failures[1] = LockLost()
-    await namenode.locks.reclaim(namenode.call, lost=True)
+    await namenode.reclaim(lost=True)
     await rest()
     assert namenode.fenced == [INO]
     claims = [one for one in namenode.asked if one.reclaim]
@@ -245,17 +253,17 @@ async def test_a_claim_that_was_broken_off_in_a_lost_session_is_not_made_to_a_na
     await namenode.set(ELSEWHERE, write())
     namenode.asked.clear()
     namenode.hears.clear()
-    claiming = asyncio.ensure_future(namenode.locks.reclaim(namenode.call, lost=True))
+    claiming = asyncio.ensure_future(namenode.reclaim(lost=True))
     await rest()
     claiming.cancel()
     await asyncio.gather(claiming, return_exceptions=True)
     namenode.hears.set()
     namenode.asked.clear()
-    await namenode.locks.reclaim(namenode.call, lost=False)
+    await namenode.reclaim(lost=False)
     assert [one for one in namenode.asked if one.reclaim] == []
     assert sorted(namenode.fenced) == [INO, OTHER]
     namenode.asked.clear()
-    await namenode.locks.reclaim(namenode.call, lost=False)
+    await namenode.reclaim(lost=False)
     assert namenode.asked == []
 
 
@@ -263,7 +271,7 @@ async def test_a_claim_that_was_broken_off_in_a_lost_session_is_not_made_to_a_na
 async def test_what_was_claimed_in_a_new_session_is_claimed_again_after_a_restart(namenode: Namenode) -> None:
     await namenode.set(FIRST, write())
     for lost in (True, False, True):
-        await namenode.locks.reclaim(namenode.call, lost=lost)
+        await namenode.reclaim(lost=lost)
     assert namenode.fenced == []
     assert namenode.kinds == [1, 1, 1, 1]
 
@@ -274,9 +282,9 @@ async def test_with_a_namenode_that_tells_no_generations_locks_outlive_its_resta
 ) -> None:
     namenode.generation = 0
     await namenode.set(FIRST, write())
-    await namenode.locks.reclaim(namenode.call, lost=False)
+    await namenode.reclaim(lost=False)
     assert namenode.fenced == []
-    await namenode.locks.reclaim(namenode.call, lost=True)
+    await namenode.reclaim(lost=True)
     assert namenode.fenced == [INO]
 
 
@@ -308,3 +316,12 @@ def test_generations_are_those_of_whoever_still_holds_something() -> None:
     assert held.inodes() == [OTHER]
     held.granted(INO, 5)
     assert held.generation(INO) == 0, "an answer that came late"
+
+
+@given(st.lists(_RANGES, max_size=4), _RANGES)
+def test_the_gaps_of_a_lock_are_the_bytes_that_are_not_held(ranges: list[list[int]], wanted: list[int]) -> None:
+    held = HeldLocks()
+    for start, end in ranges:
+        held.set(FIRST, write(start, end))
+    missing = set(range(wanted[0], wanted[1] + 1)).difference(*(range(start, end + 1) for start, end in ranges))
+    assert [at for gap in held.gaps(FIRST, write(*wanted)) for at in range(gap.start, gap.end + 1)] == sorted(missing)

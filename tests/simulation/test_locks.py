@@ -1,0 +1,159 @@
+"""Locks of two mounts exclude each other also where the namenode starts anew, and knows only what the mounts claim."""
+
+from __future__ import annotations
+
+import os
+from asyncio import Event, Task, sleep, wait
+
+import pytest
+
+from dfslib.errors import LockLost, Unavailable, WouldBlock
+from dfslib.model import ROOT
+from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
+from dfslib.mount.session import Call
+from dfslib.wire.session import LOCK_END
+from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+
+READ, WRITE, UNLOCK = LockKind.READ, LockKind.WRITE, LockKind.UNLOCK
+OWNER = LockOwner(1)
+
+
+class Program:
+    """Has `/file` open on a mount of its own."""
+
+    def __init__(self, scene: Scene, mount: Mount, handle: Handle) -> None:
+        self._world = scene.world
+        self.mount = mount
+        self._handle = handle
+
+    def lock(self, kind: LockKind, start: int = 0, end: int = 9, *, waits: bool = False) -> Task[None]:
+        asking = self.mount.vfs.set_lock(self._handle, OWNER, Lock(kind, start, end, 1), flock=False, wait=waits)
+        return self._world.start(self.mount.process, asking)
+
+    def flock(self, kind: LockKind) -> Task[None]:
+        asking = self.mount.vfs.set_lock(self._handle, OWNER, Lock(kind, 0, LOCK_END, 1), flock=True, wait=True)
+        return self._world.start(self.mount.process, asking)
+
+    async def write(self, data: bytes) -> None:
+        await self._world.run(self.mount.process, self.mount.vfs.write(caller(), self._handle, 0, data, append=False))
+
+    async def fsync(self) -> None:
+        await self._world.run(self.mount.process, self.mount.vfs.fsync(self._handle, data_only=False))
+
+
+async def programs(scene: Scene, count: int = 2) -> list[Program]:
+    await scene.write("/file", b"")
+    found = []
+    for number in range(count):
+        mount = Mount(scene.world, number, completes=False)
+        await mount.start()
+        attr = await scene.world.run(mount.process, mount.vfs.lookup(caller(), ROOT, b"file"))
+        opened = await scene.world.run(mount.process, mount.vfs.open(caller(), attr.ino, os.O_RDWR))
+        found.append(Program(scene, mount, opened.handle))
+    return found
+
+
+async def interrupt(call: Task[None]) -> None:
+    await sleep(1)
+    call.cancel()
+    await wait([call])
+
+
+@scenario(1)
+async def test_a_flock_that_waits_to_be_converted_is_not_claimed(scene: Scene) -> None:
+    holding, waiting = await programs(scene)
+    await holding.flock(READ)
+    await waiting.flock(READ)
+    conversion = waiting.flock(WRITE)
+    await sleep(5)
+    await holding.flock(WRITE)
+    await scene.stop(scene.namenode)
+    scene.namenode.start()
+    await sleep(20)
+    assert not conversion.done()
+    await holding.flock(UNLOCK)
+    await conversion
+
+
+@scenario(1)
+async def test_a_write_lock_that_became_a_read_lock_without_an_answer_is_not_claimed(scene: Scene) -> None:
+    writer, reader = await programs(scene)
+    await reader.lock(READ, 100, 100)  # so that its generation is the older one
+    await writer.lock(WRITE)
+    reading = reader.lock(READ, waits=True)
+    await sleep(0.5)
+    scene.world.network.cut(scene.namenode.process, writer.mount.process)
+    downgrade = writer.lock(READ)
+    await reading
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await sleep(5)
+    scene.world.network.mend()
+    await downgrade
+    with pytest.raises(WouldBlock):
+        await writer.lock(WRITE)
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_a_lock_of_a_lost_session_is_not_claimed_from_the_next_namenode(scene: Scene) -> None:
+    """That one starts while the mount opens its files again."""
+    away, other = await programs(scene)
+    await away.lock(WRITE)
+    scene.cluster.cut_off(away.mount)
+    await away.write(b"old")
+    await other.lock(WRITE, waits=True)
+    await other.write(b"new")
+    await other.lock(UNLOCK)
+    files, is_opening = away.mount.vfs._files, Event()
+    recover = files.recover
+
+    async def watched(call: Call) -> None:
+        is_opening.set()
+        await recover(call)
+
+    files.recover = watched  # type: ignore[method-assign]
+    scene.world.network.mend()
+    await is_opening.wait()
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await sleep(15)
+    with pytest.raises(LockLost):
+        await away.fsync()
+    assert await scene.read("/file") == b"new"
+
+
+@scenario(1)
+async def test_a_request_that_is_interrupted_takes_no_other_lock_along(scene: Scene) -> None:
+    """Neither what the program had before, nor what it asks for behind the signal."""
+    one, other = await programs(scene)
+    await one.lock(READ, 20, 29)
+    await scene.stop(scene.namenode)
+    await interrupt(one.lock(WRITE, 0, 39, waits=True))
+    again = one.lock(WRITE, waits=True)
+    await sleep(1)
+    scene.namenode.start()
+    await again
+    await sleep(5)
+    for held in (0, 20):
+        with pytest.raises(WouldBlock):
+            await other.lock(WRITE, held, held)
+    for free in (10, 30):
+        await other.lock(WRITE, free, free + 9)
+
+
+@scenario(1)
+async def test_a_lock_that_is_granted_when_its_call_has_failed_is_given_back(scene: Scene) -> None:
+    """The namenode waits for a dead mount's claims for longer than a program waits for the namenode."""
+    one, other, dead = await programs(scene, 3)
+    scene.world.network.lose(dead.mount.process, silently=False)
+    dead.mount.process.end()
+    await scene.stop(scene.namenode)
+    scene.namenode.start()
+    await sleep(5)
+    with pytest.raises(Unavailable):
+        await one.lock(WRITE)
+    await sleep(60)
+    await other.lock(WRITE)
