@@ -81,6 +81,7 @@ class _Task(asyncio.Task[Any]):
 class _Future(asyncio.Future[Any]):
     _number = 0
     __hash__ = _Task.__hash__
+    process = OUTSIDE
 
 
 class SimulatedLoop(asyncio.BaseEventLoop):
@@ -140,7 +141,15 @@ class SimulatedLoop(asyncio.BaseEventLoop):
                         self.call_exception_handler({"message": f"an exception in {callback}", "exception": error})
 
     def create_future(self) -> asyncio.Future[Any]:
-        return _Future(loop=self)
+        future = _Future(loop=self)
+        future.process = CURRENT.get()
+        return future
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """A process that has died is not blamed for an error that it would have fetched in its next step."""
+        future = context.get("future")
+        if not isinstance(future, _Future) or future.process.is_alive:
+            super().call_exception_handler(context)
 
     def create_task(self, coro: Any, **named: Any) -> asyncio.Task[Any]:
         task = _Task(coro, loop=self, **named)
