@@ -187,8 +187,13 @@ class Folder:
         """What is there, whatever it is (O_PATH), if `user` may come to it."""
         if not self._is_there:
             raise InputOutput("the folder that is exported is not there")
-        with disk_errors():
-            descriptor = open_beneath(self._root, path, os.O_PATH if follow else _AS_PATH)
+        try:
+            with disk_errors():
+                descriptor = open_beneath(self._root, path, os.O_PATH if follow else _AS_PATH)
+        except (NotFound, NotADirectory):
+            if user is not None:
+                self._require_search(path, user)
+            raise
         try:
             if user is not None:
                 self._require_way(descriptor, user)
@@ -203,6 +208,17 @@ class Folder:
             names = here.removeprefix(root).split(b"/")[1:]
             for depth in range(len(names)):
                 above = open_beneath(self._root, b"/".join(names[:depth]), _AS_PATH)
+                try:
+                    require(user, self.attr_of(above), SEARCH)
+                finally:
+                    os.close(above)
+
+    def _require_search(self, path: bytes, user: User) -> None:
+        """Of the directories of a path that leads to nothing: he is not told what is missing where he may not look."""
+        names = path.split(b"/")
+        for depth in range(len(names)):
+            with disk_errors():
+                above = open_beneath(self._root, b"/".join(names[:depth]), os.O_PATH | os.O_DIRECTORY)
                 try:
                     require(user, self.attr_of(above), SEARCH)
                 finally:

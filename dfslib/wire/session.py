@@ -255,7 +255,7 @@ class Close(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """-> Done. `count` opens of the inode have ended."""
 
     ino: Inode
-    count: int = 1
+    count: Annotated[int, msgspec.Meta(ge=0)] = 1
 
 
 class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):

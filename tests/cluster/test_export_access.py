@@ -9,7 +9,7 @@ import pytest
 from yarl import URL
 
 from dfslib.client.namenode import HttpNameNode
-from dfslib.model import ROOT, FileType
+from dfslib.model import ROOT, FileType, InodeId
 from dfslib.wire import exports as wire
 from dfslib.wire import session
 from tests.cluster.admin_token import administering
@@ -17,6 +17,7 @@ from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import address_of, call
 from tests.cluster.real_cluster import MakeCluster, Server, wait_until
 from tests.cluster.stranger import Stranger
+from tests.cluster.test_bound_sessions import session as bound_session
 from tests.cluster.test_restore import lose_namenode, wait_copied, wait_open
 from tests.cluster.test_sessions import Client
 from tests.deadline import DEADLINE_S
@@ -37,7 +38,7 @@ def test_tokens_reach_as_far_into_exports_as_into_the_tree(make_cluster: MakeClu
         keeper.mkdir("/elsewhere")
         with HttpNameNode(cluster.url, token=keeper.create_token(uid=1000).token) as ann:
             assert ann.read_text(f"{top}/open") == "open"
-            for path in ("private", "mine/file"):
+            for path in ("private", "mine/file", "mine/none", "mine/none/below"):
                 with pytest.raises(PermissionError):
                     ann.read_text(f"{top}/{path}")
             with pytest.raises(PermissionError):
@@ -51,6 +52,31 @@ def test_tokens_reach_as_far_into_exports_as_into_the_tree(make_cluster: MakeClu
                     ask(f"{top}/open", *(["user.a"] if ask == far.getxattr else []))
         with pytest.raises(OSError, match="another machine"):
             keeper.create_token(f"{top}/mine")
+    exporter.stop()
+
+
+def test_an_exports_own_directory_is_under_the_rules_of_the_tree(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    exporter = Exporter(cluster, "/export")
+    (exporter.root / "exported").touch()
+    exporter.root.chmod(0o755)
+    exporter.start()
+
+    async def ask_for_pass(token: str, ino: int) -> object:
+        async with bound_session(cluster.url, token) as mount:
+            return await mount(session.GetExport(InodeId(ino)))
+
+    with administering(cluster) as keeper:
+        user, below = keeper.create_token(uid=1000).token, keeper.create_token("/above/below").token
+        keeper.chmod("/export", 0o700)
+        with HttpNameNode(cluster.url, token=user) as ann, pytest.raises(PermissionError):
+            list(ann.scandir("/export"))
+        assert asyncio.run(ask_for_pass(user, keeper.stat("/export").ino)) == "EACCES"
+        keeper.rmdir("/above/below")
+        keeper.rmdir("/above")
+        keeper.rename("/export", "/above")
+        with HttpNameNode(cluster.url, token=below) as bound:
+            assert list(bound.scandir("/above")) == []
     exporter.stop()
 
 

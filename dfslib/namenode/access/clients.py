@@ -148,7 +148,7 @@ class Clients:
         elif who.path:
             require_within(txn, what, who.path)
         if who.user is not None and isinstance(what, CopyRange | Copy):  # bytes would be read on their way
-            require(who.user, _source(txn, what), READ)
+            require(who.user, _source(ReadView(txn, who.user, by_number=False), what), READ)
 
     def run(self, txn: Txn, operation: Operation, context: Context, now_ns: int) -> Done:
         """See Gate."""

@@ -39,6 +39,8 @@ def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principa
     bounds = Bounds(txn, who.path)
     names = [value for field in what.__struct_fields__ if isinstance(value := getattr(what, field), Named)]
     for place in names:
+        if not learned.is_open(place.parent) and not reaches(txn, who.user, place.parent):
+            raise NotFound
         if isinstance(what, GetAttr):
             place.entry(bounds)  # above the directory there is what leads on
         elif not bounds.has(place.parent):

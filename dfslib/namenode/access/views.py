@@ -213,7 +213,8 @@ class WriteView(ReadView):
         ino, owns = old.ino, self._owns(old)
         if new.uid != old.uid or (new.gid != old.gid and not (owns and new.gid in self._user.all_groups)):
             raise NotPermitted("only root gives files away")
-        if new.mode not in (old.mode, old.unprivileged_mode) and not owns:
+        is_as_by_write = new.mode == old.unprivileged_mode and self._may_write(old)
+        if new.mode != old.mode and not (owns or is_as_by_write):
             raise NotPermitted("only who owns it changes its mode")
         if new.immutable != old.immutable:
             raise NotPermitted("only root makes files immutable")

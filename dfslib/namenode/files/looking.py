@@ -6,14 +6,15 @@ from typing import TypeVar
 
 from aiohttp import web
 
-from dfslib.errors import Exported, NotFound
+from dfslib.errors import AccessDenied, Exported, NotFound
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.access.admission import who_asks
+from dfslib.namenode.access.permissions import LIST, may
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Query
 from dfslib.namenode.operations.places import ByPath, followed, unfollowed
-from dfslib.namenode.operations.queries import GetAttr
+from dfslib.namenode.operations.queries import FindUsable, GetAttr
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import AskedPath, naming
 
@@ -38,7 +39,17 @@ class Looking:
                 if place is None:  # it is none any more
                     raise NotFound from None
                 return await self._exported.attr(place, who_asks(request), follow=follow), place
-        return attr, self._exported.place(attr.ino) if attr.is_dir else None
+        place = self._exported.place(attr.ino) if attr.is_dir else None
+        return attr, place if place is not None and self._may_list(request, target, attr) else None
+
+    def _may_list(self, request: web.Request, target: AskedPath, export: Attr) -> bool:
+        """An exporter knows nothing of the tree's modes and of bounds. For who may not, this is a directory of the
+        tree, whose rules hold."""
+        try:
+            self.look(request, FindUsable(ByPath(target, followed)))
+        except AccessDenied:  # it lies above his directory
+            return False
+        return may(who_asks(request).user, export, LIST)
 
     def stat(self, request: web.Request, target: AskedPath, *, follow: bool = True) -> Attr:
         with naming(target.text):

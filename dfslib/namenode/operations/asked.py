@@ -14,6 +14,7 @@ import msgspec
 from crc32c import crc32c
 
 from dfslib.errors import RequestIdReused
+from dfslib.model import InodeId
 
 _DIGEST_BYTES: Final = 16
 """Nobody gains by making two requests of his own alike; by chance they never are."""
@@ -35,11 +36,12 @@ def digest_head(method: str, path: bytes, parameters: Mapping[str, bytes], condi
 
 class Identity:
     """By what a request is known when it comes again. `earlier`: ids under which it was asked for before, and is not
-    any more."""
+    any more. They count where they were `about` the same inode, if that is given: anybody may name any id."""
 
-    def __init__(self, request_id: bytes, earlier: Sequence[bytes] = ()) -> None:
+    def __init__(self, request_id: bytes, earlier: Sequence[bytes] = (), about: InodeId | None = None) -> None:
         self.id = request_id
         self.earlier = earlier
+        self.about = about
 
     @property
     def asked(self) -> Asked | None:

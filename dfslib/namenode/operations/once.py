@@ -74,11 +74,19 @@ def once(txn: Txn, identity: Identity | None, fn: Callable[[], Done], stamp: Cal
     if (before := find_remembered(txn, identity.id)) is not None:
         identity.check(before.asked)
         return before.done, True
-    earlier = next((done for one in identity.earlier if (done := find_done(txn, one)) is not None), None)
+    earlier = _find_earlier(txn, identity)
     done = fn() if earlier is None else earlier
     keeps = identity.asked is not None and records.get_level(txn) >= LEVELS.level
     _remember(txn, identity.id, _encode(Remembered(*done, identity.asked) if keeps else done), stamp())
     return done, earlier is not None
+
+
+def _find_earlier(txn: ReadTxn, identity: Identity) -> Done | None:
+    for request_id in identity.earlier:
+        done = find_done(txn, request_id)
+        if done is not None and (identity.about is None or (done.attr and done.attr.ino) == identity.about):
+            return done
+    return None
 
 
 def _remember(txn: Txn, request_id: bytes, record: bytes, stamp: int) -> None:

@@ -36,7 +36,7 @@ class Asking:
     ) -> Context:
         """For request `seq`, which repeats others of lost sessions. Whether the session lives, and has its locks, is
         found out in the transaction, so that nothing is done for it behind what others did with them."""
-        identity = Identity(request_id(session, seq), [one.encode() for one in repeats])
+        identity = Identity(request_id(session, seq), [one.encode() for one in repeats], fence.ino if fence else None)
 
         def holding(_: ReadTxn) -> AbstractContextManager[None]:
             if fence is not None:

@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from dfslib.errors import AccessDenied, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
-from dfslib.namenode.access.permissions import may_go_on_reading
+from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_go_on_reading, require
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
@@ -85,6 +85,16 @@ class Reading:
         except (AccessDenied, NotFound):
             return False
         return True
+
+    def may_open(self, session: Session, ino: InodeId) -> bool:
+        """Whether the session may use the inode, and its user read or write it."""
+        if not session.who.is_bound:
+            return True
+        try:
+            attr = self._look(session, FindUsable(ByNumber(ino)))
+        except (AccessDenied, NotFound):
+            return False
+        return may_go_on_reading(session.who.user, attr) or may(session.who.user, attr, WRITE)
 
     def learn_names(self, session: Session, *names: tuple[InodeId, bytes]) -> None:
         """The session has made them lead elsewhere, and does not ask where."""
@@ -207,7 +217,7 @@ class Reading:
         return wire.Names(list(self._look(session, ListXattrs(ByNumber(request.ino)))))
 
     def get_export(self, session: Session, request: wire.GetExport) -> wire.Exporter:
-        self.require(session, request.ino)
+        require(session.who.user, self._look(session, FindUsable(ByNumber(request.ino))), SEARCH)
         return wire.Exporter(self._export(request.ino, session.who))
 
     def space(self) -> wire.SpaceAnswer:

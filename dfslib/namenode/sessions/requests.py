@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import BadHandle, NotEmpty, NotFound
+from dfslib.errors import AccessDenied, BadHandle, NotEmpty, NotFound
 from dfslib.model import FileType, InodeId
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.operations import attributes
@@ -18,7 +18,7 @@ from dfslib.namenode.operations.requested import operation_of
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking, Fence
 from dfslib.namenode.sessions.delegated import Delegated
-from dfslib.namenode.sessions.lock_waits import WRITE
+from dfslib.namenode.sessions.lock_waits import UNLOCK, WRITE
 from dfslib.namenode.sessions.reading import Reading
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
@@ -181,6 +181,8 @@ class Requests:
 
     async def _set_lock(self, session: Session, seq: int, request: wire.SetLock) -> wire.Result:
         self._reading.require(session, request.ino)
+        if request.kind != UNLOCK and not self._reading.may_open(session, request.ino):
+            raise AccessDenied
         if request.kind == WRITE and not session.who.may_write:
             raise BadHandle("who only reads keeps nobody from writing")  # as flock(2) has it for NFS
         recovering = session.recovering
@@ -241,7 +243,7 @@ class Requests:
         return await self._done(session, seq, attributes.RemoveXattr(ByNumber(request.ino), request.name))
 
     async def _note_access(self, session: Session, seq: int, request: wire.NoteAccess) -> wire.Done:
-        times = [(ino, time_ns) for ino, time_ns in request.times[:_ACCESSES_MAX] if self._reading.has(session, ino)]
+        times = [one for one in request.times[:_ACCESSES_MAX] if self._reading.may_open(session, one[0])]
         return await self._done(session, seq, attributes.NoteAccess(times))
 
     async def _punch(self, session: Session, seq: int, request: wire.Punch) -> wire.Attributes:

@@ -1,0 +1,96 @@
+"""What a session with a bound token must not get by requests that no mount makes: each was found to be possible."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from typing import NamedTuple
+
+import pytest
+
+from dfslib.client.namenode import HttpNameNode
+from dfslib.model import ROOT, FileType, InodeId
+from dfslib.wire import session as wire
+from tests.cluster.admin_token import administering
+from tests.cluster.plain_http import call
+from tests.cluster.real_cluster import Cluster
+from tests.cluster.test_bound_sessions import session
+from tests.cluster.test_sessions import Client
+
+
+class Tree(NamedTuple):
+    url: str
+    keeper: HttpNameNode
+
+    def ino(self, path: str) -> InodeId:
+        return InodeId(self.keeper.stat(path).ino)
+
+    def attack(self, token: str, work: Callable[[Client], Awaitable[None]]) -> None:
+        async def run() -> None:
+            async with session(self.url, token) as client:
+                await work(client)
+
+        asyncio.run(run())
+
+
+@pytest.fixture(scope="module")
+def tree(cluster: Cluster) -> Iterator[Tree]:
+    """All of it is root's."""
+    with administering(cluster) as keeper:
+        for path, mode in (("/a", 0o755), ("/home", 0o700), ("/home/all", 0o777), ("/all", 0o777)):
+            keeper.mkdir(path)
+            keeper.chmod(path, mode)
+        for path, mode in (("/a/own", 0o644), ("/home/all/diary", 0o666), ("/setuid", 0o4700)):
+            keeper.write_bytes(path, b"bytes")
+            keeper.chmod(path, mode)
+        yield Tree(cluster.url, keeper)
+
+
+def test_to_close_a_file_less_than_not_at_all_does_not_open_it(tree: Tree) -> None:
+    foreign = tree.ino("/setuid")
+
+    async def work(client: Client) -> None:
+        await client.send(wire.Close(foreign, -1))
+        await client.close()
+        await client.connect()
+        assert await client(wire.GetAttr(foreign)) == "ENOENT"
+
+    tree.attack(tree.keeper.create_token("/a").token, work)
+
+
+def test_to_repeat_the_request_of_another_tells_nothing_of_his_file(tree: Tree) -> None:
+    shown = {"Authorization": f"Bearer {tree.keeper.create_token().token}", "X_DFS_Request_Id": "job-1"}
+    assert call(tree.url, "PUT", "/fs/all/foreign", b"bytes", **shown).status == 201
+
+    async def work(client: Client) -> None:
+        own = (await client.attributes(wire.Lookup(tree.ino("/a"), b"own"))).attr.ino
+        assert (await client.attributes(wire.Write(own, [wire.Piece(0, b"x")], repeats=["job-1"]))).attr.ino == own
+
+    tree.attack(tree.keeper.create_token("/a").token, work)
+
+
+def test_names_below_a_directory_that_a_user_may_not_search_are_not_there(tree: Tree) -> None:
+    below = tree.ino("/home/all")
+
+    async def work(client: Client) -> None:
+        opening = wire.Create(below, b"diary", FileType.FILE, 0o644, 0, 0, exclusive=False, open=True)
+        for request in (wire.Lookup(below, b"diary"), opening, wire.Unlink(below, b"diary")):
+            assert await client(request) == "ENOENT"
+
+    token = tree.keeper.create_token(uid=1000).token
+    tree.attack(token, work)
+    for path in ("/home/none", "/home/all/diary"):
+        assert call(tree.url, "POST", f"/fs{path}?op=copy&to=/all/copy", Authorization=f"Bearer {token}").status == 403
+
+
+def test_a_user_neither_locks_nor_changes_a_file_that_he_may_not_open(tree: Tree) -> None:
+    before = tree.keeper.stat("/setuid")
+
+    async def work(client: Client) -> None:
+        ino = (await client.attributes(wire.Lookup(ROOT, b"setuid"))).attr.ino
+        assert await client(wire.SetAttr(ino, kill_privileges=True)) == "EPERM"
+        assert await client(wire.SetLock(ino, 1, 1, 0, wire.LOCK_END)) == "EACCES"
+        await client(wire.NoteAccess([(ino, 5)]))
+
+    tree.attack(tree.keeper.create_token(uid=1000).token, work)
+    assert tree.keeper.stat("/setuid") == before
