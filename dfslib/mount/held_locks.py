@@ -75,6 +75,11 @@ class HeldLocks:
     def holds(self, holder: Holder) -> bool:
         return holder in self._locks
 
+    def writes_within(self, holder: Holder, lock: Lock) -> bool:
+        """Whether it holds a write lock on some of the lock's bytes."""
+        held = self._locks.get(holder, ())
+        return any(one.kind is LockKind.WRITE and one.start <= lock.end and lock.start <= one.end for one in held)
+
     def gaps(self, holder: Holder, lock: Lock) -> list[Lock]:
         """The parts of the lock of which it holds nothing, of either kind."""
         found, start = [], lock.start

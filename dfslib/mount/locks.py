@@ -19,9 +19,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Coroutine
 from contextlib import suppress
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable, WouldBlock
 from dfslib.model import InodeId
@@ -70,7 +70,7 @@ class Locks:
         self._timeout_s = timeout_s
         self._held = HeldLocks()
         self._through = LockedThrough()
-        self._taking_back: dict[asyncio.Task[None], Holder] = {}
+        self._giving_up: dict[asyncio.Task[None], Holder] = {}
         self._unsure: set[InodeId] = set()
         """Locked in a session that was lost, and not claimed in this one."""
         self._lost: set[int] = set()
@@ -105,13 +105,34 @@ class Locks:
             return
         try:
             async with asyncio.timeout(None if wait else self._timeout_s):
-                while earlier := [task for task, whose in self._taking_back.items() if whose == holder]:
-                    await asyncio.wait(earlier)  # else they would take this one along
+                await self._until_given_up(holder)
                 self._through.add(handle, holder)
-                is_conversion = holder.flock and wait and self._held.holds(holder)
-                await (self._convert(holder, lock) if is_conversion else self._ask(holder, lock, wait=wait))
+                if lock.kind is LockKind.READ and self._held.writes_within(holder, lock):
+                    await self._downgrade(holder, lock, wait=wait)
+                elif holder.flock and wait and self._held.holds(holder):
+                    await self._convert(holder, lock)
+                else:
+                    await self._ask(holder, lock, wait=wait)
         except TimeoutError:
             raise Unavailable(f"no answer from the namenode for {self._timeout_s:g} s") from None
+
+    async def _until_given_up(self, holder: Holder) -> None:
+        """What is on its way to be given up would take a new lock along."""
+        while earlier := [task for task, whose in self._giving_up.items() if whose == holder]:
+            await asyncio.wait(earlier)
+
+    def _spawn_giving_up(self, holder: Holder, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = self._tasks.spawn(work, "lock given up")
+        self._giving_up[task] = holder
+        task.add_done_callback(self._giving_up.pop)
+        return task
+
+    async def _downgrade(self, holder: Holder, lock: Lock, *, wait: bool) -> None:
+        """First what may be refused. The rest is as an unlock: it is done even if the call fails."""
+        for gap in self._held.gaps(holder, lock):
+            await self._ask(holder, gap, wait=wait)
+        self._held.set(holder, lock)
+        await self._ask(holder, lock, wait=False)
 
     async def _convert(self, holder: Holder, lock: Lock) -> None:
         """A flock that has to wait gives up what it had (flock(2)), and this mount has to know."""
@@ -119,21 +140,18 @@ class Locks:
             await self._ask(holder, lock, wait=False)
         except WouldBlock:
             self._held.drop(holder)
-            await self._tell(holder, _EVERYTHING)
+            self._spawn_giving_up(holder, self._give_up(holder, _EVERYTHING))
+            await self._until_given_up(holder)
             await self._ask(holder, lock, wait=True)
 
     async def _ask(self, holder: Holder, lock: Lock, *, wait: bool) -> None:
         """The request is never dropped: only its answer tells whether there is something to be taken back."""
-        if lock.kind is LockKind.READ and not self._held.gaps(holder, lock):
-            self._held.set(holder, lock)  # others may share it before the answer is here
         seq, call = self._session.begin(_request(holder, lock, wait=wait), patient=True)
         asking = asyncio.ensure_future(self._acquire(holder, lock, call))
         try:
             granted = await asyncio.shield(asking)
         except asyncio.CancelledError:
-            task = self._tasks.spawn(self._take_back(holder, asking, seq), "lock taken back")
-            self._taking_back[task] = holder
-            task.add_done_callback(self._taking_back.pop)
+            self._spawn_giving_up(holder, self._take_back(holder, asking, seq))
             raise
         if not granted.is_seen:  # the lock is kept until the close: it may have been a part of what the program had
             raise Unavailable("the kernel still has pages from before the lock was had")
@@ -148,7 +166,7 @@ class Locks:
         return _Granted(gained, await self._content.seen(holder.ino))
 
     async def _take_back(self, holder: Holder, asking: asyncio.Future[_Granted], seq: int) -> None:
-        """The program relies on what it had before, which stays, if as a write lock."""
+        """What the holder had before stays, since the program relies on it; an upgrade is not undone."""
         with suppress(DfsError):  # the session has ended, and the request with it
             await self._session.call(wire.CancelLock(seq), patient=True)
         try:
@@ -187,7 +205,7 @@ class Locks:
     def release_later(self, holder: Holder) -> None:
         """Give up all that one owner holds of an inode, once what was written is not on its way any more."""
         if self._held.holds(holder):
-            self._tasks.spawn(self._release_later(holder), "lock released later")
+            self._spawn_giving_up(holder, self._release_later(holder))
 
     async def _release_later(self, holder: Holder) -> None:
         while self._held.holds(holder):
@@ -205,16 +223,8 @@ class Locks:
 
     async def _tell(self, holder: Holder, lock: Lock) -> bool:
         """The namenode is told that a lock is given up; False where it has not heard in time: it is going to."""
-        heard: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-        async def tell() -> None:
-            try:
-                await self._give_up(holder, lock)
-            finally:
-                heard.set_result(None)
-
-        self._tasks.spawn(tell(), "lock given up")
-        done, _ = await asyncio.wait([heard], timeout=self._timeout_s)
+        telling = self._spawn_giving_up(holder, self._give_up(holder, lock))
+        done, _ = await asyncio.wait([telling], timeout=self._timeout_s)
         return bool(done)
 
     async def _give_up(self, holder: Holder, lock: Lock) -> None:
@@ -235,7 +245,7 @@ class Locks:
         log.error(event("lock lost", inode=ino, holders=len(holders)))
         for holder in holders:
             self._drop(holder)
-            self._tasks.spawn(self._give_up(holder, _EVERYTHING), "lock given up")
+            self._spawn_giving_up(holder, self._give_up(holder, _EVERYTHING))
         self._unsure.discard(ino)
         self._content.fence(ino)
 
@@ -251,6 +261,7 @@ class Locks:
                 self._unsure.discard(ino)
             else:
                 self.lose(ino)
+        self._unsure.clear()  # programs have given these up meanwhile
 
     def _may_claim(self, ino: InodeId, *, lost: bool) -> bool:
         """Whether the namenode can tell if somebody else has had it."""

@@ -24,6 +24,7 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId
 from dfslib.mount import open_files
+from dfslib.mount.filesystem import LockKind
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime import local_sockets
@@ -103,6 +104,8 @@ def is_wrong(operation: wire.Operation, found: Outcome, theirs: set[InodeId], ab
     """Whether an answer tells of anything of `theirs`, or something was done with it. That there are directories
     `above` may be told."""
     if isinstance(found, str) or isinstance(operation, OF_THE_SESSION_ALONE):
+        return False
+    if isinstance(operation, wire.SetLock) and operation.kind == LockKind.UNLOCK:  # of the session's own locks
         return False
     if isinstance(found, wire.Entries):
         return any(entry.attr.ino in theirs for entry in found.entries)

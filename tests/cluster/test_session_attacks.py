@@ -94,3 +94,19 @@ def test_a_user_neither_locks_nor_changes_a_file_that_he_may_not_open(tree: Tree
 
     tree.attack(tree.keeper.create_token(uid=1000).token, work)
     assert tree.keeper.stat("/setuid") == before
+
+
+def test_a_user_goes_on_with_the_locks_of_a_file_that_he_has_opened(tree: Tree) -> None:
+    """Whatever becomes of its mode and its name."""
+    tree.keeper.write_bytes("/all/lock", b"")
+    tree.keeper.chmod("/all/lock", 0o666)
+
+    async def work(client: Client) -> None:
+        ino = (await client.attributes(wire.Lookup(tree.ino("/all"), b"lock"))).attr.ino
+        await client.attributes(wire.Open(ino))
+        await asyncio.to_thread(tree.keeper.chmod, "/all/lock", 0o600)
+        lock, unlock = (wire.SetLock(ino, 1, kind, 0, wire.LOCK_END) for kind in (1, 2))
+        for request in (lock, wire.Unlink(tree.ino("/all"), b"lock"), wire.Close(ino), unlock):
+            assert isinstance(await client(request), wire.Done), request
+
+    tree.attack(tree.keeper.create_token(uid=1000).token, work)

@@ -78,23 +78,33 @@ async def test_a_flock_that_waits_to_be_converted_is_not_claimed(scene: Scene) -
     await conversion
 
 
-@scenario(1)
-async def test_a_write_lock_that_became_a_read_lock_without_an_answer_is_not_claimed(scene: Scene) -> None:
+async def downgrade_without_an_answer(scene: Scene, end: int) -> None:
     writer, reader = await programs(scene)
     await reader.lock(READ, 100, 100)  # so that its generation is the older one
     await writer.lock(WRITE)
     reading = reader.lock(READ, waits=True)
     await sleep(0.5)
     scene.world.network.cut(scene.namenode.process, writer.mount.process)
-    downgrade = writer.lock(READ)
-    await reading
+    downgrade = writer.lock(READ, 0, end)
+    await wait([reading], timeout=1)
     scene.kill(scene.namenode)
     scene.namenode.start()
     await sleep(5)
     scene.world.network.mend()
     await downgrade
+    await reading
     with pytest.raises(WouldBlock):
         await writer.lock(WRITE)
+
+
+@scenario(1)
+async def test_a_write_lock_that_became_a_read_lock_without_an_answer_is_not_claimed(scene: Scene) -> None:
+    await downgrade_without_an_answer(scene, 9)
+
+
+@scenario(1)
+async def test_a_write_lock_that_became_a_longer_read_lock_without_an_answer_is_not_claimed(scene: Scene) -> None:
+    await downgrade_without_an_answer(scene, 19)
 
 
 @scenario(1, DFS_SESSION_GRACE="5")

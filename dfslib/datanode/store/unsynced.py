@@ -43,10 +43,10 @@ class Unsynced:
         """Whether what a process before this one has left may not be on disk."""
         return self._confirmed is not None
 
-    @property
-    def is_empty(self) -> bool:
-        """Whether all that this process has got is on disk."""
-        return not self._unsynced
+    def blocks(self) -> set[BlockId]:
+        """All that this process has got, or doubts, and that are not known to be on disk."""
+        with self._lock:
+            return set(self._unsynced)
 
     def waiting(self) -> set[BlockId]:
         """Blocks that are on disk once a sync of the volume has succeeded that begins now."""

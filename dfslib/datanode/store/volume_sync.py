@@ -41,9 +41,9 @@ _TURN_S: Final = 30.0
 _PIECE_BYTES: Final = 1 << 20
 _RECENT_NS: Final = 3600 * 10**9
 """What an earlier process wrote longer ago than this has been written by the kernel, which begins after 30 s."""
-NOTE_EVERY_S: Final = 10.0
-"""For `note_synced`. What comes in this time is read again after a crash."""
-_NAMED_WITHIN_NS: Final = 5 * 10**9
+NOTE_EVERY_S: Final = 5.0
+"""For `note_synced`. What comes in some three times this is read again after a crash."""
+_NAMED_WITHIN_NS: Final = 10 * 10**9
 """A block's file has the time of its last write, and gets its name later."""
 
 
@@ -52,6 +52,7 @@ class _Moment(NamedTuple):
 
     wall_ns: int
     published: int
+    unsynced: set[BlockId]
 
 
 class VolumeSync:
@@ -78,12 +79,14 @@ class VolumeSync:
         self._opened_ns = clock.wall_ns()
         self._failing_since_s: float | None = None
         self._since = root / "unsynced-since"
-        self._left_since_ns = _read_time(self._since)
+        self._left_since_ns = _read_time(self._since, self._opened_ns - _RECENT_NS)
         """From when on the process before this one may have left unsynced blocks; None where it has left none."""
-        self._synced = self._noted = self._now()
-        """Up to when all blocks are on disk, and up to when the file says so."""
+        self._next = self._now()
+        """To be noted once its blocks are on disk."""
+        self._noted: int | None = 0
+        """`published` of what was noted last; None while that fails."""
         if self._left_since_ns is None:
-            self._write_since(self._synced)
+            self._write_since(self._next)
 
     def sync(self) -> None:
         """Make every block durable that was published before. Raises InputOutput where that fails, and as long as the
@@ -92,7 +95,6 @@ class VolumeSync:
         if not self._turn.acquire(timeout=_TURN_S):
             raise Unavailable("the datanode's disk is still busy with another sync")
         try:
-            began = self._now()
             if self._unsynced.is_new or self._unsynced.waiting():
                 self._sync_all()
             if doubtful := self._unsynced.doubtful():
@@ -102,35 +104,36 @@ class VolumeSync:
             self._mark.unlink(missing_ok=True)
             if count := self._unsynced.count_lost(self._is_told):
                 raise InputOutput(f"{count} blocks were lost here before they were on disk")
-            self._synced = began
         except OSError as error:
             raise InputOutput(f"the datanode's disk failed: {error}") from error
         finally:
             self._turn.release()
 
     def note_synced(self) -> None:
-        """Write down up to when all blocks are on disk, if that has grown. For one thread at a time."""
-        now = self._now()
-        synced = now if self._unsynced.is_empty else self._synced
-        if synced.published > self._noted.published and not self._unsynced.is_new:
-            self._write_since(synced)
+        """Write down the time of an earlier call, once all blocks of then are on disk. For one thread at a time."""
+        if not self._unsynced.is_new and all(map(self._unsynced.is_synced, self._next.unsynced)):
+            if self._next.published != self._noted:
+                self._write_since(self._next)
+            self._next = self._now()
 
     def close(self) -> None:
         """Nothing writes blocks any more. Does nothing the second time."""
         self._filesystem.close()
-        if self._unsynced.is_empty and not self._unsynced.is_new:
+        if not self._unsynced.blocks() and not self._unsynced.is_new:
             with suppress(OSError):  # then the next process reads some blocks for nothing
                 self._since.unlink()
 
     def _now(self) -> _Moment:
-        return _Moment(self._wall_ns(), self._unsynced.published_count)
+        return _Moment(self._wall_ns(), self._unsynced.published_count, self._unsynced.blocks())
 
     def _write_since(self, moment: _Moment) -> None:
-        self._noted = moment
         try:
             self._store.disk.replace_file(self._since, b"%d\n" % moment.wall_ns)
+            self._noted = moment.published
         except OSError as error:  # the disk is full or fails, and blocks are still to be served
-            log.warning(event("what is synced cannot be noted", path=self._since, reason=error))
+            if self._noted is not None:
+                log.warning(event("what is synced cannot be noted", path=self._since, reason=error))
+            self._noted = None
 
     def _sync_all(self) -> None:
         blocks = self._unsynced.waiting()
@@ -143,10 +146,12 @@ class VolumeSync:
         except OSError as error:
             failed = True
             log.error(event("sync failed", reason=error, unsynced=len(blocks), action="written anew"))  # noqa: TRY400
-        if failed_before or (failed and self._unsynced.is_new):
-            self._unsynced.doubt(self._not_on_disk(self._opened_ns - _RECENT_NS))
-        if self._unsynced.is_new and self._left_since_ns is not None:
-            self._unsynced.doubt(self._not_on_disk(self._left_since_ns - _NAMED_WITHIN_NS))
+        if self._unsynced.is_new:
+            doubts_ns = [self._opened_ns - _RECENT_NS] if failed_before or failed else []
+            if self._left_since_ns is not None:
+                doubts_ns.append(self._left_since_ns - _NAMED_WITHIN_NS)
+            if doubts_ns:
+                self._unsynced.doubt(self._not_on_disk(min(doubts_ns)))
         self._unsynced.checked()
 
     def _note(self) -> None:
@@ -204,14 +209,14 @@ class VolumeSync:
                 raise NotFound(f"block {format_block(block)} is bad: {error}") from error
 
 
-def _read_time(path: Path) -> int | None:
-    """None without the file; the beginning of time where it is damaged."""
+def _read_time(path: Path, where_damaged_ns: int) -> int | None:
+    """None without the file."""
     try:
         return int(path.read_bytes())
     except FileNotFoundError:
         return None
     except (OSError, ValueError):
-        return 0
+        return where_damaged_ns
 
 
 def _is_on_disk(block: BlockId, path: Path, buffer: mmap.mmap) -> bool:

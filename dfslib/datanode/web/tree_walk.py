@@ -8,20 +8,21 @@ and owner, and a link that has taken a file's place is not followed.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from dfslib.datanode.layouts import VersionLayout
 from dfslib.datanode.namenode_client import NamenodeClient
-from dfslib.errors import DfsError, NameTooLong, NotFound, Stale, Unavailable
+from dfslib.errors import DfsError, NameTooLong, NotADirectory, NotFound, Stale, Unavailable
 from dfslib.model import InodeId
 from dfslib.wire.attributes import name_of_body
 from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, LayoutBody, ListingBody
 from dfslib.wire.paths import encode_path
 
 _FRESH_S: Final = 2.0
-"""So long the layouts that came for a whole page are used. A reader may take hours for one, and the blocks of a file
+"""So long the layouts that came together are used. A reader may take hours for a page, and the blocks of a file
 that is replaced are deleted after DFS_GARBAGE_DELAY."""
 _TRIES: Final = 20
 """For a name that leads to another file each time it is looked at."""
@@ -62,7 +63,7 @@ class TreeWalk:
         self, directory: bytes, after: bytes, first: ListingBody | None = None
     ) -> AsyncIterator[tuple[bytes, list[AttrBody]]]:
         """Each with the name behind which it begins."""
-        with suppress(NotFound):  # removed meanwhile
+        with suppress(NotFound, NotADirectory):  # removed or replaced meanwhile
             page = first or await self._namenode.list_directory(directory or b"/", after, self._within)
             while page.entries:
                 yield after, page.entries
@@ -74,19 +75,26 @@ class TreeWalk:
     async def _settled(self, directory: bytes, after: bytes, entries: list[AttrBody]) -> AsyncIterator[Found]:
         """Those of a page that are there still."""
         clock = asyncio.get_running_loop().time
-        names = [_name(entry) for entry in entries if entry.type == "file"]
         known: dict[bytes, LayoutBody] = {}
-        with suppress(DfsError):  # one of them is refused, or their paths are too long: each is asked for alone
-            if names:
-                known = dict(zip(names, await self._layouts([directory + b"/" + name for name in names]), strict=True))
-        fresh_until_s = clock() + _FRESH_S
-        for entry in entries:
+        fresh_until_s = -math.inf
+        for index, entry in enumerate(entries):
+            if entry.type == "file" and clock() >= fresh_until_s:
+                known = await self._together(directory, entries[index:])
+                fresh_until_s = clock() + _FRESH_S
             body = known.get(_name(entry))
-            if body is not None and body.ino == entry.ino and clock() < fresh_until_s:
+            if body is not None and body.ino == entry.ino:
                 yield Found(entry, VersionLayout(body))
             elif found := await self._as_it_is_now(directory, after, entry):
                 yield found
             after = _name(entry)
+
+    async def _together(self, directory: bytes, entries: list[AttrBody]) -> dict[bytes, LayoutBody]:
+        """The layouts of the files among them, by their names, with one request."""
+        names = [_name(entry) for entry in entries if entry.type == "file"]
+        try:
+            return dict(zip(names, await self._layouts([directory + b"/" + name for name in names]), strict=True))
+        except DfsError:  # one of them is refused, or their paths are too long: each is asked for alone
+            return {}
 
     async def _as_it_is_now(self, directory: bytes, after: bytes, entry: AttrBody) -> Found | None:
         """What has the entry's name; None where nothing has. `after`: a name before it."""

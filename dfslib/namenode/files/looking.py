@@ -43,8 +43,8 @@ class Looking:
         return attr, place if place is not None and self._may_list(request, target, attr) else None
 
     def _may_list(self, request: web.Request, target: AskedPath, export: Attr) -> bool:
-        """An exporter knows nothing of the tree's modes and of bounds. For who may not, this is a directory of the
-        tree, whose rules hold."""
+        """An exporter knows nothing of the tree's modes and of bounds. Whoever may not list the export gets the
+        tree's answer."""
         try:
             self.look(request, FindUsable(ByPath(target, followed)))
         except AccessDenied:  # it lies above his directory

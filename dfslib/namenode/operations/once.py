@@ -84,7 +84,7 @@ def once(txn: Txn, identity: Identity | None, fn: Callable[[], Done], stamp: Cal
 def _find_earlier(txn: ReadTxn, identity: Identity) -> Done | None:
     for request_id in identity.earlier:
         done = find_done(txn, request_id)
-        if done is not None and (identity.about is None or (done.attr and done.attr.ino) == identity.about):
+        if done is not None and identity.about in (None, None if done.attr is None else done.attr.ino):
             return done
     return None
 

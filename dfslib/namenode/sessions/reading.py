@@ -86,15 +86,20 @@ class Reading:
             return False
         return True
 
+    def require_openable(self, session: Session, ino: InodeId) -> None:
+        """As `require`; and AccessDenied where the session has not opened it, and its user may not."""
+        if session.who.is_bound:
+            user, attr = session.who.user, self._look(session, FindUsable(ByNumber(ino)))
+            if not (session.opens[ino] or may_go_on_reading(user, attr) or may(user, attr, WRITE)):
+                raise AccessDenied
+
     def may_open(self, session: Session, ino: InodeId) -> bool:
-        """Whether the session may use the inode, and its user read or write it."""
-        if not session.who.is_bound:
-            return True
+        """As `require_openable` finds it."""
         try:
-            attr = self._look(session, FindUsable(ByNumber(ino)))
+            self.require_openable(session, ino)
         except (AccessDenied, NotFound):
             return False
-        return may_go_on_reading(session.who.user, attr) or may(session.who.user, attr, WRITE)
+        return True
 
     def learn_names(self, session: Session, *names: tuple[InodeId, bytes]) -> None:
         """The session has made them lead elsewhere, and does not ask where."""

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, BadHandle, NotEmpty, NotFound
+from dfslib.errors import BadHandle, NotEmpty, NotFound
 from dfslib.model import FileType, InodeId
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.operations import attributes
@@ -180,9 +180,8 @@ class Requests:
         return await self._sessions.locks.get(session.id, request)
 
     async def _set_lock(self, session: Session, seq: int, request: wire.SetLock) -> wire.Result:
-        self._reading.require(session, request.ino)
-        if request.kind != UNLOCK and not self._reading.may_open(session, request.ino):
-            raise AccessDenied
+        if request.kind != UNLOCK:  # the file may be closed by then, and without a name
+            self._reading.require_openable(session, request.ino)
         if request.kind == WRITE and not session.who.may_write:
             raise BadHandle("who only reads keeps nobody from writing")  # as flock(2) has it for NFS
         recovering = session.recovering

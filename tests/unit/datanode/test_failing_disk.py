@@ -182,6 +182,8 @@ def test_a_process_reads_no_block_that_was_noted_as_synced(datanode: Datanode, m
     datanode.sync.note_synced()
     datanode.put(TWO, b"two", sync=False)
     os.utime(datanode.store.path(TWO), ns=(CLOCK.wall_ns(),) * 2)  # the kernel's own times are coarse
+    for _ in range(3):
+        datanode.sync.note_synced()
     for expected in ([TWO], []):  # the second process stops with all on disk
         datanode.end()
         datanode.start()

@@ -325,3 +325,24 @@ def test_the_gaps_of_a_lock_are_the_bytes_that_are_not_held(ranges: list[list[in
         held.set(FIRST, write(start, end))
     missing = set(range(wanted[0], wanted[1] + 1)).difference(*(range(start, end + 1) for start, end in ranges))
     assert [at for gap in held.gaps(FIRST, write(*wanted)) for at in range(gap.start, gap.end + 1)] == sorted(missing)
+
+
+@scenario
+async def test_what_is_given_up_while_a_lost_session_is_made_good_is_not_doubted_later(namenode: Namenode) -> None:
+    await namenode.set(FIRST, write())
+    namenode.locks.doubt()
+    await namenode.set(FIRST, NONE)
+    await namenode.locks.reclaim(namenode.call, lost=True)
+    await namenode.set(FIRST, write())
+    await namenode.reclaim(lost=False)
+    assert namenode.fenced == []
+
+
+@scenario
+async def test_a_lock_does_not_overtake_the_unlock_before_it(namenode: Namenode) -> None:
+    await namenode.set(FIRST, write())
+    namenode.hears.clear()
+    for lock in (NONE, write()):
+        with pytest.raises(Unavailable):
+            await namenode.set(FIRST, lock)
+    assert namenode.kinds == [1, 2]
