@@ -58,7 +58,8 @@ async def answer_from_disk(services: Services, export: Export, ask: wire.Ask, as
     async def run() -> wire.Result:
         return await in_thread(services.pool, work)
 
-    return await services.once.run(export.name_of(ask.request, user), run)
+    is_remembered = export.changes is not None and isinstance(asked, wire.Change | wire.Locking)
+    return await services.once.run(export.name_of(ask.request, user) if is_remembered else "", run)
 
 
 def _read(asked: wire.Read | wire.ReadShort, data: list[bytes]) -> wire.Result:

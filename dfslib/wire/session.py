@@ -411,7 +411,7 @@ class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=25):
     kind: int
     start: int
     end: int
-    pid: int = 0
+    pid: Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)] = 0
     flock: bool = False
     wait: bool = False
     reclaim: bool = False

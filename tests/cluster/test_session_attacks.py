@@ -7,9 +7,10 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
 from dfslib.client.namenode import HttpNameNode
-from dfslib.model import ROOT, FileType, InodeId
+from dfslib.model import ROOT, BlockRef, Extent, FileType, InodeId
 from dfslib.wire import session as wire
 from tests.cluster.admin_token import administering
 from tests.cluster.plain_http import call
@@ -110,3 +111,24 @@ def test_a_user_goes_on_with_the_locks_of_a_file_that_he_has_opened(tree: Tree) 
             assert isinstance(await client(request), wire.Done), request
 
     tree.attack(tree.keeper.create_token(uid=1000).token, work)
+
+
+def test_numbers_that_no_block_and_no_inode_has_are_refused(tree: Tree) -> None:
+    async def work(client: Client) -> None:
+        ino = (await client.attributes(wire.Lookup(tree.ino("/a"), b"own"))).attr.ino
+        grants = await client(wire.Allocate(ino))
+        assert isinstance(grants, wire.Grants)
+        block, node = grants.grants[0].block, grants.grants[0].targets[0].node
+        right, extent = BlockRef(block, 100, 0, (node,)), Extent(0, 100, block)
+        wrong = ([replace(right, size=1 << 39)], [replace(right, nodes=(node, node))], [replace(right, size=1), right])
+        requests: tuple[wire.Operation, ...] = (
+            *(wire.Commit(ino, [extent], blocks) for blocks in wrong),
+            wire.Commit(ino, [extent] * 40_000, [right]),
+            wire.Write(ino, [wire.Piece(0, b"x")] * 40_000),
+            wire.Create(tree.ino("/a"), b"new", FileType.FILE, 0o644, -1, 0),
+            wire.Create(tree.ino("/a"), b"new", FileType.FIFO, 0o644, 0, 0, rdev=1 << 40),
+        )
+        for request in requests:
+            assert await client(request) == "EINVAL", type(request)
+
+    tree.attack(tree.keeper.create_token("/a").token, work)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from asyncio import sleep
+from asyncio import create_task, sleep
 
 import msgspec
 
 from dfslib.model import ROOT, InodeId
+from dfslib.namenode.sessions.table import RECOVERY_S
 from dfslib.wire import session as wire
 from tests.cluster.test_sessions import Client, file
 from tests.simulation.scenario import scenario
@@ -35,6 +36,28 @@ async def test_what_a_session_held_goes_after_its_grace(scene: Scene) -> None:
     space = (await scene.call("GET", "/cluster/df")).json()
     assert (space["bytes"], space["files"]) == (0, 0)
     assert await scene.is_healthy()
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_a_session_that_comes_back_and_says_nothing_does_not_keep_all_from_locking(scene: Scene) -> None:
+    silent, other = (Client(scene.world.namenodes[0]) for _ in range(2))
+    scene.world.users += [silent, other]
+    await silent.connect()
+    await silent.close()
+    await scene.stop(scene.namenode)
+    scene.namenode.start()
+    await scene.until(scene.all_alive, "the namenode is back")
+    assert isinstance(await silent.connect(), wire.Welcome)
+    listening = create_task(_listen(silent))
+    await sleep(RECOVERY_S + 10)
+    await hold_something(other)
+    await listening
+
+
+async def _listen(client: Client) -> None:
+    """So that pings are answered; until the connection ends."""
+    async for _ in client.socket:
+        pass
 
 
 async def hold_something(client: Client) -> InodeId:

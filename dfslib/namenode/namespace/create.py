@@ -42,6 +42,8 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
         raise Exists
     if not 0 <= new.mode <= 0o7777:
         raise InvalidArgument("a mode is at most 7777, octal")
+    if not all(0 <= number < 1 << 32 for number in (new.uid, new.gid, new.rdev)):  # no kernel could be told of it
+        raise InvalidArgument("a uid, a gid and a device's number have 32 bits")
     if len(new.target) >= PATH_MAX:
         raise NameTooLong(f"a symbolic link's target has less than {PATH_MAX} bytes")
     if (new.type is FileType.SYMLINK) != bool(new.target) or b"\0" in new.target:

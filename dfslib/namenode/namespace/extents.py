@@ -38,7 +38,7 @@ def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
     if any(one.end > other.offset for one, other in pairwise(new)):
         laid: list[Extent] = []
         for one in new:
-            laid = lay(laid, one)
+            _splice(laid, one.offset, one.end, [one])
         new = laid
     result: list[Extent] = []
     rest: Extent | None = None  # what was behind the last one, of an extent that was cut
@@ -149,8 +149,15 @@ def is_sparse(record: BlockRecord) -> bool:
 
 def _with(extents: list[Extent], start: int, end: int, new: list[Extent]) -> list[Extent]:
     """The extents, which are sorted, with [start, end) cut out and `new` there."""
+    result = list(extents)
+    _splice(result, start, end, new)
+    return result
+
+
+def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> None:
+    """As `_with`, in the list itself."""
     if start >= end:
-        return list(extents)
+        return
     first = bisect_right(extents, start, key=_end)
     last = bisect_left(extents, end, lo=first, key=_offset)
     before: list[Extent] = []
@@ -159,7 +166,7 @@ def _with(extents: list[Extent], start: int, end: int, new: list[Extent]) -> lis
         before = [Extent(head.offset, start - head.offset, head.block, head.block_offset)]
     if first < last and (tail := extents[last - 1]).end > end:
         after = [Extent(end, tail.end - end, tail.block, tail.block_offset + end - tail.offset)]
-    return [*extents[:first], *before, *new, *after, *extents[last:]]
+    extents[first:last] = [*before, *new, *after]
 
 
 def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], list[Extent]]:

@@ -86,6 +86,8 @@ class LockWaits:
         start, end = (0, LOCK_END) if request.flock else _range(request.start, request.end)
         lock = Held(Owner(session, request.owner), request.kind == WRITE, start, end, request.pid)
         place = LockDomain(request.ino, request.flock)
+        if self._table.count(session) >= 2 * LOCKS_MAX and (request.kind, start, end) != (UNLOCK, 0, LOCK_END):
+            raise TooManyLocks  # claims make more of them, too, and unlocks that split one
         if request.kind == UNLOCK:
             self._release(place, lock)
             self._serve(place)

@@ -37,6 +37,8 @@ from dfslib.wire.session import Node, Nodes
 
 log = logging.getLogger("dfs.sessions")
 
+RECOVERY_S: Final = 120.0
+"""For a mount that is back to say what it has open and locked. Nobody gets a lock until all have."""
 _NAME_MAX: Final = 256
 
 
@@ -175,7 +177,8 @@ class Sessions:
         for session in self.all():
             if session.connection is not None and not self._is_good(session.who):
                 session.connection.cut_off(b"the token is not good any more")
-            if session.gone_s is not None and now - session.gone_s > self.grace_s:
+            is_gone = session.gone_s is not None and now - session.gone_s > self.grace_s
+            if is_gone or (session.known_before and now - session.since_s > self.grace_s + RECOVERY_S):
                 await self.end(session)
         for session in list(self._ending):
             await self._finish(session)

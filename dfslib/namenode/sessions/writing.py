@@ -3,11 +3,11 @@ sends here, of which most are deferred (blocks/deferral.py)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from contextlib import suppress
 
 from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument
-from dfslib.model import BlockId, InodeId, Origin
+from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.unsynced import Unsynced
@@ -30,6 +30,8 @@ from dfslib.wire.origins import origin_path
 
 _GRANTS_MAX = 64
 """Blocks granted at a time; more are asked for again."""
+_PIECES_MAX = 1 << 15
+"""Of one request, while which nothing else is committed. A mount sends a quarter of them at most."""
 
 
 class Writing:
@@ -80,7 +82,8 @@ class Writing:
             operation = write_of(request, request.extents, blocks=request.blocks, size=request.size)
             done, repeated, _ = await self._service.run(operation, context)
         for ref in request.blocks:
-            self._writer.stored(ref)
+            if not repeated:  # else nobody has checked what it says
+                self._writer.stored(ref)
             self._writer.accepted_without(set(session.blocks.get(ref.block, ())).difference(ref.nodes))
             self._sessions.drop_block(session, ref.block, used=not repeated)
         return _answer(done, request.append, sum(extent.length for extent in request.extents))
@@ -90,6 +93,7 @@ class Writing:
         data = b"".join(piece.data for piece in request.pieces)
         if len(data) > wire.INLINE_MAX:
             raise FileTooLarge(f"a write carries at most {wire.INLINE_MAX} bytes itself")
+        _require_few(request.pieces)
         if any(piece.offset < 0 for piece in request.pieces):
             raise InvalidArgument("an offset is not negative")
         context = self._context(session, seq, request)
@@ -136,7 +140,12 @@ class Writing:
 
     def _check_commit(self, session: Session, request: wire.Commit) -> None:
         sizes = {ref.block: ref.size for ref in request.blocks}
+        if len(sizes) < len(request.blocks):
+            raise InvalidArgument("a block is named twice")
+        _require_few(request.extents)
         for ref in request.blocks:
+            if not (0 <= ref.size <= BLOCK_SIZE and 0 <= ref.crc32c < 1 << 32) or len(set(ref.nodes)) < len(ref.nodes):
+                raise InvalidArgument("no block has this size, this checksum or these datanodes")
             granted = session.blocks.get(ref.block)
             if granted is None:
                 raise BlockGone
@@ -155,6 +164,11 @@ class Writing:
 
     def _copies(self, session: Session, ino: InodeId) -> int:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)
+
+
+def _require_few(pieces: Sized) -> None:
+    if len(pieces) > _PIECES_MAX:
+        raise InvalidArgument(f"a write has at most {_PIECES_MAX} pieces")
 
 
 def _answer(done: Done, append: bool, length: int, *, synced: bool = False) -> wire.Attributes:
