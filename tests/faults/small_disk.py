@@ -60,4 +60,6 @@ class SmallDisk:
         subprocess.run(["mount", "-o", "loop", str(self._image), str(self._mount)], check=True)
 
     def close(self) -> None:
-        subprocess.run(["umount", str(self._mount)], check=False)
+        """Lazily: a process that the server has begun may still use it. A mount that stays fails the next run of
+        pytest, which removes this one's folders."""
+        subprocess.run(["umount", "--lazy", str(self._mount)], check=False)
