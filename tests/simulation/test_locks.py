@@ -12,10 +12,11 @@ from dfslib.model import ROOT
 from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
 from dfslib.mount.session import Call
 from dfslib.wire.session import LOCK_END
-from tests.simulation.cluster import Mount
+from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.simulation.test_group import members
 
 READ, WRITE, UNLOCK = LockKind.READ, LockKind.WRITE, LockKind.UNLOCK
 OWNER = LockOwner(1)
@@ -62,20 +63,30 @@ async def interrupt(call: Task[None]) -> None:
     await wait([call])
 
 
-@scenario(1)
-async def test_a_flock_that_waits_to_be_converted_is_not_claimed(scene: Scene) -> None:
+async def convert_a_flock_beside_the_end_of(namenode: Server, scene: Scene) -> None:
     holding, waiting = await programs(scene)
     await holding.flock(READ)
     await waiting.flock(READ)
     conversion = waiting.flock(WRITE)
     await sleep(5)
     await holding.flock(WRITE)
-    await scene.stop(scene.namenode)
-    scene.namenode.start()
+    scene.kill(namenode)
+    namenode.start()
     await sleep(20)
     assert not conversion.done()
     await holding.flock(UNLOCK)
     await conversion
+
+
+@scenario(1)
+async def test_a_flock_that_waits_to_be_converted_is_not_claimed(scene: Scene) -> None:
+    await convert_a_flock_beside_the_end_of(scene.namenode, scene)
+
+
+@scenario(1, namenodes=3)
+async def test_a_flock_that_waits_to_be_converted_is_not_claimed_from_the_next_leader(scene: Scene) -> None:
+    leader, *_ = await members(scene)
+    await convert_a_flock_beside_the_end_of(leader, scene)
 
 
 async def downgrade_without_an_answer(scene: Scene, end: int) -> None:
