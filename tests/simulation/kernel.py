@@ -80,11 +80,16 @@ class Kernel:
 
     def renamed(self, old: Name, new: Name) -> None:
         """By a program here: the name goes along."""
-        self._names.pop(new, None)
-        if (found := self._names.pop(old, None)) is not None:
+        found = self._names.get(old)
+        self.unlinked(old)
+        self.unlinked(new)
+        if found is not None:
             self._names[new] = found
 
     def unlinked(self, name: Name) -> None:
+        """By a program here. A lookup that is under way does not bring it back: Linux has the two wait for each other,
+        by the directory's lock (Documentation/filesystems/directory-locking.rst)."""
+        self._dropped[name] += 1
         self._names.pop(name, None)
 
     async def read(self, vfs: VFS, name: Name) -> bytes:
