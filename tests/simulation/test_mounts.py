@@ -73,3 +73,25 @@ async def test_fsync_fails_for_what_was_lost_with_the_power_of_all_servers(scene
             assert len(await scene.read("/file")) == 1_000_000  # a disk may have got it all the same
 
     await scene.world.run(mount.process, write_and_sync(mount.vfs))
+
+
+@scenario(1)
+async def test_a_file_that_others_make_shorter_under_a_reader_is_not_filled_up_with_zeros(scene: Scene) -> None:
+    """Seed 164032 of `group`: its size was of one version, and where its bytes lie of the next."""
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    await scene.write("/file", b"x")
+
+    async def write() -> None:
+        for size in (150_000, 40) * 30:
+            await scene.write("/file", b"x" * size)
+
+    async def read(vfs: VFS) -> None:
+        opened = await vfs.open(caller(), (await vfs.lookup(caller(), ROOT, b"file")).ino, os.O_RDONLY)
+        while not writing.done():
+            assert b"\0" not in b"".join(await vfs.read(opened.handle, 0, 200_000))
+            await sleep(0.001)
+
+    writing = create_task(write())
+    await scene.world.run(mount.process, read(mount.vfs))
+    await writing
