@@ -185,10 +185,16 @@ class NameNode:
 async def _open(given: Given, store: Store, peers: Peers, copies: Copies, blocks: Blocks) -> AsyncIterator[None]:
     """The metadata, and what goes on from before it is served."""
     shared, tasks, keeper, shipper = given.shared, given.tasks, copies.keeper, copies.shipper
+
+    def close_alone() -> None:
+        store.engine.close()
+        if keeper.cluster.state is State.OPEN:
+            store.guard.closed(keeper.cluster.epoch, store.engine.history.head.number)
+
     async with AsyncExitStack() as stack:
         stack.callback(copies.feed.close)
         if shared is None:
-            stack.callback(store.engine.close)
+            stack.callback(close_alone)
         else:  # what it commits waits for the log, which works in this loop
             stack.push_async_callback(asyncio.to_thread, store.engine.close)
             stack.push_async_callback(shared.resign)

@@ -190,6 +190,25 @@ async def test_meta_pages_that_have_changed_their_order(scene: Scene) -> None:
         await require_open(scene, files)
 
 
+@scenario(2)
+async def test_a_store_that_has_gone_back_is_not_served_on_the_word_of_a_datanode_that_is_behind(scene: Scene) -> None:
+    files = await write_files(scene)
+    behind, ahead = scene.datanodes
+    await sleep(12)
+    scene.kill(behind)
+    files["/last"] = b""
+    await scene.write("/last", b"")
+    await scene.stop(scene.namenode)
+    scene.kill(ahead)
+    harm_store(scene.namenode, lower_the_newer)
+    behind.start()
+    scene.namenode.start()
+    await sleep(20)
+    assert (await scene.call("GET", "/fs/last")).status == 503
+    ahead.start()
+    await require_open(scene, files)
+
+
 @scenario(namenodes=3)
 async def test_a_member_whose_meta_pages_have_changed_their_order_leads_with_all_commits(scene: Scene) -> None:
     files = await write_files(scene)

@@ -27,7 +27,7 @@ from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.local_log import LOG
 from dfslib.namenode.verification.checking import Checker, CheckFailed
-from dfslib.namenode.verification.marker import Marker, SetAside, read_marker, write_marker
+from dfslib.namenode.verification.marker import NO_COMMIT, Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, set_aside
 from dfslib.namenode.verification.store_check import Verdict, check_store
 from dfslib.runtime.disk import NO_ROOM
@@ -175,9 +175,18 @@ class Guard:
     def opened(self, cluster_id: str) -> None:
         """The store is open, and that cluster's; from now on something may be acknowledged. Raises OSError."""
         aside = self._marker.set_aside
-        self._save(begun=True, cluster_id=cluster_id, set_aside=replace(aside, replaced=True) if aside else None)
+        replaced = replace(aside, replaced=True) if aside else None
+        self._save(begun=True, cluster_id=cluster_id, set_aside=replaced, ended=NO_COMMIT)
         self.remnant = None
         self._is_open.set()
+
+    def closed(self, epoch: int, number: int) -> None:
+        """The store was closed with this commit. Its log is gone, and `recent`, too: nothing else in the folder would
+        tell that it has gone back, and the datanodes that are heard first may not have been brought the commit."""
+        try:
+            self._save(ended=(epoch, number))
+        except OSError as error:
+            log.warning(event("the last commit could not be noted", reason=error))
 
     def met(self, reason: str) -> bool:
         """A process that serves the store has met damage in it: the next start checks it first. From any thread.
@@ -343,7 +352,7 @@ class Guard:
 
     def _behind(self, verdict: Verdict) -> str:
         """Why a store that is right is not all of it; empty where it is."""
-        kept = last_kept(self._folder / RECENT, verdict.cluster_id)
+        kept = max(self._marker.ended, last_kept(self._folder / RECENT, verdict.cluster_id))
         if verdict.epoch is None or kept <= (verdict.epoch, verdict.number):
             return ""
         return f"it ends with commit {verdict.number}, and commit {kept[1]} was made"
@@ -360,6 +369,7 @@ class Guard:
             absolved="",
             starts=0,
             set_aside=SetAside(reason, now_ns, aside.name),
+            ended=NO_COMMIT,
         )
         self.remnant = Remnant(cluster_id, reason)
         log.critical(event("metadata set aside", reason=reason, path=aside, action="restoring it from the copies"))

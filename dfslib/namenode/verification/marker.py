@@ -15,6 +15,7 @@ from crc32c import crc32c
 from dfslib.runtime.disk import Disk
 
 NAME: Final = "store.json"
+NO_COMMIT: Final = (0, 0)
 
 
 class SetAside(msgspec.Struct, frozen=True):
@@ -32,7 +33,7 @@ class Marker(msgspec.Struct, frozen=True):
 
     `suspect`: why the store is to be checked before it is opened. `absolved`: what a process has met in a store that
     was right when it was checked then. `starts`: how often the store was opened since all of it was last checked, at
-    `checked_ns`.
+    `checked_ns`. `ended`: the epoch and the number of its last commit, where its namenode has stopped in order.
     """
 
     cluster_id: str = ""
@@ -42,6 +43,7 @@ class Marker(msgspec.Struct, frozen=True):
     starts: int = 0
     checked_ns: int = 0
     set_aside: SetAside | None = None
+    ended: tuple[int, int] = NO_COMMIT
 
 
 class _File(msgspec.Struct, frozen=True):
