@@ -191,8 +191,8 @@ class Folder:
             with disk_errors():
                 descriptor = open_beneath(self._root, path, os.O_PATH if follow else _AS_PATH)
         except (NotFound, NotADirectory):
-            if user is not None:
-                self._require_search(path, user)
+            if user is not None:  # he is not told what is missing where he may not look
+                self._require_search(path.split(b"/"), user)
             raise
         try:
             if user is not None:
@@ -205,17 +205,10 @@ class Folder:
         """That he may search all directories above it: those in which it lies, whatever links led there."""
         with disk_errors():
             root, here = (os.fsencode(Path(f"/proc/self/fd/{one}").readlink()) for one in (self._root, descriptor))
-            names = here.removeprefix(root).split(b"/")[1:]
-            for depth in range(len(names)):
-                above = open_beneath(self._root, b"/".join(names[:depth]), _AS_PATH)
-                try:
-                    require(user, self.attr_of(above), SEARCH)
-                finally:
-                    os.close(above)
+        self._require_search(here.removeprefix(root).split(b"/")[1:], user)
 
-    def _require_search(self, path: bytes, user: User) -> None:
-        """Of the directories of a path that leads to nothing: he is not told what is missing where he may not look."""
-        names = path.split(b"/")
+    def _require_search(self, names: list[bytes], user: User) -> None:
+        """That he may search each directory in which one of the names of a path is looked up."""
         for depth in range(len(names)):
             with disk_errors():
                 above = open_beneath(self._root, b"/".join(names[:depth]), os.O_PATH | os.O_DIRECTORY)

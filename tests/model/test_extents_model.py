@@ -56,7 +56,7 @@ def test_laying_and_cutting_are_as_in_a_file(operations: list[Extent | tuple[int
     model: dict[int, Byte] = {}
     for operation in operations:
         if isinstance(operation, Extent):
-            chunk = extents.lay(chunk, operation)
+            chunk = extents.lay_all(chunk, [operation])
             model |= bytes_of([operation])
         else:
             start, end = operation
@@ -72,19 +72,19 @@ def test_laying_and_cutting_are_as_in_a_file(operations: list[Extent | tuple[int
 def test_many_are_laid_as_one_after_the_other(before: list[Extent], new: list[Extent], in_order: bool) -> None:
     chunk: list[Extent] = []
     for one in before:
-        chunk = extents.lay(chunk, one)
+        chunk = extents.lay_all(chunk, [one])
     if in_order:
         new = extents.lay_all([], new)
         assert_sorted(new)
     laid = chunk
     for one in new:
-        laid = extents.lay(laid, one)
+        laid = extents.lay_all(laid, [one])
     assert extents.lay_all(chunk, new) == laid
 
 
 def test_many_in_order_are_laid_in_one_pass(monkeypatch: pytest.MonkeyPatch) -> None:
     """5,000 pieces on 100,000 extents copied all of these 5,000 times."""
-    monkeypatch.setattr(extents, "lay", None)
+    monkeypatch.setattr(extents, "_splice", None)
     old = [Extent(2 * number, 1, BlockId(1), number) for number in range(100_000)]
     new = [Extent(2 * number + 1, 1, BlockId(2), number) for number in range(5000)]
     assert len(extents.lay_all(old, new)) == len(old) + len(new)
@@ -138,7 +138,7 @@ def test_the_accounts_of_blocks_are_true(steps: list[tuple[int, tuple[int, Exten
             new, model = [], {}
         else:
             extents.add_block(txn, BlockRef(what[1].block, BLOCK_BYTES, 0, (NodeId("n"),)))
-            new = extents.lay(old, what[1])
+            new = extents.lay_all(old, [what[1]])
             model = model | bytes_of([what[1]])
         grown = extents.store_chunk(txn, ino, index, old, new)
         assert grown == len(model) - before
@@ -187,7 +187,7 @@ def test_what_lies_across_the_borders_of_chunks_is_as_in_a_file(laid: list[Exten
         grown = 0
         for index, part in extents.by_chunk(extent):
             old = records.get_chunk(txn, ino, index)
-            grown += extents.store_chunk(txn, ino, index, old, extents.lay(old, part))
+            grown += extents.store_chunk(txn, ino, index, old, extents.lay_all(old, [part]))
         return grown
 
     def audit(txn: Txn) -> None:

@@ -42,7 +42,7 @@ _PIECE_BYTES: Final = 1 << 20
 _RECENT_NS: Final = 3600 * 10**9
 """What an earlier process wrote longer ago than this has been written by the kernel, which begins after 30 s."""
 NOTE_EVERY_S: Final = 5.0
-"""For `note_synced`. What comes in some three times this is read again after a crash."""
+"""How often `note_synced` is called. After a crash, the blocks of about three such periods are read again."""
 _NAMED_WITHIN_NS: Final = 10 * 10**9
 """A block's file has the time of its last write, and gets its name later."""
 

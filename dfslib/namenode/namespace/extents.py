@@ -22,12 +22,9 @@ _end = attrgetter("end")
 
 def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
     """The extents without the bytes [start, end): a hole there."""
-    return _with(extents, start, end, [])
-
-
-def lay(extents: list[Extent], new: Extent) -> list[Extent]:
-    """The extents with `new` over whatever was in its place."""
-    return _with(extents, new.offset, new.end, [new])
+    result = list(extents)
+    _splice(result, start, end, [])
+    return result
 
 
 def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
@@ -147,15 +144,8 @@ def is_sparse(record: BlockRecord) -> bool:
     return not record.deferred and 0 < record.live * 2 < record.size
 
 
-def _with(extents: list[Extent], start: int, end: int, new: list[Extent]) -> list[Extent]:
-    """The extents, which are sorted, with [start, end) cut out and `new` there."""
-    result = list(extents)
-    _splice(result, start, end, new)
-    return result
-
-
 def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> None:
-    """As `_with`, in the list itself."""
+    """Cut [start, end) out of the extents, which are sorted, and put `new` there."""
     if start >= end:
         return
     first = bisect_right(extents, start, key=_end)

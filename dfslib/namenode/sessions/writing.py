@@ -31,7 +31,7 @@ from dfslib.wire.origins import origin_path
 _GRANTS_MAX = 64
 """Blocks granted at a time; more are asked for again."""
 _PIECES_MAX = 1 << 15
-"""Of one request, while which nothing else is committed. A mount sends a quarter of them at most."""
+"""In one request: nothing else is committed while they are laid. A mount sends a quarter of this at most."""
 
 
 class Writing:
