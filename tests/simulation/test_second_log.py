@@ -2,9 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import errno
 from asyncio import sleep
+from collections.abc import Awaitable, Callable
+from typing import Any
+from unittest.mock import patch
 from urllib.parse import quote
 
+import aiohttp
+
+from dfslib.errors import Unavailable
+from dfslib.namenode.checkpoint import fetching, journal, log_files, restoring, second_log, sender
+from dfslib.namenode.checkpoint.recent import Recent
+from dfslib.transfer.log_connection import LogConnection
+from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -95,3 +108,133 @@ async def test_writes_go_on_while_no_datanode_follows(scene: Scene) -> None:
     scene.restart_on()
     await scene.until(scene.all_alive, "the metadata is restored")
     assert (await scene.call("HEAD", "/fs/made")).status == 200
+
+
+async def make(scene: Scene, name: str) -> None:
+    assert (await scene.call("POST", f"/fs/{name}?op=mkdir")).status == 201
+
+
+async def require_restored(scene: Scene, *names: str) -> None:
+    """Once the namenode's folder is lost."""
+    scene.restart_on()
+    await scene.until(scene.all_alive, "the metadata is restored", every_s=0.1)
+    assert [name for name in names if (await scene.call("HEAD", f"/fs/{name}")).status != 200] == []
+
+
+async def require_kept_once_followed(scene: Scene, *names: str) -> None:
+    """What is made as soon as the status names a datanode is not lost with the folder, nor are these."""
+
+    async def is_followed() -> bool:
+        return await scene.all_alive() and bool((await scene.status()).metadata.log_copy)
+
+    await scene.until(is_followed, "a datanode follows", every_s=0.1)
+    await make(scene, "last")
+    await require_restored(scene, "last", *names)
+
+
+def losing_an_answer(ask: Callable[..., Awaitable[Any]], of: Server) -> Callable[..., Awaitable[Any]]:
+    """A request with a session and a URL, whose first one to that datanode fails."""
+    failures = [Unavailable("the connection was reset")]
+
+    async def asked(session: object, url: str, *rest: object) -> Any:
+        if failures and f"//{of.process.ip}:" in url:
+            raise failures.pop()
+        return await ask(session, url, *rest)
+
+    return asked
+
+
+@scenario()
+async def test_a_restore_asks_again_for_a_log_that_has_not_come(scene: Scene) -> None:
+    await sleep(16)
+    await make(scene, "made")
+    with patch.object(log_files, "get_log", losing_an_answer(get_log, await followed(scene))):
+        await require_restored(scene, "made")
+
+
+@scenario()
+async def test_a_restore_takes_the_log_of_a_datanode_that_has_shown_no_copy(scene: Scene) -> None:
+    await sleep(16)
+    await make(scene, "made")
+    with patch.object(fetching, "list_files", losing_an_answer(list_files, await followed(scene))):
+        await require_restored(scene, "made")
+
+
+@scenario()
+async def test_a_part_of_what_has_filled_a_store_is_not_restored(scene: Scene) -> None:
+    names = [f"d{number}" for number in range(60)]
+    for name in names:
+        await sleep(0.5)  # in several journals, each of which is a commit of the restore
+        await make(scene, name)
+    await sleep(16)
+    send, sent = LogConnection.send, asyncio.Semaphore(0)
+
+    async def send_slowly(*arguments: Any) -> None:
+        await send(*arguments)
+        sent.release()
+        await sleep(0.2)
+
+    with (
+        patch.object(restoring, "_BATCH", 20),
+        patch.object(second_log, "BATCH_BYTES", 1),
+        patch.object(LogConnection, "send", send_slowly),
+    ):
+        scene.restart_on()
+        await sent.acquire()
+        await sent.acquire()
+    await require_restored(scene, *names)
+
+
+@scenario()
+async def test_nobody_follows_behind_a_commit_within_which_the_namenode_was_killed(scene: Scene) -> None:
+    await sleep(16)
+    with patch.object(Recent, "append", lambda *_: scene.namenode.kill()), contextlib.suppress(aiohttp.ClientError):
+        await make(scene, "unanswered")
+    await require_kept_once_followed(scene)
+
+
+@scenario()
+async def test_a_datanode_keeps_what_a_power_cut_has_taken_from_beside_the_store(scene: Scene) -> None:
+    await sleep(16)
+    await make(scene, "made")
+    scene.namenode.kill(loses_power=True)
+    await sleep(0.3)
+    await require_kept_once_followed(scene, "made")
+
+
+@scenario()
+async def test_nobody_follows_a_restored_store_whose_filling_was_not_kept(scene: Scene) -> None:
+    await sleep(16)
+    await make(scene, "made")
+    with patch.object(journal, "PENDING_MAX_BYTES", 500):
+        await require_restored(scene, "made")
+    await require_kept_once_followed(scene, "made")
+
+
+@scenario()
+async def test_nobody_follows_before_all_commits_are_copied_that_a_full_disk_has_left_out(scene: Scene) -> None:
+    await sleep(16)
+    with patch.object(Recent, "_write", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+        await make(scene, "first")
+    is_shipping = asyncio.Event()
+
+    async def put_late(*arguments: Any) -> None:
+        is_shipping.set()
+        await sleep(0.05)
+        await put_file(*arguments)
+
+    with patch.object(sender, "put_file", put_late):
+        await is_shipping.wait()
+        await make(scene, "second")
+        await sleep(0.1)
+    await require_kept_once_followed(scene, "first", "second")
+
+
+@scenario(DFS_LOG_COPIES="1")
+async def test_the_first_change_after_a_start_waits_for_a_datanode(scene: Scene) -> None:
+    await sleep(16)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await scene.until(scene.all_alive, "the metadata is open", every_s=0.01)
+    await make(scene, "made")
+    await require_restored(scene, "made")

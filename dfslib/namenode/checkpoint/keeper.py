@@ -264,6 +264,7 @@ class Keeper:
             return _DECIDE_EVERY_S
 
     def _failed(self, error: Exception) -> None:
+        self._opening.surveyed((), ())  # a datanode that did not answer then may do so now
         self.cluster.state = State.WAITING
         self.cluster.detail = f"the restore failed, and is tried again every {_AGAIN_S:g} s: {error}"
         if str(error) != self._reason:

@@ -17,6 +17,10 @@ from dfslib.wire.positions import Position
 _BYTES_MAX: Final = 64 << 20
 
 
+class Gap(Exception):
+    """Commits are missing that no datanode has: nothing is gained by sending later ones, and no datanode has failed."""
+
+
 class LogQueue:
     """A `recent.Mirror`. `bytes`: of the records that wait."""
 
@@ -26,7 +30,7 @@ class LogQueue:
         self._lock = executor.lock()
         self._waiting: deque[tuple[Change, int]] = deque()
         """With the number of the commit that it brings, or 0."""
-        self._broken = ""
+        self._broken: Exception | None = None
         self.bytes = 0
 
     def named(self, name: str) -> str:
@@ -39,7 +43,7 @@ class LogQueue:
             self._waiting.append((Append(self.named(name), [record], position), 0 if commit is None else commit[0]))
             self.bytes += len(record)
             if self.bytes > _BYTES_MAX:
-                self._broken = "it takes the log too slowly"
+                self._broken = Unavailable("it takes the log too slowly")
                 self._waiting.clear()
 
     def given_up(self, names: list[str]) -> None:
@@ -47,16 +51,16 @@ class LogQueue:
             self._waiting.append((Keep([self.named(name) for name in names]), 0))
 
     def missed(self) -> None:
-        self._broken = "commits are not kept beside the store"
+        self._broken = Gap()
 
     def take(self) -> tuple[list[Change], int]:
-        """What is to be sent next, and the number of the last commit in it, or 0. Raises Unavailable where something is
-        missing."""
+        """What is to be sent next, and the number of the last commit in it, or 0. Raises Gap; Unavailable where too
+        much has waited."""
         taken: list[Change] = []
         size = last = 0
         with self._lock:
-            if self._broken:
-                raise Unavailable(self._broken)
+            if self._broken is not None:
+                raise self._broken
             while self._waiting and size < BATCH_BYTES:
                 change, number = self._waiting.popleft()
                 last = number or last

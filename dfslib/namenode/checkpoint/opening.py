@@ -145,8 +145,9 @@ class Opening:
             others = f"{len(away)} that the newest copy names" if away else "others"
             come = "1 datanode" if len(members) == 1 else f"{len(members)} datanodes"
             return Wait(f"{come} of cluster {clusters[0]} came; {others} may be on their way")
-        if branch is not None:
-            members = [joiner for joiner in members if joiner.node in branch.holders]
+        if branch is not None:  # one that has shown no copy stays: it may have the log
+            apart = {node for other in self._branches for node in other.holders - branch.holders}
+            members = [joiner for joiner in members if joiner.node not in apart]
         return Restore(members)
 
     def _chosen(self) -> Branch | None:

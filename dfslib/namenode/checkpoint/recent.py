@@ -5,7 +5,8 @@ files survive the end of the process, and of what a power cut takes from them th
 up as soon as a datanode has the commits. They are read where a store was set aside, as journals that go on from the
 copies.
 
-    file     frames (wire/frames.py) of msgpack; the first one is an `_About`, the others are commits in order
+    file            frames (wire/frames.py) of msgpack; the first one is an `_About`, the others are commits in order
+    recent.copied   beside their folder: one frame with the epoch and the number of the last commit that a datanode has
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import logging
 import os
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -70,10 +72,10 @@ class Written(NamedTuple):
 
 
 class Followed(NamedTuple):
-    """What was there when somebody began to follow: files in their order, with all commits up to `last` that no
-    datanode has."""
+    """What was there when somebody began to follow: files in their order, and the store's `epoch` and `last` commit."""
 
     files: list[Written]
+    epoch: int
     last: int
 
 
@@ -90,7 +92,7 @@ class Mirror(Protocol):
         ...
 
     def missed(self) -> None:
-        """A commit is not in the files."""
+        """The files lead on from no copy any more: a commit is not in them, or another epoch has begun."""
         ...
 
 
@@ -111,13 +113,23 @@ class Recent:
         self._missed: int | None = None
         """The first commit that could not be appended: none is until a datanode has it."""
         self._mirror: Mirror | None = None
+        self._copied = (0, 0)
+        """The epoch and the number of the last commit that a datanode is known to have, with all before it."""
+        self._gap_behind: tuple[int, int] | None = None
+        """What was copied when a gap was found: nothing but a later copy closes it."""
+        self._copied_path = folder.with_suffix(".copied")
 
     def begin(self, cluster_id: str, epoch: int, level: LevelNumber, history: History) -> bool:
         """The store is open, and this its history. What an earlier process has left stays; whether there is any. Raises
         OSError."""
         there = self._folder.iterdir() if self._folder.is_dir() else ()
+        copied = _read_copied(self._copied_path)
         with self._lock:
             self._end_file()
+            if self._mirror is not None:
+                self._mirror.missed()
+            self._copied = copied if copied <= (epoch, history.head.number) else (0, 0)  # of another store
+            self._gap_behind = None
             found = sorted((path for path in there if _NAME.fullmatch(path.name)), key=_named)
             starts = [_named(path) for path in found]
             ends = [start - 1 for _, start in starts[1:]] + [history.head.number]
@@ -130,15 +142,39 @@ class Recent:
             return bool(self._done)
 
     def follow(self, mirror: Mirror) -> Followed | None:
-        """Tell `mirror` alone from now on. Files that a datanode has may be gone when they are read. None where a
-        commit is missing in them: nobody is told then."""
+        """Tell `mirror` alone from now on. Files that a datanode has may be gone when they are read. None while
+        commits are not appended: nobody is told then."""
         with self._lock:
             self._mirror = None
             if self._missed is not None or self._about is None:
                 return None
             self._mirror = mirror
             written = [Written(file.path, file.size) for file in self._done]
-            return Followed(written if self._file is None else [*written, Written(self._path, self._size)], self._last)
+            if self._file is not None:
+                written.append(Written(self._path, self._size))
+            return Followed(written, self._about.epoch, self._last)
+
+    def has_gap(self, followed: Followed) -> bool:
+        """Whether commits are neither copied nor in these files, so that no restore would reach later ones: a process
+        has ended before it appended one, a power cut has taken some, or an epoch has begun without them. For a thread.
+        Raises OSError."""
+        if self._gap_behind == self._copied:
+            return True
+        stretches: list[tuple[int, int]] = []
+        for file in followed.files:
+            with suppress(FileNotFoundError):  # it is copied by now
+                about, commits = _read(file)
+                if about is not None and about.epoch == followed.epoch and commits:
+                    stretches.append((0 if begins_empty(commits[0]) else commits[0][0], commits[-1][0]))
+        epoch, copied = self._copied
+        reached = copied if epoch == followed.epoch else -1
+        for first, last in stretches:
+            if first <= reached + 1:
+                reached = max(reached, last)
+        if reached >= followed.last:
+            return False
+        self._gap_behind = epoch, copied
+        return True
 
     def unfollow(self) -> None:
         """Tell nobody."""
@@ -147,22 +183,12 @@ class Recent:
 
     def append(self, commit: Commit) -> None:
         """Nothing happens before `begin`. A failure is logged, and made up for as soon as a datanode has the commit."""
-        number = commit[0]
         with self._lock:
-            if self._about is None or self._missed is not None:
+            if self._about is None:
                 return
-            try:
-                if self._size + sum(file.size for file in self._done) > BYTES_MAX:
-                    raise OSError(f"there are more than {BYTES_MAX >> 20} MiB of them")
-                if self._file is None:
-                    self._open(self._about, number)
-                self._write(commit)
-            except OSError as error:
-                self._missed = number
-                if self._mirror is not None:
-                    self._mirror.missed()
-                log.warning(event("commits are not kept beside the store", reason=error, until="a datanode has them"))
-            self._last = number
+            if self._missed is None:
+                self._keep(self._about, commit)
+            self._last = commit[0]
             if (runs := _runs(self._about.runs, [commit])) is not self._about.runs:
                 self._about = replace(self._about, runs=runs)
 
@@ -174,6 +200,8 @@ class Recent:
     def forget(self, epoch: int, last: int) -> None:
         """A datanode has all commits up to this one: files that have no later one are given up. Raises OSError."""
         with self._lock:
+            is_news = (epoch, last) > self._copied
+            self._copied = max(self._copied, (epoch, last))
             gone = [file for file in self._done if (file.epoch, file.last) <= (epoch, last)]
             self._done = [file for file in self._done if file not in gone]
             if self._missed is not None and self._missed <= last:
@@ -184,11 +212,26 @@ class Recent:
                 self._mirror.given_up([path.name for path in kept])
         for file in gone:
             file.path.unlink(missing_ok=True)
+        if is_news:  # not synced: where it is lost, the next process has a gap until its first checkpoint
+            self._copied_path.write_bytes(frame(msgspec.msgpack.encode((epoch, last))))
 
     def close(self) -> None:
         with self._lock:
             self._about = None
             self._end_file()
+
+    def _keep(self, about: _About, commit: Commit) -> None:
+        try:
+            if self._size + sum(file.size for file in self._done) > BYTES_MAX:
+                raise OSError(f"there are more than {BYTES_MAX >> 20} MiB of them")
+            if self._file is None:
+                self._open(about, commit[0])
+            self._write(commit)
+        except OSError as error:
+            self._missed = commit[0]
+            if self._mirror is not None:
+                self._mirror.missed()
+            log.warning(event("commits are not kept beside the store", reason=error, until="a datanode has them"))
 
     def _open(self, about: _About, first: int) -> None:
         self._folder.mkdir(exist_ok=True)
@@ -223,12 +266,18 @@ def _named(path: Path) -> tuple[int, int]:
     return int(match[1]), int(match[2])
 
 
+def _read_copied(path: Path) -> tuple[int, int]:
+    """(0, 0) where it is missing or torn. Raises OSError."""
+    payload = next(read_written(_whole(path)), None) if path.exists() else None
+    return msgspec.msgpack.decode(payload, type=tuple[int, int]) if payload else (0, 0)
+
+
 def last_kept(recent: Path, cluster_id: str) -> tuple[int, int]:
     """The epoch and the number of the last commit of a cluster that is kept in a folder; (0, 0) where none is. Raises
     OSError."""
     found = (0, 0)
     for path in recent.iterdir() if recent.is_dir() else ():
-        about, commits = _read(path)
+        about, commits = _read(_whole(path))
         if about is not None and about.cluster_id == cluster_id and commits:
             found = max(found, (about.epoch, commits[-1][0]))
     return found
@@ -242,8 +291,8 @@ def as_journals(recent: Path, target: Path) -> dict[FileName, Path]:
     if not recent.is_dir():
         return made
     for path in sorted(recent.iterdir()):
-        about, commits = _read(path)
-        if about is None or not commits:
+        about, commits = _read(_whole(path))
+        if about is None or not commits or _is_half_filled(commits):
             continue
         first, last = commits[0][0], commits[-1][0]
         head, run = lineage_in(commits[-1]), run_begun_in(commits[0])
@@ -271,8 +320,19 @@ def as_journals(recent: Path, target: Path) -> dict[FileName, Path]:
 def begins_empty(commit: Commit) -> bool:
     """Whether all that a store has after this commit and later ones was written by them: it is a new cluster's first
     one, or that which marks a store to be cleared and restored."""
+    return commit[0] == 1 or _begins_restore(commit)
+
+
+def _begins_restore(commit: Commit) -> bool:
     mark = _last([commit], keys.RESTORING)
-    return commit[0] == 1 or (mark is not None and not records.decode_restoring(mark).set_aside)
+    return mark is not None and not records.decode_restoring(mark).set_aside
+
+
+def _is_half_filled(commits: list[Commit]) -> bool:
+    """Whether they begin to restore a store, and end before it is whole, as where a datanode was sent a part of them.
+    That is of a later epoch than all copies that are complete."""
+    is_whole = any((keys.RESTORING, None) in changes for _, changes in commits)
+    return _begins_restore(commits[0]) and not is_whole
 
 
 def _make(target: Path, header: Header, commits: list[Commit], made: dict[FileName, Path]) -> None:
@@ -282,10 +342,14 @@ def _make(target: Path, header: Header, commits: list[Commit], made: dict[FileNa
         write_journal(file, header, commits)
 
 
-def _read(path: Path) -> tuple[_About | None, list[Commit]]:
+def _whole(path: Path) -> Written:
+    return Written(path, path.stat().st_size)
+
+
+def _read(file: Written) -> tuple[_About | None, list[Commit]]:
     """Commits one after the other, as far as they can be read and none is missing."""
     commits: list[Commit] = []
-    frames = read_written(Written(path, path.stat().st_size))
+    frames = read_written(file)
     try:
         about = msgspec.msgpack.decode(next(frames, b""), type=_About)
         for payload in frames:
@@ -294,7 +358,7 @@ def _read(path: Path) -> tuple[_About | None, list[Commit]]:
                 break
             commits.append(commit)
     except msgspec.MsgspecError as error:
-        log.warning(event("commits beside the store cannot be read", path=path, reason=error))
+        log.warning(event("commits beside the store cannot be read", path=file.path, reason=error))
         return None, []
     return about, commits
 

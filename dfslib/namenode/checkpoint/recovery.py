@@ -8,6 +8,7 @@ import logging
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched, fetch
 from dfslib.namenode.checkpoint.format import FileName
@@ -17,9 +18,13 @@ from dfslib.namenode.checkpoint.restoring import NotAsWritten, apply, clear, mar
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
-from dfslib.wire.positions import parse_position
+from dfslib.wire.positions import Position, parse_position
 
 log = logging.getLogger("dfs.checkpoint")
+
+_PAUSES_S: Final = (1.0, 5.0)
+"""Before datanodes are asked again for what they were brought: an answer may have been lost, or one of them starts
+anew. What the new epoch begins without is given up for good."""
 
 
 async def recover(
@@ -39,11 +44,16 @@ async def recover(
     """
     without: set[Copy] = set()
     suspicious = False
+    pauses_s = iter(_PAUSES_S)
     while True:
         await asyncio.to_thread(_emptied, folder)  # of a restore that was broken off, too
         progress("looking for the newest copy")
         here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
         fetched = await fetch(session, sources, folder, here, without)
+        if _latest_beyond(fetched, sources) is not None and (pause_s := next(pauses_s, None)) is not None:
+            log.warning(event("datanodes were brought more than they have shown", next_attempt_s=pause_s))
+            await asyncio.sleep(pause_s)
+            continue
         epoch = 1 + max(fetched.epoch, *(joiner.epoch for joiner in members), *map(_epoch_brought, members))
         level = max(joiner.level for joiner in members)
         await mark(engine, sources[0].cluster_id)
@@ -73,15 +83,20 @@ def _epoch_brought(joiner: Joiner) -> int:
     return parse_position(joiner.position).epoch if joiner.position else 0
 
 
+def _latest_beyond(fetched: Fetched, joiners: Sequence[Joiner]) -> Position | None:
+    """The latest commit that one of these was brought, if the files do not lead to it."""
+    position = fetched.headers[-1].position
+    latest = max((parse_position(joiner.position) for joiner in joiners if joiner.position), default=None)
+    return latest if position is not None and latest is not None and latest > position else None
+
+
 def _tell_of_what_is_missing(fetched: Fetched, members: Sequence[Joiner]) -> None:
     """Where a datanode was brought more than any copy leads to, since copies are damaged or gone."""
-    position = fetched.headers[-1].position
-    told = [parse_position(joiner.position) for joiner in members if joiner.position]
-    if position is not None and told and (latest := max(told)) > position:
+    if (latest := _latest_beyond(fetched, members)) is not None:
         log.critical(
             event(
                 "copies of the latest changes are damaged or gone",
-                restored=position.number,
+                restored=fetched.headers[-1].last,
                 brought=latest.number,
                 epoch=latest.epoch,
             )

@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import Final
 
-from dfslib.errors import DfsError, Unavailable
+from dfslib.errors import DfsError
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint.log_queue import LogQueue
-from dfslib.namenode.checkpoint.recent import Recent, Written, read_written
+from dfslib.namenode.checkpoint.log_queue import Gap, LogQueue
+from dfslib.namenode.checkpoint.recent import Followed, Recent, Written, read_written
 from dfslib.namenode.membership.registry import Datanode
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
@@ -66,6 +66,8 @@ class SecondLog:
         self._executor = executor
         self._copies = copies
         self._failed_s: dict[NodeId, float] = {}
+        self._is_new = True
+        """Until the first answer for which a datanode is there."""
         self._is_awaited = False
         """Whether answers wait until a datanode has what they tell of."""
         self._waiting: deque[tuple[int, Callable[[], object]]] = deque()
@@ -83,6 +85,11 @@ class SecondLog:
     def when_copied(self, number: int, answer: Callable[[], object]) -> None:
         """Call `answer` once a datanode has this commit and all before it, or none follows. On the event loop, once the
         commit is in the files."""
+        if self._is_new and self._choose() is not None:  # clients are quicker after a start than `run`
+            self._is_new = False
+            if not self._is_awaited:
+                self._is_awaited = True
+                self._begin_patience()
         if not self._is_awaited or number <= self._copied:
             answer()
         else:
@@ -95,11 +102,17 @@ class SecondLog:
             while True:
                 node = self._choose()
                 if node is None:
-                    await asyncio.sleep(_LOOK_EVERY_S)
+                    self._more.clear()
+                    await self._is_more()
                     continue
                 try:
                     with staying_cancelled():
                         await self._bring(node)
+                except Gap:
+                    self._recent.unfollow()
+                    if self._is_awaited:
+                        self._go_alone("commits are missing beside the store, until the next copy")
+                    await asyncio.sleep(_LOOK_EVERY_S)
                 except _NotWanted as reason:
                     log.info(event("datanode is not to follow the log any more", node=node.id, reason=reason))
                     self._without(node)
@@ -115,8 +128,7 @@ class SecondLog:
 
     def _choose(self) -> Datanode | None:
         """Who has not failed of late, if a datanode is to follow at all."""
-        nodes = self._datanodes()
-        if not nodes or not self.is_wanted:
+        if not self.is_wanted or not (nodes := self._datanodes()):
             return None
         node = min(nodes, key=lambda node: self._failed_s.get(node.id, float("-inf")))
         rest_s = _AVOIDED_S if len(nodes) > 1 else _LOOK_EVERY_S
@@ -125,10 +137,8 @@ class SecondLog:
     async def _bring(self, node: Datanode) -> None:
         """All that there is, and what comes to it. Raises what goes wrong."""
         queue = LogQueue(self._chance.randbytes(4).hex(), self._executor)
+        there = await self._follow(queue)
         async with open_log(self._session, node.url, _PATIENCE_S) as connection:
-            there = self._recent.follow(queue)
-            if there is None:
-                raise Unavailable("commits are not kept beside the store")
             for file in there.files:
                 await self._send_file(connection, queue, file)
             await self._send(connection, [Keep([queue.named(file.path.name) for file in there.files])])
@@ -148,6 +158,13 @@ class SecondLog:
                     looked_s = self._monotonic()
                 if is_idle:
                     await self._send(connection, [])
+
+    async def _follow(self, queue: LogQueue) -> Followed:
+        """Raises Gap: then a datanode keeps what it has of an earlier connection, which may be more. OSError."""
+        there = self._recent.follow(queue)
+        if there is None or await asyncio.to_thread(self._recent.has_gap, there):
+            raise Gap
+        return there
 
     async def _catch_up(self, connection: LogConnection, queue: LogQueue) -> None:
         """Return once the datanode has all that was in the queue when this began, and more."""
@@ -203,11 +220,14 @@ class SecondLog:
         self._failed_s[node.id] = self._monotonic()
         self.node = None
         if self._is_awaited and self._end_of_patience is None:
-            loop = asyncio.get_running_loop()
-            self._end_of_patience = loop.call_later(_PATIENCE_S, self._go_alone)
+            self._begin_patience()
 
-    def _go_alone(self) -> None:
-        log.warning(event("the last changes are on the namenode's disk alone", reason="no datanode follows its log"))
+    def _begin_patience(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._end_of_patience = loop.call_later(_PATIENCE_S, self._go_alone, "no datanode follows its log")
+
+    def _go_alone(self, reason: str) -> None:
+        log.warning(event("the last changes are on the namenode's disk alone", reason=reason))
         self._end_waiting()
 
     def _end_waiting(self) -> None:
