@@ -14,6 +14,8 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Any, Final
 
+NO_DESCRIPTORS: Final = frozenset({errno.EMFILE, errno.ENFILE})
+"""Errors of open(2) that say nothing of the disk."""
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
 """What is written to a full disk, or by who has used up a quota, fails with one of these."""
 

@@ -6,7 +6,7 @@ import errno
 import os
 from pathlib import Path
 
-from dfslib.runtime.disk import Disk
+from dfslib.runtime.disk import NO_DESCRIPTORS, Disk
 from dfslib.runtime.executor import Executor
 
 
@@ -55,9 +55,9 @@ class DirectorySync:
         self._counting = executor.lock()
         self._changes = 0
         self._synced = 0
-        """Changes up to this one are durable."""
+        """Changes behind `_failed`, up to this one, are durable."""
         self._failed = 0
-        """Of those after `_synced`, the ones up to this are not known to be."""
+        """Those up to this one are not known to be, whatever sync succeeds later."""
 
     def changed(self) -> int:
         """A name has been given or taken away; the number by which `sync` knows it."""
@@ -68,15 +68,16 @@ class DirectorySync:
     def sync(self, change: int) -> None:
         """Raises OSError where the change is not surely on disk; it has to be made anew then."""
         with self._turn:
-            if change <= self._synced:
-                return
             if change <= self._failed:
                 raise OSError(errno.EIO, "a sync of the directory has failed", str(self._path))
+            if change <= self._synced:
+                return
             before = self._changes
             try:
                 self._disk.sync_directory(self._path)
-            except OSError:
-                with self._counting:
-                    self._failed = self._changes
+            except OSError as error:
+                if error.errno not in NO_DESCRIPTORS:
+                    with self._counting:
+                        self._failed = self._changes
                 raise
             self._synced = before

@@ -42,6 +42,9 @@ TAIL_BYTES: Final = _TAIL.size
 class BadBlock(Exception):
     """The file is not the block it should be: cut off, changed, or another's. It must not be served."""
 
+    inode: int | None = None
+    """Of a file whose footer is bad, to tell it from another one that has taken its name since."""
+
 
 class Footer(msgspec.Struct, frozen=True, array_like=True):
     """What is known of a block beside its data.

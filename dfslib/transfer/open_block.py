@@ -66,7 +66,9 @@ class OpenBlock:
         self._reads_ahead = True
         try:
             self.footer: Final = self._read_footer()
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, BadBlock):
+                error.inode = self.inode()
             self.file.close()
             raise
 

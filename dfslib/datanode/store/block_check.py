@@ -40,7 +40,9 @@ class BlockCheck:
         try:
             self._file_bytes: Final = os.fstat(self._fd).st_size
             self._footer: Final = self._read_footer()
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, BadBlock):
+                error.inode = self.inode()
             self.close()
             raise
 

@@ -144,7 +144,7 @@ class BlockStore:
             self._miss(block)
             raise NotFound(f"block {format_block(block)} is not on this datanode") from None
         except BadBlock as error:
-            self._to_quarantine(block, error, None)
+            self._to_quarantine(block, error, error.inode)
             raise
         except OSError as error:  # too many open files, no permission: the block may be good
             raise InputOutput(f"block {format_block(block)} cannot be opened: {error}") from error
@@ -356,7 +356,7 @@ class BlockStore:
             self._miss(block)
             raise NotFound(f"block {format_block(block)} is not on this datanode") from None
         except BadBlock as error:
-            self._to_quarantine(block, error, None)
+            self._to_quarantine(block, error, error.inode)
             raise
         except OSError as error:
             raise InputOutput(f"block {format_block(block)} cannot be opened: {error}") from error

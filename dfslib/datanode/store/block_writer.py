@@ -72,6 +72,7 @@ class IncomingBlock:
         self._change: int | None = None
         """Of `publish`, where our file has the name."""
         self._was_here = False
+        self._failures = store.unsynced.failures
         self._fd = -1
         with disk_errors():
             store.require_space(announced_bytes)
@@ -135,6 +136,8 @@ class IncomingBlock:
             if same and (not self._new.sync or self._store.unsynced.is_synced(block)):
                 self.temporary.unlink()
                 break
+        if change is not None and not self._new.sync and self._store.unsynced.failures != self._failures:
+            self._store.unsynced.doubt([block])  # the sync that has failed may have failed for these bytes
         self._change, self._was_here = change, same
         self._close()
         return Stored(block, self._footer.size, self._footer.crc32c, created=not same)

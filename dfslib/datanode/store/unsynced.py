@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 from dfslib.model import BlockId
+from dfslib.runtime.disk import NO_DESCRIPTORS
 from dfslib.runtime.executor import Executor
 
 
@@ -30,6 +31,7 @@ class Unsynced:
         """Until a sync of the volume: the blocks that are known to be on disk all the same, whatever a process before
         this one has left. None after that."""
         self.published_count = 0
+        self.failures = 0
         self.is_failing = False
         """A sync has failed and none has succeeded since: what comes is to be synced at once."""
 
@@ -90,10 +92,12 @@ class Unsynced:
         """Around a sync of whatever is on the volume: one that fails may be one of all that waits."""
         try:
             yield
-        except OSError:
-            with self._lock:
-                self.is_failing = True
-                self._doubtful.update(self._unsynced)
+        except OSError as error:
+            if error.errno not in NO_DESCRIPTORS:
+                with self._lock:
+                    self.is_failing = True
+                    self.failures += 1
+                    self._doubtful.update(self._unsynced)
             raise
         self.is_failing = False
 

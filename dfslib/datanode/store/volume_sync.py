@@ -27,6 +27,7 @@ from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
+from dfslib.runtime.disk import NO_DESCRIPTORS
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.shared_syncs import FilesystemSync
@@ -144,6 +145,8 @@ class VolumeSync:
                 self._filesystem.sync()
             self._unsynced.synced(blocks)
         except OSError as error:
+            if error.errno in NO_DESCRIPTORS:
+                raise
             failed = True
             log.error(event("sync failed", reason=error, unsynced=len(blocks), action="written anew"))  # noqa: TRY400
         if self._unsynced.is_new:
@@ -188,7 +191,8 @@ class VolumeSync:
         since_s = self._failing_since_s = now_s if self._failing_since_s is None else self._failing_since_s
         if now_s - since_s >= GIVE_UP_S:
             for block, failure in failures.items():
-                self._store.give_up(block, failure)
+                if not (isinstance(cause := failure.__cause__, OSError) and cause.errno in NO_DESCRIPTORS):
+                    self._store.give_up(block, failure)
         last = next(reversed(failures.values()))
         raise InputOutput(f"the datanode's disk failed, and {len(failures)} blocks are not on it: {last}")
 

@@ -6,12 +6,14 @@ Every moment at which a write back may fail is one at which it does, in some run
 from __future__ import annotations
 
 import contextlib
+import errno
 import itertools
 import os
 import random
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import settings
@@ -409,3 +411,47 @@ def test_the_model_of_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert not disk.has(tmp_path / "a")
     os.close(fd)
     os.close(folder)
+
+
+def test_a_block_that_was_on_its_way_in_when_a_sync_failed_is_written_anew(datanode: Datanode) -> None:
+    datanode.sync.sync()
+    datanode.put(ONE, b"one", sync=False)
+    writer = IncomingBlock(datanode.store, NewBlock(TWO, sync=False), 8192)
+    writer.write([b"a" * 4096])
+    datanode.disk.fails = True
+    datanode.disk.write_back()
+    datanode.disk.fails = False
+    datanode.sync.sync()
+    writer.write([b"b" * 4096])
+    writer.finish()
+    datanode.sync.sync()
+    assert datanode.has(TWO)
+
+
+def test_a_name_whose_sync_has_failed_is_not_durable_by_the_next_one(datanode: Datanode) -> None:
+    first, second = writers = [IncomingBlock(datanode.store, NewBlock(block), 1) for block in (ONE, TWO)]
+    for writer in writers:
+        writer.write([b"a"])
+        writer.seal()
+        writer.sync()
+        writer.publish()
+    datanode.disk.fails = True
+    with pytest.raises(OSError, match="Input/output"):
+        first.confirm()
+    datanode.disk.fails = False
+    datanode.put(BlockId(3), b"three", sync=True)
+    with pytest.raises(OSError, match="has failed"):
+        second.confirm()
+
+
+def test_no_block_is_given_up_for_want_of_descriptors(datanode: Datanode, monkeypatch: pytest.MonkeyPatch) -> None:
+    datanode.sync.sync()
+    datanode.put(ONE, b"one", sync=False)
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "open", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+        for _ in range(2):
+            with pytest.raises(InputOutput):
+                datanode.sync.sync()
+            datanode.now_s += GIVE_UP_S
+    datanode.sync.sync()
+    assert datanode.has(ONE)
