@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from yarl import URL
 
 from dfslib.datanode.trust import Signed, Trust
-from dfslib.errors import InvalidArgument, NoSuchAddress, Unavailable, Unproven
+from dfslib.errors import InvalidArgument, NoSuchAddress, Unavailable, UnknownNode, Unproven
 from dfslib.model import BlockId, InodeId
 from dfslib.runtime.logs import event
 from dfslib.security.signatures import Message
@@ -56,6 +56,9 @@ ends no connection, and writes wait until this datanode is heard again."""
 _LISTED: Final = 1000
 _REPORT_TIMEOUT: Final = aiohttp.ClientTimeout(total=60, sock_connect=5)
 """A page of a report is a transaction over thousands of keys."""
+_WITH_ORDERS: Final = frozenset({routes.CLUSTER_REPORT, routes.CLUSTER_HEARTBEAT})
+"""Their answers have blocks deleted, and only a join compares epochs: a namenode that was replaced while it was cut off
+still knows this datanode, and none of its new blocks."""
 
 
 class _Reply(NamedTuple):
@@ -77,6 +80,8 @@ class NamenodeClient:
         """Requests in a row."""
         self._refusal = ""
         """Why it was given no key; told once."""
+        self._joined = ""
+        """The life of the namenode that was joined last, if that was signed for."""
 
     @property
     def url(self) -> str:
@@ -85,6 +90,7 @@ class NamenodeClient:
     async def join(self, request: JoinRequest) -> JoinAnswer:
         answer, signed = await self._ask_with_key(routes.CLUSTER_JOIN, JoinAnswer, request)
         self._trust.joined(answer, signed)
+        self._joined = "" if signed is None else signed.signature.to
         return answer
 
     async def offer(self, request: ExporterRequest) -> ExporterAnswer:
@@ -230,6 +236,8 @@ class NamenodeClient:
         if data:
             headers["Content-Type"] = "application/json"
         signed = self._trust.sign(Message(method, path, data)) if _is_signed(path) else None
+        if signed is not None and path in _WITH_ORDERS and signed.signature.to != self._joined:
+            raise UnknownNode("another namenode answers than the one that was joined")
         if signed is not None:
             headers[routes.HEADER_SIGNATURE] = str(signed.signature)
         elif _is_signed(path) and not self._trust.lacks_key:

@@ -182,7 +182,8 @@ class Registration:
             await self._report_pages(listing)
         finally:
             self._store.end_listing(listing)
-        self._losses.told(losses)
+        if len(losses) > _LOSSES_MAX:  # else a heartbeat names them: a report says nothing of blocks in flight
+            self._losses.told(losses)
 
     async def _report_pages(self, listing: Listing) -> None:
         after, last = 0, False

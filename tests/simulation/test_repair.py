@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import random
 import shutil
 from asyncio import sleep
+from collections.abc import AsyncIterator, Awaitable, Callable
+from unittest.mock import patch
 
+from dfslib.datanode.registration import Registration
+from dfslib.model import ROOT
+from dfslib.mount.filesystem import LockOwner
+from dfslib.namenode.files import receive
+from tests.simulation.cluster import Mount, Server
+from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 
@@ -180,3 +190,117 @@ async def test_an_older_copy_of_a_volume_is_taken_when_the_newer_one_is_gone(sce
     await sleep(5)
     for path, data in files.items():
         assert await scene.read(path) == data
+
+
+@scenario()
+async def test_compaction_leaves_a_file_its_copies_whose_neighbour_wants_fewer(scene: Scene) -> None:
+    await sleep(3)
+    files = {f"/f{number}": random.Random(number).randbytes(5000) for number in range(8)}
+    for path, data in files.items():
+        await scene.write(path, data)
+    await sleep(5)
+    assert (await scene.call("POST", "/fs/f0?op=setxattr&name=user.dfs.replication", b"1")).status == 200
+    for path in list(files)[2:]:
+        await scene.call("DELETE", f"/fs{path}")
+    await sleep(25)
+    assert await copies(scene) > (3, 1), "the pack is compacted"
+    assert await scene.is_healthy()
+
+
+@scenario()
+async def test_deferred_bytes_that_two_files_share_get_the_copies_of_each(scene: Scene) -> None:
+    await scene.call("PUT", "/fs/one?replication=1")
+    await scene.write("/three", b"")
+    await sleep(13.1)
+    await scene.write("/one", b"x" * 5000)
+    assert (await scene.call("POST", "/fs/one?op=copy&to=/three")).status == 200
+    await sleep(10)
+    assert all(map(blocks, scene.datanodes))
+    assert await scene.is_healthy()
+
+
+@scenario(DFS_REPLICATION="2")
+async def test_no_copy_on_a_disk_is_given_up_for_one_in_memory(scene: Scene) -> None:
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+
+    async def write() -> None:
+        _, opened = await mount.vfs.create(caller(), ROOT, b"file", 0o644, os.O_WRONLY | os.O_CREAT)
+        await mount.vfs.write(caller(), opened.handle, 0, b"x" * _MIB, append=False)
+        await mount.vfs.flush(opened.handle, LockOwner(1))
+        next(filter(blocks, scene.datanodes)).disk.slowness = 1e6
+        await mount.vfs.fsync(opened.handle, data_only=False)
+
+    await scene.world.run(mount.process, write())
+    await sleep(10)
+    assert sum(len(one.disk.durable(path)) > _MIB for one in scene.datanodes for path in blocks(one).values()) == 2
+
+
+@scenario()
+async def test_a_copy_that_is_lost_before_its_upload_ends_is_made_again(scene: Scene) -> None:
+    losing = scene.datanodes[0]
+    losing.set("DFS_SCRUB_EVERY", "5")
+    await scene.stop(losing)
+    with patch.object(Registration, "report_soon"):  # as where a pass takes a week
+        losing.start()
+        await sleep(20)
+
+    async def body() -> AsyncIterator[bytes]:
+        yield random.Random(1).randbytes(3 * _MIB)
+        await sleep(3)
+        min(blocks(losing).items())[1].unlink()
+        await sleep(12)
+        yield b"end"
+
+    with patch.object(receive, "BLOCK_SIZE", _MIB):
+        assert (await scene.call("PUT", "/fs/long", body())).status == 201
+    await sleep(60)
+    assert await copies(scene) == (12, 4)
+
+
+async def drain(scene: Scene, datanode: Server) -> Callable[[], Awaitable[int | None]]:
+    """Returns what tells how many of its blocks are to be moved, a while later."""
+    node = next(one.id for one in (await scene.status()).nodes if f"//{datanode.process.ip}:" in one.url)
+    assert (await scene.call("POST", f"/cluster/drain?node={node}")).status == 200
+
+    async def to_move() -> int | None:
+        await sleep(5)
+        return next(one.to_move for one in (await scene.status()).nodes if one.id == node)
+
+    return to_move
+
+
+@scenario(1)
+async def test_the_only_datanode_is_not_safe_to_remove(scene: Scene) -> None:
+    await scene.write("/file", bytes(_MIB))
+    to_move = await drain(scene, scene.datanodes[0])
+    assert await to_move() == 1
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_a_datanode_is_not_safe_to_remove_while_its_successor_is_away(scene: Scene) -> None:
+    await scene.write("/file", bytes(_MIB))
+    other, holder = sorted(scene.datanodes, key=lambda one: len(blocks(one)))
+    to_move = await drain(scene, holder)
+    assert await to_move() == 0
+    scene.kill(other)
+    assert await to_move() == 1
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_a_datanode_is_not_safe_to_remove_with_blocks_of_an_upload(scene: Scene) -> None:
+    may_end = asyncio.Event()
+
+    async def body() -> AsyncIterator[bytes]:
+        yield bytes(2 * _MIB)
+        await may_end.wait()
+
+    with patch.object(receive, "BLOCK_SIZE", 2 * _MIB):
+        upload = asyncio.ensure_future(scene.call("PUT", "/fs/long", body()))
+        await sleep(2)
+    other, holder = sorted(scene.datanodes, key=lambda one: len(blocks(one)))
+    to_move = await drain(scene, holder)
+    assert await to_move()
+    may_end.set()
+    assert (await upload).status == 201
+    assert (await to_move(), len(blocks(other))) == (0, 1)

@@ -6,7 +6,7 @@ import asyncio
 
 from aiohttp import web
 
-from dfslib.datanode.services import SERVICES
+from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.errors import InputOutput, NotFound
 from dfslib.security.proofs import proof_of
@@ -20,11 +20,15 @@ async def prove_blocks(request: web.Request) -> web.Response:
     """A block that turns out to be bad is put into quarantine, as at any other read."""
     services = request.app[SERVICES]
     wanted = parse_wanted(request.rel_url.raw_query_string)
-    proofs = await asyncio.get_running_loop().run_in_executor(services.pool, _prove, services.store, wanted)
+    proofs = await asyncio.get_running_loop().run_in_executor(services.pool, _prove, services, wanted)
     return answer_json(ProofsBody(proofs))
 
 
-def _prove(store: BlockStore, wanted: Wanted) -> list[str]:
+def _prove(services: Services, wanted: Wanted) -> list[str]:
+    """Raises as `VolumeSync.sync`."""
+    store = services.store
+    if not all(store.unsynced.is_synced(one.block) for one in wanted.ranges):
+        services.sync.sync()  # no copy on a disk is to go for one that is in memory
     return [_prove_one(store, wanted.nonce, one) for one in wanted.ranges]
 
 

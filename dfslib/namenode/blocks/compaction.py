@@ -8,11 +8,12 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
-from dfslib.model import BLOCK_SIZE, BlockId, NodeId
+from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, UsedPiece, pieces_of
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_source import read_block
 from dfslib.transfer.peer_session import PeerSession
@@ -61,7 +62,7 @@ class Compaction:
         return len(sparse.nodes)
 
     def _choose(self, txn: ReadTxn) -> _Sparse:
-        """Sparse blocks of files with the same number of copies, as many as fit."""
+        """Sparse blocks that are to have the same number of copies, as many as fit."""
         chosen: list[UsedPiece] = []
         nodes: dict[BlockId, tuple[NodeId, ...]] = {}
         copies: int | None = None
@@ -72,7 +73,7 @@ class Compaction:
             pieces = pieces_of(txn, [block])[block]
             if record is None or not pieces:
                 continue
-            wanted = self._writer.copies(records.get_attr(txn, pieces[0].ino).replication)
+            wanted = wanted_copies(txn, block, self._writer.copies(REPLICATION_DEFAULT))
             copies = wanted if copies is None else copies
             live = sum(piece.size for piece in pieces)
             if wanted != copies or live > room or len(chosen) + len(pieces) > PIECES_MAX:

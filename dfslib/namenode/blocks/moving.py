@@ -1,19 +1,21 @@
 """Moves bytes that are in use into a new block, and points their files at it.
 
 Readers notice nothing: the bytes are the same, what they lay in is left in the transaction that points the files at
-the new block. What was overwritten while its bytes were being copied stays as it is.
+the new block. What was overwritten while its bytes were being copied stays as it is. So does a file that asks for more
+copies than the new block has: it shares bytes with another one, or has just changed its mind, and is moved next time.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import accumulate
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
-from dfslib.model import BlockId, BlockRef, Extent, InodeId, NodeId, Origin
+from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, Extent, InodeId, NodeId, Origin
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import extents, records
 from dfslib.namenode.namespace.deferred import drop_unused
@@ -92,11 +94,16 @@ class Mover:
         used = False
         try:
             confirmed, ranges = await self._confirm(ref, data, copies), _ranges(pieces)
-            await self._engine.transact(lambda txn: _repoint(txn, confirmed, ranges), MOVING)
+            suffices = partial(self._suffices, copies)
+            await self._engine.transact(lambda txn: _repoint(txn, confirmed, ranges, suffices), MOVING)
             used = True
         finally:
             self._writer.release(ref.block, ref.nodes, used=used)
         return confirmed
+
+    def _suffices(self, copies: int, replication: int) -> bool:
+        wanted = self._writer.copies(replication)
+        return copies == REPLICATION_ALL or (wanted != REPLICATION_ALL and wanted <= copies)
 
 
 def pieces_of(txn: ReadTxn, blocks: Iterable[BlockId]) -> dict[BlockId, list[UsedPiece]]:
@@ -142,10 +149,15 @@ def _laid(pieces: Sequence[UsedPiece]) -> Iterator[tuple[UsedPiece, int]]:
     return zip(pieces, accumulate((piece.size for piece in pieces), initial=0), strict=False)
 
 
-def _repoint(txn: Txn, ref: BlockRef, ranges: Mapping[BlockId, Sequence[_Moved]]) -> None:
-    """Where all of it was overwritten meanwhile, the new block is garbage as it was entered, and is collected."""
+def _repoint(
+    txn: Txn, ref: BlockRef, ranges: Mapping[BlockId, Sequence[_Moved]], suffices: Callable[[int], bool]
+) -> None:
+    """`suffices`: whether the new block is enough for a file of this replication. Where all of it was overwritten
+    meanwhile, it is garbage as it was entered, and is collected."""
     extents.add_block(txn, ref)
     for ino, index in _chunks(txn, ranges):
+        if not suffices(records.get_attr(txn, ino).replication):
+            continue
         old = records.get_chunk(txn, ino, index)
         new = [_moved(extent, ranges.get(extent.block, ()), ref.block) for extent in old]
         extents.store_chunk(txn, ino, index, old, extents.join(new))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from typing import Final
 
@@ -25,7 +25,7 @@ _LOOK_S: Final = 0.01
 _LOOKS: Final = 500
 """While datanodes may come back: five seconds, by whatever clock."""
 _FAILED: Final = -1
-"""In place of the count of a datanode's joins, and equal to none: it did not acknowledge the block."""
+"""In place of the count of a datanode's joins, and equal to none: it did not acknowledge the block, or has lost it."""
 _GONE: Final = (NodeState.SUSPECT, NodeState.DEAD)
 
 
@@ -63,6 +63,7 @@ class BlockWriter:
         self._stall_timeout_s = stall_timeout_s
         self._sent_to: dict[BlockId, dict[NodeId, int]] = {}
         """Of each block in flight: where it goes, and the process there (`Datanode.joins`) when it began to."""
+        self._granted: set[BlockId] = set()
         self._client = BlockClient(tls)
         self._on_short = on_short
         self._writing = writing
@@ -152,7 +153,9 @@ class BlockWriter:
     def grant(self, copies: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Recipient]]:
         """A new block that somebody else is going to write, and where; held in flight. `near`: the datanodes of his
         host. Raises NotEnoughDatanodes or NoSpace."""
-        return self._start(copies, 1, near)
+        block, targets = self._start(copies, 1, near)
+        self._granted.add(block)
+        return block, targets
 
     def stream(
         self, size: int | None, origins: Sequence[Origin], copies: int, home: NodeId | None = None
@@ -196,9 +199,17 @@ class BlockWriter:
         """A writer is done with a block. What nobody used is deleted from the datanodes."""
         unsure = self._in_flight.release(block, used=used)
         if not self._in_flight.is_held(block):
-            self._doubt_successors(self._sent_to.pop(block, {}))
+            self._granted.discard(block)
+            sent_to = self._sent_to.pop(block, {})
+            self._doubt_successors(sent_to)
+            if any((datanode := self._registry.get(node)) is not None and datanode.drained for node in sent_to):
+                self._on_short()
         if unsure:
             self._tasks.spawn(self._discarding.discard([block], nodes), f"discard-{block:x}")
+
+    def count_sent_to(self, node: NodeId) -> int:
+        """Blocks of uploads that are under way. Not those that were granted: a mount may never write them."""
+        return sum(node in nodes for block, nodes in self._sent_to.items() if block not in self._granted)
 
     def accepted_without(self, nodes: Collection[NodeId]) -> None:
         """A mount's block was accepted, and these, which it was granted on, did not answer that they have it: some may
@@ -208,6 +219,13 @@ class BlockWriter:
         self.slowed(nodes)
         if nodes:
             self._on_short()
+
+    def lost_at(self, node: NodeId, blocks: Iterable[int]) -> None:
+        """A datanode has lost these, or has failed to take them. No report says anything of those that are in flight:
+        it is asked for one when they have landed."""
+        for block in map(BlockId, blocks):
+            if block in self._sent_to:
+                self._sent_to[block][node] = _FAILED
 
     def lost_track(self) -> None:
         """A block that an earlier process of the namenode has granted is given up. It may have come to its datanodes
@@ -312,8 +330,7 @@ class BlockWriter:
             if node not in result.slow:
                 self._note(node, error)
             self._registry.gave_up(node)
-            if result.block in self._sent_to:
-                self._sent_to[result.block][node] = _FAILED
+            self.lost_at(node, [result.block])
         for node in result.slow:
             self._registry.slowed(node, self._monotonic())
         required = self.required(copies)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 from aiohttp import web
@@ -56,9 +56,10 @@ class ClusterRoutes:
         now_ns: Callable[[], int],
         on_joined: Callable[[NodeId], None],
         on_drain: Callable[[], object],
+        on_lost: Callable[[NodeId, Sequence[int]], None],
     ) -> None:
         """`on_joined` is told of datanodes that come anew: what was known of their state may not hold. `on_drain` is
-        called when a drain has begun or was taken back, before that is answered."""
+        called when a drain has begun or was taken back, before that is answered. `on_lost`: as `Reporting`'s."""
         self._on_drain = on_drain
         self._engine = engine
         self._trust = trust
@@ -72,8 +73,9 @@ class ClusterRoutes:
             engine, trust, acceptance, keeper, registry, orders, repair, monotonic, now_ns, on_joined
         )
         self._reporting = Reporting(
-            engine, trust, acceptance, keeper, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns
-        )
+            engine, trust, acceptance, keeper, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
+            on_lost,
+        )  # fmt: skip
 
     def routes(self) -> list[web.RouteDef]:
         trust, level = self._trust, self._keeper.cluster.level

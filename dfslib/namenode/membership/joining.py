@@ -104,6 +104,7 @@ class Joining:
             await self._engine.transact(lambda txn: records.put_admitted(txn, admitted))
             raise Fenced(reason)
         node = self._registry.join(message, url, self._monotonic(), self._now_ns())
+        node.said = 0 if said.by is None else said.by.signature.number
         self._orders.forget(node.id)
         self._repair.joined(node.id)
         self._on_joined(node.id)

@@ -94,6 +94,8 @@ class Datanode:
     """What it told when it joined (wire/features.py)."""
     answered_s: float = float("-inf")
     """When it was answered last: what it tells next it has looked up since."""
+    said: int = 0
+    """The number in the signature of its last join, report or heartbeat: it makes them one after the other."""
     beat: int = 0
     """Counts what was heard, to tell a connection that broke from one that came after it."""
     incarnation: str = ""

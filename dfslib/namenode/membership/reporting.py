@@ -8,7 +8,8 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dfslib.errors import InvalidArgument, UnknownNode
+from dfslib.errors import InvalidArgument, Unavailable, UnknownNode
+from dfslib.model import NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
 from dfslib.namenode.checkpoint.finding import Finder
@@ -50,7 +51,10 @@ class Reporting:
         survey: Survey,
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
+        on_lost: Callable[[NodeId, Sequence[int]], None],
     ) -> None:
+        """`on_lost` is told of the blocks that a datanode has no more."""
+        self._on_lost = on_lost
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
@@ -67,8 +71,7 @@ class Reporting:
 
     async def report(self, said: Said) -> messages.ReportAnswer:
         message = messages.decode(said.body, messages.ReportRequest)
-        said.require(message.node_id)
-        node = self._registry.joined(message.node_id, message.incarnation)
+        node = self._speaker(said, message.node_id, message.incarnation)
         ids = message.blocks
         if any(a >= b for a, b in zip([message.after, *ids], ids, strict=False)) or not (ids or message.last):
             raise InvalidArgument("a page's blocks are sorted, behind 'after', and only the last page is empty")
@@ -90,7 +93,7 @@ class Reporting:
 
     async def heartbeat(self, said: Said) -> messages.HeartbeatAnswer:
         message = messages.decode(said.body, messages.HeartbeatRequest)
-        said.require(message.node_id)
+        self._speaker(said, message.node_id, message.incarnation)
         node = self._registry.heartbeat(message, self._monotonic(), self._now_ns())
         beat = node.beat  # of this one: another may come before it is answered
         if said.by is not None:
@@ -99,6 +102,7 @@ class Reporting:
         if not self._keeper.agrees(message.position):
             self._registry.dismiss(node.id)
             raise UnknownNode(f"datanode {node.id} was brought metadata by another namenode: it has to join anew")
+        self._on_lost(node.id, message.bad)
         try:
             await self._repair.outcome(node.id, message.copied, message.failed, message.bad)
             self._registry.joined(node.id, node.incarnation)  # still
@@ -128,6 +132,17 @@ class Reporting:
             self._trust.root.first.name,
             self._trust.key_for(said.by) if said.by is not None else None,
         )
+
+    def _speaker(self, said: Said, node_id: str, incarnation: str) -> Datanode:
+        """Raises as `Said.require` and `Registry.joined`; Unavailable for what was held up on its way until the
+        datanode has given it up, and has said something later."""
+        said.require(node_id)
+        node = self._registry.joined(node_id, incarnation)
+        if said.by is not None:
+            if said.by.signature.number < node.said:
+                raise Unavailable(f"datanode {node_id} has said something later since")
+            node.said = said.by.signature.number
+        return node
 
     def _heard_of_keys(self, node: Datanode, names: Sequence[str]) -> None:
         """It knows these keys of reading. Raises UnknownNode where it was away as another one came into use."""

@@ -68,6 +68,7 @@ class Blocks:
             lambda: keeper.safe_mode.held,
             lambda: self.survey.is_kept,
             lambda finding: surplus.take(finding),
+            lambda node: self.writer.count_sent_to(node),
         )
         ask_for_proofs = partial(proofs.ask_for_proofs, session)
 

@@ -85,6 +85,7 @@ class Running:
             wall_ns,
             joined,
             files.sessions.tell_nodes,
+            blocks.writer.lost_at,
         )
         self.exporters: Final = ExporterRoutes(
             engine,

@@ -96,8 +96,9 @@ class Looking:
         self._away: set[int] = set()
         """The datanodes whose blocks are gone through, by their numbers in the index."""
         self._whole: set[int] = set()
-        """Those that do not count, and of whose blocks none lacked copies: only what marks a block, or has another
-        datanode's blocks gone through, changes that."""
+        """Those that do not count, and of whose blocks none lacked copies: only what marks a block, has another
+        datanode's blocks gone through, or makes one suspect, changes that."""
+        self._suspect: set[NodeId] = set()
         self._findings: list[Finding] = []
 
     def changed(self) -> None:
@@ -171,7 +172,9 @@ class Looking:
         if queued < WAITING_MAX and self._marked.is_due(now):
             self._marked.begin([keys.UNSETTLED], now)
         counting = {keys.node_number(node) for node, member in members.items() if member.counts}
-        self._whole -= counting
+        suspect = {node for node, member in members.items() if member.counts and not member.readable}
+        self._whole = set() if suspect - self._suspect else self._whole - counting
+        self._suspect = suspect
         self._away -= counting
         for one in (self._held, self._urgent):
             one.leave_out(map(keys.holdings, counting))
@@ -193,7 +196,7 @@ class Looking:
         one.end(self._monotonic())
         if one is self._urgent:
             return
-        if one is self._held and not one.tally.short:
+        if one is self._held and not one.tally.held_back:
             self._whole |= self._away
         for block in one.tally.examples:
             log.error(event("block has no copy on any datanode that is there", block=format_block(block)))

@@ -61,7 +61,8 @@ class Drop(NamedTuple):
 class Plan(NamedTuple):
     """`copies` most urgent first. `short`: blocks that lack copies. `lost`: blocks with no readable copy.
 
-    `held_back`: for each datanode, the blocks that lack copies and that it holds: with none, it can go.
+    `held_back`: for each datanode, its blocks that lack copies, or have none that counts and can be read: with
+    none, it can go.
     """
 
     copies: list[Copy]
@@ -84,11 +85,12 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
         missing = _missing(state, counted, members)
         if missing < 0:
             drops += _surplus(state, -missing, members)
+        if missing > 0 or not any(members[node].readable for node in counted):
+            for node in state.holders:
+                held_back[node] = held_back.get(node, 0) + 1
         if missing <= 0:
             continue
         short += 1
-        for node in state.holders:
-            held_back[node] = held_back.get(node, 0) + 1
         if not sources:
             if not counted:
                 lost.append(state.block)

@@ -24,7 +24,7 @@ _LOST_KEPT: Final = 10
 
 class Tally:
     """`short`: blocks that lack copies; `lost`: those of them without a copy that can be read, and `examples` of these.
-    `held_back`: for each datanode, how many of the short ones it holds."""
+    `held_back`: for each datanode, as a plan's."""
 
     def __init__(self) -> None:
         self.short = self.lost = self.copies = 0

@@ -62,10 +62,13 @@ class Repair:
         is_held: Callable[[], bool] = lambda: False,
         is_indexed: Callable[[], bool] = lambda: False,
         prove: Callable[[Finding], bool] = lambda finding: False,
+        sent_to: Callable[[NodeId], int] = lambda node: 0,
     ) -> None:
         """`wanted` gives a block's number of copies, or REPLICATION_ALL. `is_held`: no copy is to be deleted now, not
         even a surplus one. `is_indexed`: the indexes of blocks are complete, and stay so. `prove` takes what says that
-        a block has too many copies, to have that proved first; False: it is taken as it is."""
+        a block has too many copies, to have that proved first; False: it is taken as it is. `sent_to`: how many
+        blocks in flight go to a datanode."""
+        self._sent_to = sent_to
         self._engine = engine
         self._registry = registry
         self._orders = orders
@@ -92,10 +95,10 @@ class Repair:
         return self._looking.is_under_way or self._has_ordered
 
     def held_back(self, node: NodeId) -> int | None:
-        """Blocks of this datanode that lack copies elsewhere; None while that is not known."""
+        """Blocks of this datanode that lack copies elsewhere, or are in flight; None while that is not known."""
         if self._looking.is_under_way:
             return None
-        return sum(tally.held_back[node] for tally in self._looking.tallies)
+        return self._sent_to(node) + sum(tally.held_back[node] for tally in self._looking.tallies)
 
     def is_busy(self, node: NodeId) -> bool:
         """Whether copies to this datanode are under way: what it says of them is waited for."""

@@ -221,7 +221,7 @@ def test_losses_while_the_namenode_is_away_are_in_the_next_report(tmp_path: Path
                 assert_error(await fetch(c, routes.block(BlockId(3)) + "?local=true"), 404, "ENOENT")
                 await c.namenode.until(lambda: not c.namenode.heartbeat_errors and len(c.namenode.joins) == 4)
                 beats = len(c.namenode.heartbeats)
-                await c.namenode.until(lambda: len(c.namenode.heartbeats) > beats)
+                await c.namenode.until(lambda: len(c.namenode.heartbeats) > beats + 1)
                 assert c.namenode.reports[-1].blocks == [1]
                 assert c.namenode.heartbeats[-1].bad == []
 
