@@ -395,16 +395,79 @@ def test_who_asks_the_database_can_be_cancelled_at_any_step(server: DatabaseServ
         database = server.connect()
         await database.check()
         for steps in range(80):
-            await database.beat(1)
+            await database.beat(1, "http://a")
             if steps % 2:  # while it connects
                 await database.close()
-            asking = asyncio.create_task(database.beat(1))
+            asking = asyncio.create_task(database.beat(1, "http://a"))
             for _ in range(steps // 2):
                 time.sleep(0.001)  # noqa: ASYNC251 - no step is made meanwhile, and the next one finds its answer
                 await asyncio.sleep(0)
             if asking.cancel():
                 await asyncio.wait([asking])
                 assert asking.cancelled(), f"after {steps} steps"
+        await database.close()
+
+    asyncio.run(run())
+
+
+def test_who_has_an_epoch_that_was_given_twice_leads_no_more(server: DatabaseServer, tmp_path: Path) -> None:
+    async def run() -> None:
+        database = server.connect()
+        async with Member(tmp_path / "a", server.connect()) as member:
+            await member.lead()
+            seat = await database.seat()
+            assert seat is not None
+            # as after a database was put back to before this epoch, which another one has then taken
+            assert await database.begin(seat._replace(url="http://b"), seat.log)
+            await until(member.life.done)
+            assert not member.log.may_answer
+        await database.close()
+
+    asyncio.run(run())
+
+
+def test_the_mark_of_a_loss_outlasts_a_new_beginning_that_is_broken_off(
+    one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run() -> None:
+        async with Member(tmp_path / "a", one_server.connect()) as member:
+            engine = await member.lead()
+            await put(engine, b"kept")
+            one_server.stop()
+            copy = one_server.copy()
+            one_server.start()
+            await put(engine, b"lost")
+            one_server.stop()
+            one_server.put_back(copy)
+            one_server.start()
+            await until(member.life.done)
+        database, is_uploading = one_server.connect(), asyncio.Event()
+
+        async def hang(*_: object) -> None:
+            is_uploading.set()
+            await asyncio.Event().wait()
+
+        monkeypatch.setattr(database, "write_part", hang)
+        async with Member(tmp_path / "a", database, begin_anew=True):
+            await asyncio.wait_for(is_uploading.wait(), DEADLINE_S)
+        async with Member(tmp_path / "b", one_server.connect()) as other:
+            with pytest.raises(InputOutput, match="has commit 2"):
+                await other.lead()
+
+    asyncio.run(run())
+
+
+def test_large_commits_are_not_kept_before_a_checkpoint(
+    one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(database_log, "_CHECKPOINT_BYTES", 100_000)
+
+    async def run() -> None:
+        database = one_server.connect()
+        async with Member(tmp_path / "a", one_server.connect()) as member, asyncio.timeout(DEADLINE_S):
+            engine = await member.lead()
+            while not (kept := await database.read(0)) or kept[0].number == 1:
+                await put(engine, b"key", os.urandom(20_000))
         await database.close()
 
     asyncio.run(run())

@@ -62,16 +62,17 @@ class Database(Protocol):
         """Lead, in the epoch behind that of `seen`, unless anything was done in it since; whether nothing was."""
         ...
 
-    async def beat(self, epoch: int) -> bool:
-        """Go on leading; whether nobody else does, and it was not given up."""
+    async def beat(self, epoch: int, url: str) -> bool:
+        """Go on leading; whether nobody else does, and it was not given up. `url`: as it was taken. A database that was
+        put back gives the same epoch to another one."""
         ...
 
     async def give_up(self, epoch: int) -> None:
         """Let others lead at once."""
         ...
 
-    async def append(self, epoch: int, commit: Commit, chain: bytes) -> bool:
-        """Have the next commit for good, as long as that epoch lasts; False where it does not, or another one is
+    async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
+        """Have the next commit for good, as long as `beat` would succeed; False where it would not, or another one is
         next."""
         ...
 

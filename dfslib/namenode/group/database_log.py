@@ -56,7 +56,8 @@ _CHECKPOINT_EVERY_S: Final = 60.0
 _CHECKPOINT_BYTES: Final = 64 << 20
 """A checkpoint is written once there are so many commits, or so many bytes of them, but one a minute at most."""
 _KEPT: Final = 1000
-"""Commits that are kept before a checkpoint: who was away for a moment does not need all of that."""
+"""Commits that are kept before a checkpoint, unless it was due for their bytes: who was away for a moment does not need
+all of that."""
 _MANY: Final = 1000
 """Commits that are sooner made durable together, in another store, than one by one: a second."""
 _PART: Final = "checkpoint.part"
@@ -191,26 +192,27 @@ class DatabaseLog:
     async def _write_while_leading(self, seat: Seat, name: str) -> tuple[Seat, Checkpoint | None]:
         """As `_write_parts`, in place of whoever leads: that one deletes all checkpoints but its own."""
         while True:
-            if not await self._patiently(partial(self._database.take, seat, self._url)):
+            url = seat.url if seat.url.startswith(_LOST) else self._url  # the mark stays, if this is broken off
+            if not await self._patiently(partial(self._database.take, seat, url)):
                 found = await self._patiently(self._database.seat)
                 if found is None:
                     raise InputOutput("the database was emptied meanwhile: start this namenode again")
                 seat = found
                 continue
-            seat = seat._replace(epoch=seat.epoch + 1)
-            renewing = asyncio.create_task(self._hold(seat.epoch), name="lease")
+            seat = seat._replace(epoch=seat.epoch + 1, url=url)
+            renewing = asyncio.create_task(self._hold(seat), name="lease")
             try:
                 checkpoint = await self._write_parts(name) if self._replica.number else None
             finally:
                 renewing.cancel()
                 await asyncio.gather(renewing, return_exceptions=True)
-            if await self._patiently(partial(self._database.beat, seat.epoch)):
+            if await self._patiently(partial(self._database.beat, seat.epoch, url)):
                 return seat, checkpoint
 
-    async def _hold(self, epoch: int) -> None:
+    async def _hold(self, seat: Seat) -> None:
         """Renew a lease until another process has it."""
         while True:
-            if not await self._patiently(partial(self._database.beat, epoch)):
+            if not await self._patiently(partial(self._database.beat, seat.epoch, seat.url)):
                 return
             await asyncio.sleep(_RENEW_S)
 
@@ -340,7 +342,7 @@ class DatabaseLog:
         while True:
             asked_s = self._clock.monotonic_s()
             try:
-                if not await self._database.beat(self._epoch):
+                if not await self._database.beat(self._epoch, self._url):
                     await self._look_for_loss()
                     self._depose("another namenode has taken over")
                     return
@@ -373,10 +375,11 @@ class DatabaseLog:
             await self._patiently(self._look_for_loss)
             now_s = self._clock.monotonic_s()
             if self._is_checkpoint_due(now_s - begun_s):
+                kept = _KEPT if self._bytes < _CHECKPOINT_BYTES else 0
                 begun_s, self._bytes = now_s, 0
                 try:
                     with staying_cancelled():
-                        await self._renew_checkpoint()
+                        await self._renew_checkpoint(kept)
                 except (DfsError, OSError) as error:  # the log has all of it, only more than it needs
                     log.warning(event("no checkpoint is written", reason=error, next_attempt_s=_CHECKPOINT_EVERY_S))
             await asyncio.sleep(_RENEW_S)
@@ -385,9 +388,9 @@ class DatabaseLog:
         commits = self._last - (self._checkpoint.number if self._checkpoint is not None else 0)
         return self._bytes >= _CHECKPOINT_BYTES or (commits >= _CHECKPOINT_COMMITS and since_s >= _CHECKPOINT_EVERY_S)
 
-    async def _renew_checkpoint(self) -> None:
+    async def _renew_checkpoint(self, kept: int) -> None:
         checkpoint = await self._write_parts(f"{self._epoch}-{self._last}")
-        first = checkpoint.number - _KEPT
+        first = checkpoint.number - kept
         if await self._patiently(lambda: self._database.finish_checkpoint(self._epoch, checkpoint, first)):
             self._checkpoint = checkpoint
 
@@ -412,7 +415,8 @@ class DatabaseLog:
         while not self._deposed:
             asked_s = self._clock.monotonic_s()
             try:
-                if await self._database.append(self._epoch, commit, chain) or await self._has(commit, chain):
+                is_appended = await self._database.append(self._epoch, self._url, commit, chain)
+                if is_appended or await self._has(commit, chain):
                     self._believe(asked_s)
                     self._last = commit.number
                     self._bytes += len(commit.data)
@@ -431,7 +435,7 @@ class DatabaseLog:
         should: what is written behind it waits for those."""
         seat = await self._database.seat()
         is_there = seat is not None and (seat.epoch, seat.number, seat.chain) == (self._epoch, commit.number, chain)
-        return is_there and await self._database.beat(self._epoch)
+        return is_there and await self._database.beat(self._epoch, self._url)
 
     async def _look_for_loss(self) -> None:
         """Lead no more where the log lacks what was acknowledged. Raises Away."""

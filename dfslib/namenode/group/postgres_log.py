@@ -57,12 +57,12 @@ SELECT * FROM begun
 _TAKE: Final = """
 UPDATE dfs_state SET epoch = epoch + 1, beat = 0, url = %s WHERE log = %s AND epoch = %s AND beat = %s RETURNING 1
 """
-_BEAT: Final = "UPDATE dfs_state SET beat = beat + 1 WHERE epoch = %s AND url <> '' RETURNING 1"
+_BEAT: Final = "UPDATE dfs_state SET beat = beat + 1 WHERE epoch = %s AND url = %s RETURNING 1"
 _GIVE_UP: Final = "UPDATE dfs_state SET url = '' WHERE epoch = %s RETURNING 1"
 _APPEND: Final = """
 WITH state AS (
     UPDATE dfs_state SET number = number + 1, chain = %s, beat = beat + 1
-    WHERE epoch = %s AND url <> '' AND number + 1 = %s RETURNING number
+    WHERE epoch = %s AND url = %s AND number + 1 = %s RETURNING number
 )
 INSERT INTO dfs_log SELECT number, %s FROM state RETURNING 1
 """
@@ -118,14 +118,14 @@ class PostgresDatabase:
     async def take(self, seen: Seat, url: str) -> bool:
         return bool(await self._others.ask(_TAKE, url, seen.log, seen.epoch, seen.beat))
 
-    async def beat(self, epoch: int) -> bool:
-        return bool(await self._others.ask(_BEAT, epoch))
+    async def beat(self, epoch: int, url: str) -> bool:
+        return bool(await self._others.ask(_BEAT, epoch, url))
 
     async def give_up(self, epoch: int) -> None:
         await self._others.ask(_GIVE_UP, epoch)
 
-    async def append(self, epoch: int, commit: Commit, chain: bytes) -> bool:
-        return bool(await self._commits.ask(_APPEND, chain, epoch, commit.number, commit.data))
+    async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
+        return bool(await self._commits.ask(_APPEND, chain, epoch, url, commit.number, commit.data))
 
     async def read(self, after: int) -> list[Commit]:
         return [Commit(*found) for found in await self._others.ask(_LOG, after, _READ)]

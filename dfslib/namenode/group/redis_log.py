@@ -55,7 +55,7 @@ return 1
 """
 _BEAT: Final = """
 local seen = redis.call('HMGET', KEYS[1], 'epoch', 'url')
-if seen[1] ~= ARGV[1] or seen[2] == '' then return 0 end
+if seen[1] ~= ARGV[1] or seen[2] ~= ARGV[2] then return 0 end
 redis.call('HINCRBY', KEYS[1], 'beat', 1)
 return 1
 """
@@ -64,7 +64,7 @@ if redis.call('HGET', KEYS[1], 'epoch') == ARGV[1] then redis.call('HSET', KEYS[
 """
 _APPEND: Final = """
 local seen = redis.call('HMGET', KEYS[1], 'epoch', 'url', 'number')
-if seen[1] ~= ARGV[1] or seen[2] == '' or tonumber(seen[3]) + 1 ~= tonumber(ARGV[2]) then return 0 end
+if seen[1] ~= ARGV[1] or seen[2] ~= ARGV[5] or tonumber(seen[3]) + 1 ~= tonumber(ARGV[2]) then return 0 end
 redis.call('XADD', KEYS[2], ARGV[2] .. '-0', 'writes', ARGV[4])
 redis.call('HSET', KEYS[1], 'number', ARGV[2], 'chain', ARGV[3])
 redis.call('HINCRBY', KEYS[1], 'beat', 1)
@@ -137,8 +137,8 @@ class RedisDatabase:
     async def take(self, seen: Seat, url: str) -> bool:
         return await self._run(_TAKE, seen.log, seen.epoch, seen.beat, url)
 
-    async def beat(self, epoch: int) -> bool:
-        if not await self._write(_BEAT, epoch):
+    async def beat(self, epoch: int, url: str) -> bool:
+        if not await self._write(_BEAT, epoch, url):
             return False
         found = await self._ask("INFO", "replication")
         replicas = [found[f"slave{number}"] for number in range(found["connected_slaves"])]
@@ -153,8 +153,8 @@ class RedisDatabase:
     async def give_up(self, epoch: int) -> None:
         await self._run(_GIVE_UP, epoch)
 
-    async def append(self, epoch: int, commit: Commit, chain: bytes) -> bool:
-        return await self._write(_APPEND, epoch, commit.number, chain, commit.data)
+    async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
+        return await self._write(_APPEND, epoch, commit.number, chain, commit.data, url)
 
     async def read(self, after: int) -> list[Commit]:
         found = await self._ask("XRANGE", _LOG, f"{after + 1}-0", "+", "COUNT", _READ)
