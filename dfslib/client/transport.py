@@ -444,14 +444,15 @@ def read_all(response: Response, url: str) -> bytes:
 def error_of(response: Response, data: bytes, url: str) -> DfsError | NoAnswer:
     """The error that an answer stands for.
 
-    An error page which is not a DFS server's (a proxy's 502) says nothing about whether the request
-    arrived, and counts as no answer.
+    An error page without a code (a 502, of a proxy or of a namenode in doubt) says nothing about whether the request
+    was done, and counts as no answer.
     """
     code = response.headers.get(routes.HEADER_ERROR)
     if code and not data:
         return errors.from_code(code, "")
     if response.status_code in (502, 503, 504) and "json" not in response.headers.get("Content-Type", ""):
-        return NoAnswer(url, f"HTTP status {response.status_code}", never_sent=False, number=errno.ECONNRESET)
+        told = data[:200].decode(errors="replace").strip() if routes.HEADER_SERVER in response.headers else ""
+        return NoAnswer(url, told or f"HTTP status {response.status_code}", never_sent=False, number=errno.ECONNRESET)
     if response.status_code == 404 and not messages.is_error(data):
         return WrongServer(url, another_server(404, response.headers, Role.NAMENODE))
     return messages.decode_error(data, response.status_code)

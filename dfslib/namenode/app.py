@@ -11,11 +11,12 @@ from aiohttp.typedefs import Middleware
 from prometheus_client import CONTENT_TYPE_LATEST
 
 from dfslib.namenode.checkpoint.cluster import Cluster, State
+from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.metrics import Metrics
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import Handler, errors_as_json
+from dfslib.transfer.http_errors import Handler, errors_as_json, in_doubt
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import messages, routes
 from dfslib.wire.events import CONTENT_TYPE
@@ -85,12 +86,23 @@ def make_app(
         return web.Response(body=metrics.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     app = web.Application(
-        middlewares=[counted, refusals, errors_as_json, guard(names, origins), gated, admission, fresh]
+        middlewares=[counted, refusals, errors_as_json, _doubted, guard(names, origins), gated, admission, fresh]
     )
     app.on_response_prepare.append(origins.tell)
     add_routes(app, [*chain(*route_tables), web.get(routes.HEALTHZ, healthz), web.get(routes.METRICS, scrape)])
     app.cleanup_ctx.append(life)
     return app
+
+
+@web.middleware
+async def _doubted(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """503 would say that nothing has changed."""
+    try:
+        return await handler(request)
+    except Undecided as error:
+        if request.method in routes.SAFE_METHODS:
+            raise
+        return in_doubt(str(error))
 
 
 def _is_always_there(request: web.Request) -> bool:

@@ -34,6 +34,7 @@ from dfslib.namenode.group.app import NamenodeRoutes
 from dfslib.namenode.group.arrivals import came_within_lease
 from dfslib.namenode.group.by_database import ByDatabase
 from dfslib.namenode.group.by_raft import ByRaft
+from dfslib.namenode.group.directory import remove_id
 from dfslib.namenode.group.leading import forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group
 from dfslib.namenode.group.member import GroupMember
@@ -114,6 +115,8 @@ class NameNode:
             may_read=lambda: not is_serving or came_within_lease() or given.may_answer(),
             when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),
         )
+        if shared is None:  # now that the folder is this process's
+            remove_id(given.folder, ports.disk)
         peers = Peers(given, self._credentials)
         clients = Clients(
             store.engine, peers.root, ports.clock.wall_ns, demanded=settings["DFS_AUTH"], has_secret=peers.has_secret
@@ -186,15 +189,15 @@ async def _open(given: Given, store: Store, peers: Peers, copies: Copies, blocks
     """The metadata, and what goes on from before it is served."""
     shared, tasks, keeper, shipper = given.shared, given.tasks, copies.keeper, copies.shipper
 
-    def close_alone() -> None:
-        store.engine.close()
+    def note_end() -> None:
         if keeper.cluster.state is State.OPEN:
-            store.guard.closed(keeper.cluster.epoch, store.engine.history.head.number)
+            store.guard.closing(keeper.cluster.epoch, store.engine.history.head.number)
 
     async with AsyncExitStack() as stack:
         stack.callback(copies.feed.close)
         if shared is None:
-            stack.callback(close_alone)
+            stack.callback(store.engine.close)
+            stack.callback(note_end)
         else:  # what it commits waits for the log, which works in this loop
             stack.push_async_callback(asyncio.to_thread, store.engine.close)
             stack.push_async_callback(shared.resign)

@@ -36,6 +36,11 @@ def error_response(error: DfsError, headers: dict[str, str] | None = None, statu
     )
 
 
+def in_doubt(text: str) -> web.Response:
+    """To a change that may be done or not. It is none of DFS's own answers: clients take it for a lost one."""
+    return web.Response(status=502, text=f"{text}\n")
+
+
 @web.middleware
 async def errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Every failure as our JSON. An unforeseen one is logged with its traceback and is EIO outside.

@@ -6,6 +6,7 @@ A process that has died is followed by one that finds its files as the kernel ha
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import shutil
 import signal
@@ -139,6 +140,8 @@ class Server:
         self._settings = dict(settings)
         self.disk = Disk(self.folder, random.Random(world.chance.random()))
         self.starts = 0
+        self.is_leaving = False
+        """It is being removed from its group, and may end for good."""
         self._fenced = 0
         """How often it was told that another one has its place."""
         self._silently = self._loses_power = False
@@ -182,8 +185,10 @@ class Server:
         if isinstance(error, Fenced):
             self._fenced += 1
             self._away_s = min(_AGAIN_S * 2**self._fenced, _AGAIN_MAX_S)
+        if self.is_leaving:
+            self._away_s = math.inf
         process.end()
-        if error is not None and not isinstance(error, StartAgain | OSError | Fenced):
+        if error is not None and not self.is_leaving and not isinstance(error, StartAgain | OSError | Fenced):
             raise error
 
     def _died(self) -> None:

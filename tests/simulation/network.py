@@ -94,6 +94,13 @@ class Network:
             chosen.reset_soon()
             chosen.peer.reset_soon()
 
+    def reset_between(self, one: Process, other: Process) -> None:
+        """All of their connections."""
+        for transport in self._transports:
+            if transport.process is one and transport.peer.process is other:
+                transport.reset_soon()
+                transport.peer.reset_soon()
+
     def listen(self, factory: Callable[[], asyncio.BaseProtocol], port: int) -> Listener:
         process = CURRENT.get()
         listener = Listener(self, (process.ip, port), factory)

@@ -196,8 +196,8 @@ async def test_a_store_that_has_gone_back_is_not_served_on_the_word_of_a_datanod
     behind, ahead = scene.datanodes
     await sleep(12)
     scene.kill(behind)
+    assert (await scene.call("POST", "/fs/last?op=touch")).status == 201
     files["/last"] = b""
-    await scene.write("/last", b"")
     await scene.stop(scene.namenode)
     scene.kill(ahead)
     harm_store(scene.namenode, lower_the_newer)

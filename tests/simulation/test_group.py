@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
+import math
+import shutil
 from asyncio import sleep
 from collections.abc import AsyncIterator, Awaitable
 from itertools import pairwise
+from pathlib import Path
+from unittest.mock import patch
 
 from dfslib.model import ROOT
+from dfslib.namenode.group.raft import driver
 from dfslib.namenode.group.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
-from tests.simulation.cluster import Mount, Server
+from dfslib.namenode.metadata import fixed_commit
+from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from tests.simulation.cluster import PORT, Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
@@ -249,3 +257,144 @@ async def test_an_endless_upload_holds_a_leader_for_the_time_to_stop_and_no_long
     endless.cancel()
     await asyncio.gather(endless, return_exceptions=True)
     await upload(scene, "/next", other, 1)
+
+
+@scenario(namenodes=3)
+async def test_a_follower_does_not_pass_on_the_rest_of_a_body_as_a_file(scene: Scene) -> None:
+    leader, follower, _ = await members(scene)
+    await scene.write("/file", b"old")
+
+    async def body() -> AsyncIterator[bytes]:
+        yield b"first"
+        await sleep(0.5)
+        scene.world.network.reset_between(follower.process, leader.process)
+        await sleep(2)
+        yield b"second"
+
+    answer = await scene.call("PUT", "/fs/file", body(), server=follower)
+    await sleep(5)
+    assert (answer.status, await scene.read("/file")) == (502, b"old")
+
+
+@scenario(namenodes=3)
+async def test_a_change_that_the_next_leader_commits_is_not_said_to_have_changed_nothing(scene: Scene) -> None:
+    leader, *others = await members(scene)
+    await scene.write("/file", b"old")
+    await sleep(2)
+    for other in others:
+        scene.world.network.cut(other.process, leader.process)
+    answer = await scene.call("POST", "/fs/file?op=append", b"+", server=leader)
+    scene.world.network.mend()
+    await sleep(15)
+    assert (answer.status, await scene.read("/file")) == (502, b"old+")
+
+
+async def change(scene: Scene, leader: Server, what: str, member: Server) -> int:
+    """`what`: add or remove."""
+    number = scene.cluster.namenodes.index(member) + 1
+    member.is_leaving = what == "remove"
+    named = f"{number}@{member.process.ip}:{PORT}" if what == "add" else number
+    return (await scene.call("POST", f"/cluster/namenodes/{what}?namenode={named}", server=leader)).status
+
+
+@scenario(namenodes=5)
+async def test_a_change_of_members_that_has_waited_undoes_no_other_one(scene: Scene) -> None:
+    leader, leaving, away, *coming = await members(scene)
+    for member in coming:
+        scene.kill(member)
+        assert await change(scene, leader, "remove", member) == 204
+        shutil.rmtree(member.folder / "db")
+        member.start()
+    await sleep(3)
+    scene.kill(away)
+    await sleep(1)
+    removal = asyncio.ensure_future(change(scene, leader, "remove", leaving))
+    await sleep(0.2)
+    for member in coming:
+        assert await change(scene, leader, "add", member) == 204
+    await sleep(4)
+    away.start()
+    assert await removal == 204
+    scene.namenode = leader
+    assert set(await members(scene)) == {leader, away, *coming}
+
+
+@scenario(namenodes=3)
+async def test_a_member_answers_for_no_entry_that_its_last_process_has_not_synced(scene: Scene) -> None:
+    leader, killed, slow = await members(scene)
+    await sleep(20)
+    killed.disk.slowness = slow.disk.slowness = 1e5
+    making = asyncio.ensure_future(scene.call("POST", "/fs/made?op=mkdir", server=leader))
+    await sleep(0.1)
+    scene.kill(killed)
+    killed.disk.slowness = 1
+    killed.start()
+    status = (await making).status
+    for member in (leader, killed, slow):
+        member.kill(loses_power=True, away_s=math.inf)
+        member.process.end()
+    slow.disk.slowness = 1
+    killed.start()
+    slow.start()
+    await sleep(10)
+    assert status != 201 or (await scene.call("HEAD", "/fs/made", server=slow)).status == 200
+
+
+@scenario(namenodes=3)
+async def test_who_was_alone_is_a_stranger_to_the_members_of_its_last_group(scene: Scene) -> None:
+    leader, *others = await members(scene)
+    before = (leader.folder / "db/directory.id").read_text()
+    for member in others:
+        assert await change(scene, leader, "remove", member) == 204
+    await scene.stop(leader)
+    leader.set("DFS_PEERS", "")
+    leader.set("DFS_NODE_ID", "")
+    leader.start()
+    await sleep(8)
+    await scene.stop(leader)
+    leader.set("DFS_PEERS", f"1@{leader.process.ip}:{PORT}")
+    leader.set("DFS_NODE_ID", "1")
+    leader.start()
+    await sleep(8)
+    assert (await scene.call("POST", "/fs/made?op=mkdir", server=leader)).status == 201
+    assert (leader.folder / "db/directory.id").read_text() != before
+
+
+@scenario(namenodes=3)
+async def test_a_member_whose_disk_was_full_behind_a_snapshot_catches_up(scene: Scene) -> None:
+    leader, _, behind = await members(scene)
+    replace, failures = RepeatedStore.replace, [OSError(errno.ENOSPC, "No space left on device")]
+
+    def replace_on_a_full_disk(store: RepeatedStore, folder: Path) -> None:
+        if not failures:
+            return replace(store, folder)
+        with patch.object(fixed_commit.FixedCommit, "__init__", side_effect=failures.pop()):
+            return replace(store, folder)
+
+    scene.kill(behind)
+    with patch.object(driver, "KEPT_BYTES", 2000), patch.object(fixed_commit, "_COMMITS", 2):
+        for number in range(12):
+            await scene.call("POST", f"/fs/d{number}?op=mkdir", server=leader)
+            await sleep(1.1)
+    with patch.object(RepeatedStore, "replace", replace_on_a_full_disk):
+        behind.start()
+        await sleep(20)
+    found = (await scene.call("GET", "/cluster/namenodes", server=leader)).json()["namenodes"]
+    assert (failures, [one["lag"] for one in found]) == ([], [0, 0, 0])
+
+
+@scenario(namenodes=3)
+async def test_no_change_at_a_follower_is_in_doubt_as_the_leader_is_stopped(scene: Scene) -> None:
+    leader, *others = await members(scene)
+    statuses: set[int] = set()
+
+    async def work(number: int) -> None:
+        while leader.process.is_alive:
+            for method, query in (("PUT", ""), ("DELETE", ""), ("POST", "?op=touch")):
+                statuses.add((await scene.call(method, f"/fs/{number}{query}", server=others[number % 2])).status)
+
+    working = asyncio.gather(*map(work, range(10)))
+    await sleep(0.02)
+    await scene.stop(leader)
+    await working
+    assert statuses <= {200, 201, 204}

@@ -49,7 +49,7 @@ class Directory(NamedTuple):
 
     def renewed(self, chance: Random) -> Directory:
         """With another id: whoever knew this one knows it no more. Raises OSError."""
-        (self.path / _ID).unlink()
+        remove_id(self.path, self.disk)
         return Directory.open(self.path, chance, self.disk)
 
     @property
@@ -101,6 +101,13 @@ class Directory(NamedTuple):
         if self.is_member():
             return "member"
         return "used" if (self.path / DATA).exists() else "empty"
+
+
+def remove_id(path: Path, disk: Disk) -> None:
+    """Of a directory that is in no group: in the next one it is a stranger to who was in the last. Raises OSError."""
+    if (path / _ID).exists():
+        (path / _ID).unlink()
+        disk.sync_directory(path)
 
 
 def _write_peers(path: Path, peers: Sequence[PeerBody], disk: Disk) -> None:

@@ -50,6 +50,9 @@ from dfslib.wire.group import GroupBody
 
 log = logging.getLogger("dfs.group")
 
+_LINGER_S: Final = 0.2
+"""Who has led tells the others so long to ask the next one. Of a change whose connection ends unread, they could not
+know that it was not done."""
 _OF_MEMBERS: Final = "/group/"
 """What they ask one another; most of it is handled once there is a log."""
 _HELD: Final = frozenset(
@@ -241,6 +244,8 @@ class GroupMember:
                 await self._log.result().resign()
         if self._leader is None:  # else the connections of other members would be waited for
             await self._take_no_part()
+        elif self._handover.is_leaving:
+            await asyncio.sleep(_LINGER_S)
 
     async def _take_no_part(self) -> None:
         if self._taking_part is not None:

@@ -29,7 +29,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ClientTls
 from dfslib.security.keys import mac
 from dfslib.transfer.body import accept_body, next_piece
-from dfslib.transfer.http_errors import Handler, error_response
+from dfslib.transfer.http_errors import Handler, error_response, in_doubt
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.transfer.websockets import carry_frames
 from dfslib.wire import routes
@@ -88,6 +88,7 @@ class Relay:
             max_line_size=routes.MAX_LINE_BYTES,
             cookie_jar=aiohttp.DummyCookieJar(),
             skip_auto_headers=_NOT_OURS,
+            middlewares=(_sent_once,),
         )
         self._asked: dict[_Asked, None] = {}
         self._sockets: dict[web.WebSocketResponse, None] = {}
@@ -156,8 +157,7 @@ class Relay:
             await asyncio.sleep(min(least_s + (loop.time() - began_s) / 4, most_s))
 
     async def _relay(self, request: web.Request, url: str) -> web.StreamResponse:
-        """Raises _NotYet. Where it is not known whether the request was done, the answer is none of DFS's own: clients
-        take that for a lost one."""
+        """Raises _NotYet."""
         body = _Body(request, self._body_timeout_s) if request.body_exists else None
         try:
             async with self._while_leading(url):
@@ -172,11 +172,9 @@ class Relay:
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             reason = why_no_answer(error)
             is_asked = not isinstance(error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
-            if (body is not None and body.is_begun) or (is_asked and request.method not in routes.SAFE_METHODS):
+            if (body is not None and body.is_begun) or (is_asked and not _may_be_repeated(request)):
                 log.info(event("leader ended while it was asked", method=request.method, url=url, reason=reason))
-                return web.Response(
-                    status=502, text=f"the namenode that leads has ended, and may have done it: {reason}\n"
-                )
+                return in_doubt(f"the namenode that leads has ended, and may have done it: {reason}")
             raise _NotYet(reason) from error
         async with answer:
             if answer.status == 503 and answer.headers.get(routes.HEADER_LEADER) == "":
@@ -269,6 +267,24 @@ class _Body(aiohttp.payload.Payload):
         accept_body(self._request)
         while piece := await next_piece(self._request, self._timeout_s):
             await writer.write(piece)
+
+
+async def _sent_once(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """After these two errors aiohttp would send a PUT or a DELETE again by itself, with what is left of its body."""
+    try:
+        return await handler(request)
+    except aiohttp.ClientConnectorError:
+        raise
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+        raise aiohttp.ClientConnectionError(why_no_answer(error)) from error
+
+
+def _may_be_repeated(request: web.Request) -> bool:
+    """Of one that may have reached a leader, which has read nothing of its body: a PUT is not done without that, and
+    what has an id is done once."""
+    if request.method in routes.SAFE_METHODS or (request.method == "PUT" and request.body_exists):
+        return True
+    return request.method in ("PUT", "DELETE") and routes.HEADER_REQUEST_ID in request.headers
 
 
 def known_again(keys: Callable[[], Sequence[bytes]]) -> Middleware:

@@ -31,6 +31,7 @@ from dfslib.namenode.verification.store_check import Verdict, check_store
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.serving import StartAgain
 
 log = logging.getLogger("dfs.group")
 
@@ -56,6 +57,7 @@ class StoreReplica:
         self._store = RepeatedStore(folder, disk, executor, Syncs.FIXED if has_log else Syncs.ALL_BUT_LAST)
         self._checker = Checker(folder, self._store.forget_dead_readers)
         self._is_doubted = asyncio.Event()
+        self._ending: StartAgain | None = None
         self._installed = 0
         """Counts the stores that have taken the place of the one before."""
         self._damage = ""
@@ -106,6 +108,8 @@ class StoreReplica:
     async def _while_sound(self, work: Callable[[], None]) -> None:
         """Have a thread do it. Raise DamagedMetadata where the store is known to be damaged, before or by that. It is
         set aside then: at the next start, nobody might find that in a large one."""
+        if self._ending is not None:
+            raise self._ending
         if not self._damage:
             try:
                 await asyncio.to_thread(work)
@@ -157,10 +161,19 @@ class StoreReplica:
                     raise InputOutput(f"this snapshot ends with commit {found}, and not {number}", str(path))
                 self._require_same_cluster(verdict.cluster_id)
             await self._go_on(read)
-            await asyncio.to_thread(self._store.replace, self._incoming)
+            await self._replace()
             self._installed, self._damage = self._installed + 1, ""
         finally:
             await self._clear_incoming()
+
+    async def _replace(self) -> None:
+        try:
+            await asyncio.to_thread(self._store.replace, self._incoming)
+        except (InputOutput, OSError) as error:
+            if self._store.is_open:
+                raise
+            self._ending = StartAgain(f"the metadata cannot be opened behind a snapshot: {error}")
+            raise self._ending from error
 
     async def _clear_incoming(self) -> None:
         """In a thread: a store may have many GB, and the group would take this member for gone."""

@@ -56,6 +56,11 @@ class RepeatedStore:
         return self._recorder.history
 
     @property
+    def is_open(self) -> bool:
+        """Not after a `replace` that has failed half way."""
+        return self._env is not None
+
+    @property
     def doubts(self) -> int:
         """Grows when a commit shows that this store may be damaged: then all of it is to be checked."""
         return self._recorder.doubts

@@ -180,9 +180,9 @@ class Guard:
         self.remnant = None
         self._is_open.set()
 
-    def closed(self, epoch: int, number: int) -> None:
-        """The store was closed with this commit. Its log is gone, and `recent`, too: nothing else in the folder would
-        tell that it has gone back, and the datanodes that are heard first may not have been brought the commit."""
+    def closing(self, epoch: int, number: int) -> None:
+        """The store ends with this commit. Its log goes, and `recent` is gone: nothing else in the folder would tell
+        that it has gone back, and the datanodes that are heard first may not have been brought the commit."""
         try:
             self._save(ended=(epoch, number))
         except OSError as error:

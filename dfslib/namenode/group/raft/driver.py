@@ -231,17 +231,16 @@ class RaftLog:
         core = self._core
         try:
             async with asyncio.timeout(_CHANGE_S):
-                while self._leading is not None and not self._leading.may_change_members:
+                while True:
+                    leading = self._require_leading()
+                    if leading.may_change_members:
+                        # Anew after each wait: two lists that differ by several voters can each have a leader.
+                        members = changed(core.log.members)
+                        if members == core.log.members:
+                            return
+                        if leading.is_ready_for(members):
+                            break
                     await self._turn_of_core()
-                self._require_leading()
-                members = changed(core.log.members)
-                if members == core.log.members:
-                    return
-                while self._leading is not None and not self._leading.is_ready_for(members):
-                    await self._turn_of_core()
-                leading = self._require_leading()
-                if not leading.may_change_members:
-                    raise Unavailable("the group changes already: try again")
                 index, term = leading.change_members(members), core.term
                 self._turn()
                 while self._leading is leading and core.log.committed < index:

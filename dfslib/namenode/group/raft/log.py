@@ -151,10 +151,13 @@ class LogFiles:
         self._disk.sync_directory(self._folder)
 
     def _go_on(self) -> None:
-        """In the last file. What was broken off behind its end goes."""
+        """In the last file. What was broken off behind its end goes. What was read counts as durable from now on,
+        and its process may have ended before the sync."""
         self._fd = os.open(self._files[-1].path, os.O_WRONLY | os.O_CLOEXEC)
         os.ftruncate(self._fd, self._end)
         self._allocated = self._end
+        self._disk.sync_data(self._fd)
+        self._disk.sync_directory(self._folder)
 
     # --------------------------------------------------------------------------------------------- writing
 
@@ -191,6 +194,7 @@ class LogFiles:
         """Entries up to there are not needed any more. Raises OSError."""
         while len(self._files) > 1 and self._files[1].base <= index:
             self._files.pop(0).path.unlink()
+            self._disk.sync_directory(self._folder)  # one that came back without the next would look like damage
 
     def _close(self) -> None:
         if self._fd >= 0:
