@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from aiohttp import web
+from crc32c import crc32c
 
 from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import IncompleteBody, InvalidArgument, IsADirectory
@@ -60,13 +61,15 @@ async def receive(
         await in_thread(
             services.pool, partial(upload.write, b"")
         )  # what speaks against it is said before the body comes
+        checksum = 0
         async for piece in pieces(request, _STALL_S):
+            checksum = crc32c(piece, checksum)
             await in_thread(services.pool, partial(upload.write, piece))
 
         async def end() -> tuple[Attr, bool]:
             return await in_thread(services.pool, partial(upload.end, wanted, conditions))
 
-        attr, created = await services.once.run(export.name_of(name, user), end)
+        attr, created = await services.once.run(export.name_of(name and f"{name} {checksum}", user), end)
     finally:
         await in_thread(services.pool, upload.close)
     return web.Response(

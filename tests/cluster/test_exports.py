@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from socket import create_connection
 
 import aiohttp
 import pytest
@@ -210,6 +211,38 @@ def test_others_change_what_they_may(cluster: Cluster, dfs: HttpNameNode) -> Non
     dfs.rm(f"{top}/d", recursive=True)
     assert sorted(path.name for path in root.iterdir()) == ["b", "hard", "new"]
     assert sorted(path.name for path in root.parent.iterdir()) == ["root", "state"]
+    shared.stop()
+
+
+def test_a_change_is_done_once_and_no_other_is_taken_for_it(cluster: Cluster, dfs: HttpNameNode) -> None:
+    shared = Exporter(cluster, "/once:rw", "once")
+    shared.start()
+
+    def ask(method: str, target: str, body: bytes, request_id: str) -> int:
+        return call(cluster.url, method, f"/fs/once/{target}", body, X_DFS_Request_Id=request_id).status
+
+    assert [ask("PUT", "a", body, name) for body, name in [(b"1", "p"), (b"2", "q"), (b"1", "p")]] == [201, 200, 201]
+    dfs.write_text("/once/b", "")
+    for target, body in [("a", b"x"), ("b", b"x"), ("b", b"y"), ("b", b"y")]:
+        assert ask("POST", f"{target}?op=append", body, "r") == 200
+    assert [(shared.root / name).read_text() for name in "ab"] == ["2x", "xy"]
+    shared.stop()
+
+
+def test_an_upload_whose_directory_becomes_an_export_empties_no_file(cluster: Cluster, dfs: HttpNameNode) -> None:
+    shared = Exporter(cluster, "/moving:rw", "moving")
+    shared.start()
+    (shared.root / "file").write_text("precious")
+    dfs.mkdir("/place")
+    with create_connection((URL(cluster.url).host, URL(cluster.url).port or 0)) as connection:
+        connection.sendall(b"PUT /fs/place/file HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\n")
+        connection.sendall(b"Transfer-Encoding: chunked\r\n\r\n")
+        assert connection.recv(100).startswith(b"HTTP/1.1 100")
+        dfs.rename("/place", "/elsewhere")
+        dfs.rename("/moving", "/place")
+        connection.sendall(b"3\r\nnew\r\n0\r\n\r\n")
+        assert connection.recv(100).startswith(b"HTTP/1.1 503")
+    assert (shared.root / "file").read_text() == "precious"
     shared.stop()
 
 

@@ -15,7 +15,7 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.exports.asking import ExportedFiles
 from dfslib.namenode.files.conditions import holding, selected
-from dfslib.namenode.files.exported import ExportedChanges
+from dfslib.namenode.files.exported import BODY_TAKEN, ExportedChanges
 from dfslib.namenode.files.fetching import Fetcher
 from dfslib.namenode.files.looking import Looking
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
@@ -286,6 +286,7 @@ class Changing:
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
     def _body(self, request: web.Request, identified: IdentifiedRequest | None) -> AsyncIterator[bytes]:
+        request[BODY_TAKEN] = True
         body = self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
         return identified.passing(body) if identified else body
 

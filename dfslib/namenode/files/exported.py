@@ -7,13 +7,15 @@ from contextlib import suppress
 from typing import Final
 
 from aiohttp import web
+from crc32c import crc32c
 
-from dfslib.errors import Exists, Exported, InvalidArgument, NotFound
+from dfslib.errors import Exists, Exported, InvalidArgument, NotFound, Unavailable
 from dfslib.model import FILE_SIZE_MAX, FileType, InodeId
 from dfslib.namenode.access.admission import payer_of, who_asks
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
 from dfslib.namenode.files.conditions import selected
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
+from dfslib.namenode.operations.asked import digest_head
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.once import check_request_id
 from dfslib.namenode.operations.operation import Done
@@ -28,8 +30,10 @@ from dfslib.wire import exports as wire
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.conditions import NO_CONDITIONS, parse_conditions
-from dfslib.wire.paths import encode_name
+from dfslib.wire.paths import encode_name, parse_query
 
+BODY_TAKEN: Final = web.RequestKey("body taken", bool)
+"""Set once the body is read for the tree: nothing is left of it for an exporter."""
 _CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
 _XATTR_MAX: Final = 32 << 10
 """It goes into a URL."""
@@ -69,6 +73,8 @@ class ExportedChanges:
                 place = self._find(request, target)
                 if place is None:  # it is another path that leads there
                     raise
+                if BODY_TAKEN in request:
+                    raise Unavailable("an export has taken this place meanwhile: ask again", target.text) from None
                 with naming(target.text):
                     return await self._change(request, target, place, query)
 
@@ -88,12 +94,13 @@ class ExportedChanges:
         if request.method == "PUT":
             params = Params(query, allowed("PUT", routes.FS))
             return answer_change(await self._put(request, place, params), target.raw)
-        await self._require_conditions(request, place)
+        name = request.query.get("op", "")
+        if request.method == "DELETE" or name != "append":  # the exporter checks those of a body, and once only
+            await self._require_conditions(request, place)
         if request.method == "DELETE":
             params = Params(query, allowed("DELETE", routes.FS))
             what = wire.Removal.TREE if params.flag("recursive") else wire.Removal.EITHER
             return answer_change(await self._ask(request, place, wire.Remove(place.path, what)), b"")
-        name = request.query.get("op", "")
         post = self._posts.get(name)
         if post is None:  # of two files, which lie on different disks
             raise Exported("what another machine exports is copied by reading and writing it")
@@ -111,7 +118,10 @@ class ExportedChanges:
             conditions.require(now)
 
     async def _ask(self, request: web.Request, place: Elsewhere, asked: wire.Change, *, created: bool = False) -> Done:
-        return Done(await self._exported.change(place, asked, who_asks(request), _name_of(request)), created)
+        name = _name_of(request)
+        if name and isinstance(asked, wire.SetXattr):  # the one of these that has a body
+            name += f" {crc32c(asked.value or b'')}"
+        return Done(await self._exported.change(place, asked, who_asks(request), name), created)
 
     async def _put(self, request: web.Request, place: Elsewhere, params: Params, *, append: bool = False) -> Done:
         """The body goes to the exporter as it comes."""
@@ -121,7 +131,7 @@ class ExportedChanges:
         values = {"mode": change.mode, "uid": change.uid, "gid": change.gid, "mtime_ns": change.mtime_ns}
         query = [f"{name}={value}" for name, value in values.items() if value is not None]
         query += ["append=true"] if append else []
-        if append and (name := _name_of(request)):
+        if name := _name_of(request):
             query.append(f"{routes.REQUEST}={encode_name(name.encode())}")
         headers = {name: request.headers[name] for name in _CONDITIONS if name in request.headers}
         if request.content_length is not None:
@@ -215,5 +225,11 @@ class ExportedChanges:
 
 
 def _name_of(request: web.Request) -> str:
-    """By which a repetition is known; empty where the client gives none."""
-    return (check_request_id(request.headers.get(routes.HEADER_REQUEST_ID)) or b"").decode("ascii")
+    """By which a repetition is known, and no other request under the same id; empty where the client gives none."""
+    request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
+    if request_id is None:
+        return ""
+    target, query = split_url(request)
+    conditions = tuple(request.headers.get(name, "") for name in _CONDITIONS)
+    head = digest_head(request.method, target.raw, parse_query(query), conditions)
+    return f"{request_id.decode('ascii')} {head.hex()}"
