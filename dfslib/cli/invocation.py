@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from dfslib.cli.quoting import is_printable, quote
+from dfslib.client.special_files import write_all
 from dfslib.errors import NoToken
 
 if TYPE_CHECKING:
@@ -94,7 +95,7 @@ class Invocation:
     def write(self, data: bytes) -> None:
         """Raises OutputFailed."""
         try:
-            sys.stdout.buffer.write(data)
+            write_all(sys.stdout.buffer, data)
         except OSError as error:
             raise OutputFailed(error) from error
 

@@ -36,12 +36,21 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         remote_is_directory(invocation),
         source_is_directory=remote_source_is_directory(invocation),
     )
+    _require_apart(pairs)
     with counting(invocation, args) as transfer:
         for source, place in pairs:
             try:
                 _rename(invocation, transfer, source, place, replace=not args.no_clobber)
             except OSError as error:
                 transfer.fail(explained(invocation, error, source))
+
+
+def _require_apart(pairs: Sequence[tuple[str, str]]) -> None:
+    """Raises FileExistsError where a source would replace another one, which is gone from its own place by then."""
+    taken: dict[str, str] = {}
+    for source, place in pairs:
+        if (first := taken.setdefault(place, source)) != source:
+            raise FileExistsError(errno.EEXIST, f"both {first} and {source} would go there", place)
 
 
 def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str, *, replace: bool) -> None:
@@ -76,6 +85,7 @@ def _move_across(
     from dfslib.client.trees.sides import LocalSide, RemoteSide
 
     pairs = pairs_across(invocation, sources, destination, recursive=True)
+    _require_apart(pairs)
     with transferring(invocation, "mv", args) as transfer:
         options = transfer.options._replace(keep_owners=True)
         for source, place in pairs:

@@ -82,7 +82,7 @@ COMMAND = Command(
   dfs sync --exclude .git --exclude '*.o' src dfs:/src
 
 Files of the same size and time are taken for equal. Run again, it does only what is left. Nothing is deleted before
-all is copied, nor where anything could not be read, nor what is excluded.
+all is copied, but for what is in the way of a copy; nor where anything could not be read, nor what is excluded.
 
 The first --include or --exclude that matches decides; what none matches is taken, unless the last one is an --include.
 '*.o' is a name anywhere, '/build' one at the top, 'docs/**' all below docs, 'tmp/' directories alone.""",

@@ -10,7 +10,6 @@ import contextlib
 import errno
 import hashlib
 import os
-import shutil
 import tempfile
 from typing import BinaryIO, Final
 
@@ -23,6 +22,7 @@ from dfslib.client.older_namenodes import explained
 from dfslib.client.parallel import Progress
 from dfslib.client.part_files import naming, new_part
 from dfslib.client.results import BackupInfo, backup_of_body
+from dfslib.client.special_files import write_all
 from dfslib.client.transport import (
     LONG_ANSWER_S,
     HttpAnswer,
@@ -76,7 +76,8 @@ def _pass_on(transport: Transport, sink: BinaryIO, progress: Progress | None) ->
     with tempfile.TemporaryFile() as file:
         found = _fetch(transport, file, None, progress)
         file.seek(0)
-        shutil.copyfileobj(file, sink, _PIECE_BYTES)
+        while piece := file.read(_PIECE_BYTES):
+            write_all(sink, piece)
         sink.flush()
     return found
 

@@ -10,7 +10,7 @@ import errno
 import os
 import re
 from collections.abc import Iterator
-from typing import Final, Protocol
+from typing import Final
 
 import urllib3.exceptions
 
@@ -27,12 +27,6 @@ STALL_S: Final = 10.0
 _REFUSALS_MAX: Final = 3
 """A datanode may refuse because the file was replaced since the namenode named it; not time and again."""
 _CONTENT_RANGE: Final = re.compile(r"bytes (?:(\d+)-(\d+)|\*)/(\d+|\*)", re.ASCII | re.IGNORECASE)
-
-
-class Sink(Protocol):
-    """Takes what is read: a binary file does."""
-
-    def write(self, data: bytes, /) -> object: ...
 
 
 class ContentChanged(OSError):

@@ -100,7 +100,7 @@ class _Copy:
             if info.is_dir:
                 self._try(functools.partial(self._make_directory, place, info))
             elif info.is_symlink:
-                self._try(functools.partial(self._copy_symlink, place, info))
+                self._try(functools.partial(self._copy_symlink, origin, place, info))
             else:
                 copy = functools.partial(self._copy_file, origin, place, info)
                 files.append(functools.partial(self._try, copy))
@@ -133,14 +133,23 @@ class _Copy:
         made = copy_file(self._operations, origin, place, self._tally.pace, info)
         self._on_file(os.fsdecode(origin), made.size)
 
-    def _copy_symlink(self, place: bytes, info: FileInfo) -> None:
+    def _copy_symlink(self, origin: bytes, place: bytes, info: FileInfo) -> None:
         try:
             self._operations.symlink(info.target, place)
         except FileExistsError:
-            if self._operations.attributes(place, follow=False).is_dir:
+            present = self._operations.attributes(place, follow=False)
+            if present.is_dir or self._leads_to(origin, present):
                 raise
             self._operations.delete(place)
             self._operations.symlink(info.target, place)
+
+    def _leads_to(self, link: bytes, file: FileInfo) -> bool:
+        try:
+            return self._operations.attributes(link).ino == file.ino
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+                raise
+            return False
 
     def _try(self, action: Callable[[], object]) -> None:
         try:

@@ -189,9 +189,16 @@ class RemoteWriter(io.BufferedIOBase):
             return spool.tell()
 
     def truncate(self, size: int | None = None) -> int:
+        if self._kind == "a":
+            raise io.UnsupportedOperation("a file opened for appending is not cut off")
         with self._collecting() as spool:
-            size = spool.tell() if size is None else size
+            position = spool.tell()
+            size = position if size is None else size
             spool.truncate(size)
+            if spool.seek(0, io.SEEK_END) < size:  # in memory it does not grow by that
+                spool.seek(size - 1)
+                spool.write(b"\0")
+            spool.seek(position)
             return size
 
     def discard(self) -> None:
@@ -298,10 +305,9 @@ class RemoteUpdater(RemoteWriter):
             return spool.tell()
 
     def truncate(self, size: int | None = None) -> int:
-        if self._kind == "a":
-            raise io.UnsupportedOperation("a file opened for appending is not cut off")
+        size = super().truncate(size)
         self._changed = True
-        return super().truncate(size)
+        return size
 
     def _fetch(self) -> None:
         if self._kind in ("w", "x"):

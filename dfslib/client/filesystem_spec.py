@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import datetime
 import io
+import os
+import posixpath
 from typing import IO, Any, ClassVar
 
 from fsspec import AbstractFileSystem
 from fsspec.utils import infer_storage_options
 
+from dfslib.client.copying import check_not_inside
 from dfslib.client.file_objects import BUFFER_BYTES
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.results import FileInfo
@@ -95,6 +98,32 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
             return
         self._dfs.makedirs(self._parent(target), exist_ok=True)
         self._dfs.copy(source, target)
+
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any) -> None:
+        """fsspec's own removes whatever has the source's name afterwards: the copy, too, and what was not copied."""
+        if maxdepth is not None:
+            raise ValueError("a tree is moved whole: maxdepth is not supported")
+        if path1 == path2:
+            return
+        if isinstance(path1, list):
+            for source, target in self._paired(path1, path2):
+                self.mv(source, target, recursive, **options)
+            return
+        sources = self.expand_path(path1)
+        for source in sources:
+            check_not_inside(os.fsencode(source), os.fsencode(self._strip_protocol(path2)))
+        self.copy(path1, path2, recursive=recursive, on_error="raise", **options)
+        for source in reversed(sources):  # they are sorted: what is in a directory goes before it
+            self._dfs.rm(source, recursive=recursive)
+
+    def _paired(self, sources: list[str], targets: str | list[str]) -> list[tuple[str, str]]:
+        """Each source with its place, or in the one directory. Raises ValueError where two would share a place."""
+        if isinstance(targets, str):
+            sources = [found for source in sources for found in self.expand_path(source)]
+            targets = [f"{targets.rstrip('/')}/{posixpath.basename(source)}" for source in sources]
+        if len(set(targets)) != len(sources) or len(targets) != len(sources):
+            raise ValueError("each source needs a place of its own")
+        return list(zip(sources, targets, strict=True))
 
     def created(self, path: str) -> datetime.datetime:
         return self.modified(path)

@@ -220,13 +220,11 @@ class Downloader:
     def _write_into(self, item: _File) -> None:
         with special_files.open_special(item.local, "wb") as sink:
             for piece in RemoteContent(self._operations.transport, item.remote, item.info.etag).pieces():
-                view = memoryview(piece)
-                while view:
-                    try:
-                        view = view[sink.write(view) or 0 :]
-                    except OSError as error:
-                        error.filename = item.local
-                        raise
+                try:
+                    special_files.write_all(sink, piece)
+                except OSError as error:
+                    error.filename = item.local
+                    raise
                 self._tally.add(len(piece), item.local)
 
 

@@ -17,7 +17,7 @@ from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 from dfslib.client import file_objects, remote_paths, walking
 from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
-from dfslib.client.content import ContentChanged, RemoteContent, Sink
+from dfslib.client.content import ContentChanged, RemoteContent
 from dfslib.client.copying import copy_file, copy_tree
 from dfslib.client.entry import Entry, local_path
 from dfslib.client.getting import Downloader
@@ -27,6 +27,7 @@ from dfslib.client.putting import Uploader
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.client.retrying import Timing
+from dfslib.client.special_files import Sink, write_all
 from dfslib.client.transfers import JOBS, TransferOptions, pass_over, raise_error
 from dfslib.client.transport import Transport
 from dfslib.client.watching import Watch
@@ -305,7 +306,7 @@ class HttpNameNode(Administration):
             return self._read_whole(path, start, end)
         count = 0
         for piece in self._pieces(path, start, end):
-            file.write(piece)
+            write_all(file, piece)
             count += len(piece)
         return count
 

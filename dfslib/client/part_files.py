@@ -91,7 +91,9 @@ class PartFile:
                 view = view[os.write(self._fd, view) :]
 
     def restart(self) -> None:
-        """Forget what was written: it was other content."""
+        """Forget what was written: it was other content, and the tag is that one's."""
+        self._forget_tag()
+        self._tag = None
         os.ftruncate(self._fd, 0)
         os.lseek(self._fd, 0, os.SEEK_SET)
         self.offset = 0

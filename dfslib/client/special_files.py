@@ -5,10 +5,12 @@ process (/dev/stdout, /dev/fd/3), whatever is behind them."""
 
 from __future__ import annotations
 
+import io
 import os
 import re
+import select
 import stat
-from typing import BinaryIO, Final, Literal
+from typing import BinaryIO, Final, Literal, Protocol
 
 _DESCRIPTOR: Final = re.compile(r"/dev/fd/(\d{1,9})", re.ASCII)
 _LINKS_MAX: Final = 40
@@ -38,6 +40,25 @@ def is_special(path: str) -> bool:
     except FileNotFoundError:
         return False
     return not (stat.S_ISREG(mode) or stat.S_ISLNK(mode) or stat.S_ISDIR(mode))
+
+
+class Sink(Protocol):
+    """Takes what is read: a binary file does."""
+
+    def write(self, data: bytes, /) -> object: ...
+
+
+def write_all(sink: Sink, data: bytes) -> None:
+    """A file without a buffer may take a part, and says why at the next write. Raises OSError."""
+    if not isinstance(sink, io.FileIO):
+        sink.write(data)
+        return
+    left = memoryview(data)
+    while left:
+        count = sink.write(left)
+        if count is None:  # it does not block, and is full
+            select.select([], [sink], [])
+        left = left[count or 0 :]
 
 
 def open_special(path: str, mode: Literal["rb", "wb"]) -> BinaryIO:

@@ -84,3 +84,19 @@ def test_another_process_has_what_it_is_given(address: str) -> None:
     system.pipe_file(path, b"content")
     with multiprocessing.get_context("spawn").Pool(1) as pool:
         assert pool.apply_async(system.cat_file, [path]).get(DEADLINE_S) == b"content"
+
+
+def test_a_move_removes_nothing_that_has_no_copy(cluster: Cluster) -> None:
+    fs = DfsFileSystem("127.0.0.1", cluster.namenode.port)
+    fs.pipe("/moved/deep/file", b"only")
+    with pytest.raises(OSError, match="into or onto itself"):
+        fs.mv("/moved", "/moved/old", recursive=True)
+    with pytest.raises(ValueError, match="maxdepth"):
+        fs.mv("/moved", "/other", recursive=True, maxdepth=1)
+    fs.mv("/moved/*", "/moved/old/", recursive=True)
+    assert list(fs.cat(fs.find("/moved/old")).values()) == [b"only"]
+    fs.mv(["/moved/old"], ["/moved/new"], recursive=True)
+    fs.pipe("/moved/file", b"other")
+    with pytest.raises(ValueError, match="place of its own"):
+        fs.mv(["/moved/new/file", "/moved/file"], "/other/")
+    assert fs.cat(fs.find("/moved")) == {"/moved/new/file": b"only", "/moved/file": b"other"}

@@ -217,6 +217,19 @@ def test_cp_and_mv_between_the_sides(run: Run, dfs: HttpNameNode, site: Path, tm
     assert (result.status, "File exists" in result.err, (tmp_path / "again" / "new").exists()) == (1, True, True)
 
 
+def test_no_source_is_replaced_by_another_one(run: Run, dfs: HttpNameNode, tmp_path: Path) -> None:
+    dfs.mkdir("/all")
+    for name in "ab":
+        dfs.tee(f"/{name}/x", name.encode(), parents=True)
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "x").write_text(name)
+    assert [run("mv", "/?/x", "/all").status, run("mv", "a/x", "b/x", "dfs:/all").status] == [1, 1]
+    assert dfs.ls("/all") == []
+    dfs.symlink("/a/x", "/all/x")
+    assert run("cp", "-r", "/all/.", "/a").status == 1
+    assert dfs.read_text("/a/x") == "a"
+
+
 @pytest.mark.parametrize("to_remote", [True, False])
 def test_a_source_that_changes_while_it_is_moved_stays(
     run: Run, dfs: HttpNameNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, to_remote: bool
