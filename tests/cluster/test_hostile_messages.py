@@ -108,12 +108,14 @@ def test_any_frame_of_a_session_is_done_or_refused(cluster: Cluster) -> None:
     def every(operation: Any) -> None:
         if isinstance(operation, wire.SetLock):
             operation = msgspec.structs.replace(operation, wait=False)
-        before = call(cluster.url, "GET", "/cluster/df").json()
+        before, names = (call(cluster.url, "GET", path).json() for path in ("/cluster/df", "/fs/"))
         answer = peer.ask(operation)
         if isinstance(answer, wire.Failure):
             assert "unforeseen" not in answer.message and "damaged" not in answer.message, (operation, answer)
             after = call(cluster.url, "GET", "/cluster/df").json()
-            assert [before[name] for name in ("bytes", "files")] == [after[name] for name in ("bytes", "files")]
+            assert call(cluster.url, "GET", "/fs/").json() == names
+            # A file without a name, which an earlier session had open, may go at any time.
+            assert all(after[name] <= before[name] for name in ("bytes", "files"))
 
     try:
         every()

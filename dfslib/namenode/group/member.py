@@ -50,9 +50,9 @@ from dfslib.wire.group import GroupBody
 
 log = logging.getLogger("dfs.group")
 
-_LINGER_S: Final = 0.2
+_LINGER_S: Final = 0.05
 """Who has led tells the others so long to ask the next one. Of a change whose connection ends unread, they could not
-know that it was not done."""
+know that it was not done. No longer: datanodes turn to the next one when their heartbeats here end."""
 _OF_MEMBERS: Final = "/group/"
 """What they ask one another; most of it is handled once there is a log."""
 _HELD: Final = frozenset(

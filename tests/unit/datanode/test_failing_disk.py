@@ -436,7 +436,7 @@ def test_a_name_whose_sync_has_failed_is_not_durable_by_the_next_one(datanode: D
         writer.sync()
         writer.publish()
     datanode.disk.fails = True
-    with pytest.raises(OSError, match="Input/output"):
+    with pytest.raises(OSError, match="the disk fails"):
         first.confirm()
     datanode.disk.fails = False
     datanode.put(BlockId(3), b"three", sync=True)
