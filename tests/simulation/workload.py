@@ -14,6 +14,7 @@ import os
 import random
 from typing import Final
 
+from dfslib.errors import SessionLost
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
 from tests.simulation import registers
@@ -203,8 +204,9 @@ class SharedFile:
         kept = list(self._kept)
         try:
             data = await files.get(self.name)
-        except Unknown:
-            if all_are_back and self._is_all_synced:
+        except Unknown as error:
+            # A mount waits 7.5 s for a host that has fallen silent, which is longer than a session is kept in a trial.
+            if all_are_back and self._is_all_synced and not isinstance(error.__cause__, SessionLost):
                 raise Broken(f"{files.name} cannot read {self.name}, all of which was synced") from None
             return
         except Missing:
