@@ -108,6 +108,9 @@ class Kernel:
                 mark = self._dropped["pages", ino]
                 size = (await vfs.getattr(caller(), ino, opened.handle)).size
                 data = b"".join(bytes(piece) for piece in await vfs.read(opened.handle, 0, size + 1))
+                if len(data) > size and (await vfs.getattr(caller(), ino, opened.handle)).size > size:
+                    data = data[:size]  # it has grown meanwhile: as on a disk, the rest is of the new content
+                    self.written(ino)
                 if mark != self._dropped["pages", ino]:
                     return data
                 self._pages[ino] = data

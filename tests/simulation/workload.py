@@ -41,7 +41,7 @@ def stamp_of(data: bytes) -> str:
     """Raises Broken where they are of several."""
     stamp = data.partition(b";")[0].decode("latin-1")
     if filled(stamp, len(data)) != data:
-        raise Broken(f"{len(data)} bytes begin as {data[:30]!r} and do not go on so")
+        raise Broken(f"{len(data)} bytes begin as {data[:30]!r} and end as {data[-12:]!r}")
     return stamp
 
 
