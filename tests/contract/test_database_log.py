@@ -187,32 +187,34 @@ def test_a_database_that_went_back_in_time_is_not_followed(one_server: RedisServ
     assert asyncio.run(start(11, 12, begin_anew=True)) == set(keys(0, 12))  # it has been, and there is nothing to mend
 
 
+async def lose_a_commit(server: RedisServer, folder: Path, noticed: str = "while idle") -> None:
+    """Who leads has `kept` and `lost`, and the database is put back to between the two."""
+    async with Member(folder, server.connect()) as leader:
+        engine = await leader.lead()
+        await put(engine, b"kept")
+        server.stop()
+        copy = server.copy()
+        server.start()
+        await put(engine, b"lost")
+        if noticed == "at its next start":
+            leader.life.cancel()
+            await asyncio.wait([leader.life])
+        server.stop()
+        server.put_back(copy)
+        server.start()
+        if noticed == "by a commit":
+            with pytest.raises(Unavailable):
+                await put(engine, b"refused")
+        await until(leader.life.done)
+
+
 @pytest.mark.parametrize("noticed", ["while idle", "by a commit", "at its next start"])
 def test_who_lacks_the_lost_commits_too_does_not_lead(one_server: RedisServer, tmp_path: Path, noticed: str) -> None:
-    async def lose_a_commit() -> None:
-        async with Member(tmp_path / "a", one_server.connect()) as leader:
-            engine = await leader.lead()
-            await put(engine, b"kept")
-            one_server.stop()
-            copy = one_server.copy()
-            one_server.start()
-            await put(engine, b"lost")
-            if noticed == "at its next start":
-                leader.life.cancel()
-                await asyncio.wait([leader.life])
-            one_server.stop()
-            one_server.put_back(copy)
-            one_server.start()
-            if noticed == "by a commit":
-                with pytest.raises(Unavailable):
-                    await put(engine, b"refused")
-            await until(leader.life.done)
-
     async def start(name: str, *, begin_anew: bool = False) -> set[bytes]:
         async with Member(tmp_path / name, one_server.connect(), begin_anew=begin_anew) as member:
             return keys_of(await member.lead())
 
-    asyncio.run(lose_a_commit())
+    asyncio.run(lose_a_commit(one_server, tmp_path / "a", noticed))
     if noticed == "at its next start":
         with pytest.raises(InputOutput, match="ends with commit 1, and commit 2 is here"):
             asyncio.run(start("a"))
@@ -430,17 +432,7 @@ def test_the_mark_of_a_loss_outlasts_a_new_beginning_that_is_broken_off(
     one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run() -> None:
-        async with Member(tmp_path / "a", one_server.connect()) as member:
-            engine = await member.lead()
-            await put(engine, b"kept")
-            one_server.stop()
-            copy = one_server.copy()
-            one_server.start()
-            await put(engine, b"lost")
-            one_server.stop()
-            one_server.put_back(copy)
-            one_server.start()
-            await until(member.life.done)
+        await lose_a_commit(one_server, tmp_path / "a")
         database, is_uploading = one_server.connect(), asyncio.Event()
 
         async def hang(*_: object) -> None:
