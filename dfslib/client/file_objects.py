@@ -182,16 +182,16 @@ class RemoteWriter(io.BufferedIOBase):
             return spool.tell()
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        if self._kind == "a":
-            raise io.UnsupportedOperation("a file opened for appending is written at its end")
         with self._collecting() as spool:
+            if self._kind == "a":
+                raise io.UnsupportedOperation("a file opened for appending is written at its end")
             spool.seek(offset, whence)
             return spool.tell()
 
     def truncate(self, size: int | None = None) -> int:
-        if self._kind == "a":
-            raise io.UnsupportedOperation("a file opened for appending is not cut off")
         with self._collecting() as spool:
+            if self._kind == "a":
+                raise io.UnsupportedOperation("a file opened for appending is not cut off")
             position = spool.tell()
             size = position if size is None else size
             spool.truncate(size)
