@@ -25,6 +25,7 @@ from dfslib.datanode.pacing import Pace
 from dfslib.datanode.registration import Registration
 from dfslib.datanode.replication import Replication
 from dfslib.datanode.scrub import Scrubbed, Scrubber
+from dfslib.datanode.second_look import LOOK_EVERY_S, SecondLook
 from dfslib.datanode.services import Services
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.key_ring import KeyRing
@@ -252,6 +253,8 @@ class DataNode:
                 on_registered=lambda: metrics.registered.set(1),
             )
             stack.callback(self._forget_registration)
+            second_look = SecondLook(store, pool, clock.monotonic_s, self._registration.report_soon)
+            tasks.spawn(run_forever(second_look.run_once, LOOK_EVERY_S, "second look"), "second look")
             scrubber = Scrubber(
                 Scrubbed(store, metadata, volume.root / "scrub.json"),
                 settings.scrub_every_s,

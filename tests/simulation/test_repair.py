@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import random
 import shutil
 from asyncio import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractContextManager
 from unittest.mock import patch
 
 from dfslib.datanode.registration import Registration
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import LockOwner
 from dfslib.namenode.files import receive
+from dfslib.transfer.block_file import BadBlock
+from dfslib.transfer.open_block import OpenBlock
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
@@ -304,3 +308,38 @@ async def test_a_datanode_is_not_safe_to_remove_with_blocks_of_an_upload(scene: 
     may_end.set()
     assert (await upload).status == 201
     assert (await to_move(), len(blocks(other))) == (0, 1)
+
+
+def failing_reads() -> AbstractContextManager[object]:
+    """No datanode can read a block's file."""
+    return patch.object(OpenBlock, "_read_footer", side_effect=BadBlock(os.strerror(errno.EIO)))
+
+
+@scenario()
+async def test_blocks_come_back_that_no_disk_could_read_for_a_while(scene: Scene) -> None:
+    data = random.Random(0).randbytes(300_000)
+    for path, restarts in (("/f", False), ("/g", True)):
+        await scene.write(path, data)
+        with failing_reads():
+            assert (await scene.call("GET", f"/fs{path}")).status >= 500
+            await sleep(100)
+            assert not await scene.is_healthy()
+            if restarts:
+                for one in scene.datanodes:
+                    scene.kill(one)
+                    one.start()
+        await scene.until(scene.is_healthy, "they are back", 150)
+        assert await scene.read(path) == data
+
+
+@scenario(1)
+async def test_a_damaged_block_stays_in_quarantine(scene: Scene) -> None:
+    (datanode,) = scene.datanodes
+    await scene.write("/f", bytes(300_000))
+    (path,) = blocks(datanode).values()
+    with path.open("r+b") as file:
+        file.write(b"x")
+    assert (await scene.call("GET", "/fs/f")).status >= 500
+    await sleep(100)
+    assert not blocks(datanode)
+    assert len(list(datanode.folder.glob("quarantine/*"))) == 1

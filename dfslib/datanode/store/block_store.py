@@ -15,12 +15,12 @@ import logging
 import mmap
 import os
 from array import array
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.datanode.store.block_check import BlockCheck
 from dfslib.datanode.store.block_index import DIRECTORIES, BlockIndex, directory_number
@@ -62,6 +62,13 @@ class Finding(enum.Enum):
     """A file with a block's name has appeared that was not written here; it may be a good block."""
     UNSYNCED = "unsynced"
     """The disk failed before a block was surely on it."""
+
+
+class SetAside(NamedTuple):
+    """A block's file that was taken out of use: in the quarantine, or in its place if it could not be moved."""
+
+    block: BlockId
+    path: Path
 
 
 class WriteIntent:
@@ -116,6 +123,11 @@ class BlockStore:
         self._directory_syncs: Final = [DirectorySync(directory, disk, executor) for directory in self._directories]
         for number in range(DIRECTORIES):
             self._index.fill(number, self._scan(number, with_sizes=True))
+        self.set_aside: Final[deque[SetAside]] = deque()
+        """For `second_look`, which takes them out."""
+        for path in sorted(self._quarantine.iterdir()):
+            with suppress(ValueError):  # a copy of metadata, or what a person has put there
+                self.set_aside.append(SetAside(parse_block(path.stem), path))
 
     # Finding and sharing
 
@@ -288,7 +300,7 @@ class BlockStore:
             try:
                 if inode is not None and path.stat().st_ino != inode:
                     return  # a good copy has taken its place already
-                path.rename(kept)
+                path = path.rename(kept)
                 # Else a power cut brings the bad block back, after its repair was thought unneeded.
                 self.disk.sync_directory(self._quarantine)
                 self._sync_names(block)
@@ -300,8 +312,9 @@ class BlockStore:
             with self._tables:
                 self._index.remove(block)
             self.unsynced.lost(block)
-        log.error(event(f"{finding.value} block quarantined", block=format_block(block), reason=error, kept=kept))
+        log.error(event(f"{finding.value} block quarantined", block=format_block(block), reason=error, kept=path))
         self._on_finding(block, finding)
+        self.set_aside.append(SetAside(block, path))
 
     def _miss(self, block: BlockId) -> None:
         """Note that a block's file is not there, if it should be."""

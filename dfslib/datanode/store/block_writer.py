@@ -25,7 +25,9 @@ from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.errors import ChecksumMismatch, DfsError, Exists, FileTooLarge, InputOutput, NotFound
 from dfslib.model import BLOCK_SIZE, BlockId, Origin, format_block
 from dfslib.transfer.block_file import BadBlock, Checksums, Footer, encode_footer
+from dfslib.transfer.open_block import OpenBlock
 
+_PIECE_BYTES: Final = 1 << 20
 _numbers = itertools.count()
 """Two writers of the same block have different temporary files."""
 
@@ -192,6 +194,18 @@ class IncomingBlock:
             return False
         self._store.keep(footer.block)
         return True
+
+
+def write_anew(store: BlockStore, opened: OpenBlock, intent: WriteIntent) -> None:
+    """Store a block durably, with what an open file of it holds. Raises BadBlock, and as `IncomingBlock`."""
+    footer = opened.footer
+    writer = IncomingBlock(store, NewBlock(opened.block, footer.origins, footer.crc32c, intent=intent), footer.size)
+    try:
+        for start in range(0, footer.size, _PIECE_BYTES):
+            writer.write([opened.read(start, min(start + _PIECE_BYTES, footer.size))])
+        writer.finish()
+    finally:
+        writer.abort()  # does nothing after success
 
 
 def write_batch(store: BlockStore, batch: Sequence[tuple[NewBlock, Bytes]]) -> list[Stored | DfsError]:

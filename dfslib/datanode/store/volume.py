@@ -9,7 +9,7 @@
     metadata/NAME   copies of the namenode's metadata
     log/NAME        its commits since then (second_log.py)
     position-*      how far the newest of them went (position.py)
-    quarantine/     bad files, for a person to look at
+    quarantine/     bad files, for a second look and for a person
 
 Knows nothing of what the files hold; `block_store` and `metadata_files` do.
 """

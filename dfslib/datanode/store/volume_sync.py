@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 
 from dfslib.datanode.store.block_check import BlockCheck, new_buffer
 from dfslib.datanode.store.block_store import BlockStore
-from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
+from dfslib.datanode.store.block_writer import write_anew
 from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.clocks import Clock
@@ -39,7 +39,6 @@ GIVE_UP_S: Final = 60.0
 """So long a disk has time to work again, as one behind a network does: meanwhile the memory has the blocks."""
 _TURN_S: Final = 30.0
 """Whoever waits longer for its turn keeps a thread that others need."""
-_PIECE_BYTES: Final = 1 << 20
 _RECENT_NS: Final = 3600 * 10**9
 """What an earlier process wrote longer ago than this has been written by the kernel, which begins after 30 s."""
 NOTE_EVERY_S: Final = 5.0
@@ -200,15 +199,7 @@ class VolumeSync:
         with self._store.writing(block) as intent:
             try:
                 with self._store.opened(block) as opened:
-                    footer = opened.footer
-                    new = NewBlock(block, footer.origins, footer.crc32c, intent=intent)
-                    writer = IncomingBlock(self._store, new, footer.size)
-                    try:
-                        for start in range(0, footer.size, _PIECE_BYTES):
-                            writer.write([opened.read(start, min(start + _PIECE_BYTES, footer.size))])
-                        writer.finish()
-                    finally:
-                        writer.abort()  # does nothing after success
+                    write_anew(self._store, opened, intent)
             except BadBlock as error:
                 raise NotFound(f"block {format_block(block)} is bad: {error}") from error
 
