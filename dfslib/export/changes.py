@@ -30,7 +30,7 @@ from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.listings import names_in
 from dfslib.export.owners import NOTED, PREFIX, Owner, note_owner
 from dfslib.model import Attr, FileType, User
-from dfslib.runtime.beneath import open_beneath
+from dfslib.runtime.beneath import open_beneath, rename_unless_taken
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
@@ -79,7 +79,7 @@ class Changes:
             case wire.SetXattr():
                 return wire.Found(self._set_xattr(asked, user), before)
             case wire.Sync():
-                self._sync(asked.path, user)
+                self._sync(asked, user)
                 return wire.Done()
 
     def _version(self, path: bytes) -> int:
@@ -91,14 +91,16 @@ class Changes:
     # ------------------------------------------------------------------------------------------------------- names
 
     @contextmanager
-    def place(self, path: bytes, user: User | None) -> Iterator[tuple[int, bytes]]:
-        """The directory of a name that is going to be changed, open, and the name. It is on disk afterwards."""
+    def place(self, path: bytes, user: User | None, within: int = 0) -> Iterator[tuple[int, bytes]]:
+        """The directory of a name that is going to be changed, open, and the name. It is on disk afterwards. Raises
+        Stale where it has another number than `within`."""
         above, _, name = path.rstrip(b"/").rpartition(b"/")
         if name in (b"", b".", b".."):
             raise InvalidArgument("the path names no entry of a directory")
         with self.folder.opened(above, user, follow=True) as directory:
             with disk_errors():
                 attr = self.folder.attr_of(directory)
+            _require_meant(attr, within)
             if not attr.is_dir:
                 raise NotADirectory
             require(user, attr, WRITE | SEARCH)
@@ -107,7 +109,7 @@ class Changes:
                 self._disk.sync_directory(f"/proc/self/fd/{directory}")
 
     def _create(self, asked: wire.Create, user: User | None) -> Attr:
-        with self.place(asked.path, user) as (directory, name), disk_errors():
+        with self.place(asked.path, user, asked.within) as (directory, name), disk_errors():
             try:
                 made = _make(directory, name, asked)
             except FileExistsError:
@@ -121,16 +123,16 @@ class Changes:
                 os.close(made)
             return self.folder.attr_at(directory, name)
 
-    def finish(self, directory: int, made: int, mode: int, owner: tuple[int, int], user: User | None) -> None:
+    def finish(self, directory: int | None, made: int, mode: int, owner: tuple[int, int], user: User | None) -> None:
         """Give something new its owner, on the disk or by a note, and its mode. Raises Stale where somebody has put
-        something else in its place."""
+        something else in its place. `directory`: which may hand its group on."""
         uid, gid = owner if user is None else (user.uid, user.gid)
         with disk_errors():
             found = os.fstat(made)
             if found.st_uid != os.geteuid():
                 raise Stale
-            above = self.folder.attr_of(directory)
-            gid = above.gid if above.mode & stat.S_ISGID else gid
+            if directory is not None and (above := self.folder.attr_of(directory)).mode & stat.S_ISGID:
+                gid = above.gid
             is_others = uid not in (0, found.st_uid)  # 0 is who names nobody, too
             if os.geteuid() == 0:
                 os.chown(_at(made), uid, gid)
@@ -142,8 +144,13 @@ class Changes:
                 _at(made).chmod(mode & _MODE_BITS)
 
     def _link(self, asked: wire.Link, user: User | None) -> Attr:
-        with self.place(asked.path, user) as (source, name), self.place(asked.to, user) as (target, new), disk_errors():
+        with (
+            self.place(asked.path, user) as (source, name),
+            self.place(asked.to, user, asked.to_within) as (target, new),
+            disk_errors(),
+        ):
             there = self.folder.attr_at(source, name)
+            _require_meant(there, asked.meant)
             if user is not None and user.uid != there.uid and not may(user, there, READ | WRITE):
                 raise NotPermitted("only who may write it gives it another name")  # as fs.protected_hardlinks has it
             try:
@@ -153,19 +160,19 @@ class Changes:
             return self.folder.attr_at(target, new)
 
     def _rename(self, asked: wire.Rename, user: User | None) -> Attr:
-        with self.place(asked.path, user) as (source, name), self.place(asked.to, user) as (target, new), disk_errors():
+        with (
+            self.place(asked.path, user, asked.within) as (source, name),
+            self.place(asked.to, user, asked.to_within) as (target, new),
+            disk_errors(),
+        ):
             self._require_unstuck(source, name, user)
             with suppress(FileNotFoundError):
                 self._require_unstuck(target, new, user)
             if asked.noreplace:
-                self._require_free(target, new)
-            os.rename(name, new, src_dir_fd=source, dst_dir_fd=target)
+                rename_unless_taken(source, name, target, new)
+            else:
+                os.rename(name, new, src_dir_fd=source, dst_dir_fd=target)
             return self.folder.attr_at(target, new)
-
-    def _require_free(self, directory: int, name: bytes) -> None:
-        with suppress(FileNotFoundError):
-            os.stat(name, dir_fd=directory, follow_symlinks=False)
-            raise Exists
 
     def _require_unstuck(self, directory: int, name: bytes, user: User | None) -> None:
         """In a directory with the sticky bit one removes what is one's own. Raises NotPermitted, FileNotFoundError."""
@@ -176,7 +183,7 @@ class Changes:
             raise NotPermitted("only who owns it removes it from here")
 
     def _remove(self, asked: wire.Remove, user: User | None) -> None:
-        with self.place(asked.path, user) as (directory, name), disk_errors():
+        with self.place(asked.path, user, asked.within) as (directory, name), disk_errors():
             self._require_unstuck(directory, name, user)
             is_directory = self.folder.attr_at(directory, name).is_dir
             if asked.what is wire.Removal.TREE and is_directory:
@@ -237,8 +244,7 @@ class Changes:
                 raise IsADirectory
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
-            if ino not in (0, attr.ino):
-                raise Stale
+            _require_meant(attr, ino)
             is_owners = is_open and (user is None or user.uid == attr.uid)
             if not is_owners:
                 require(user, attr, WRITE)
@@ -256,15 +262,16 @@ class Changes:
         with self._modes, _widened(found):
             return os.open(_at(found), os.O_RDWR)
 
-    def _sync(self, path: bytes, user: User | None) -> None:
+    def _sync(self, asked: wire.Sync, user: User | None) -> None:
         """For who may read the file, or write it."""
-        with suppress(AccessDenied), self.folder.opened(path, user, follow=True) as found, disk_errors():
+        with suppress(AccessDenied), self.folder.opened(asked.path, user, follow=True) as found, disk_errors():
             attr = self.folder.attr_of(found)
+            _require_meant(attr, asked.meant)
             if attr.type is FileType.FILE and may(user, attr, READ):
                 with _at(found).open("rb", buffering=0) as readable:
                     self._disk.sync_file(readable.fileno())
                 return
-        with self._writable(path, user, is_open=True) as file, disk_errors():
+        with self._writable(asked.path, user, asked.meant, is_open=True) as file, disk_errors():
             self._disk.sync_file(file)
 
     def open_to_lock(self, path: bytes, ino: int, user: User | None, *, is_open: bool = False) -> int:
@@ -303,14 +310,16 @@ class Changes:
     def _set_attr(self, asked: wire.SetAttr, user: User | None) -> Attr:
         with self.folder.opened(asked.path, user, follow=asked.follow) as found, disk_errors():
             now = os.fstat(found)
-            self._require_change(self.folder.attr_of(found, now), asked, user)
+            attr = self.folder.attr_of(found, now)
+            _require_meant(attr, asked.meant)
+            self._require_change(attr, asked, user)
             if stat.S_ISLNK(now.st_mode) and (asked.size is not None or asked.mode is not None):
                 raise InvalidArgument("a symbolic link has neither a size nor a mode that could be set")
             if asked.opens:
                 with self._writable(asked.path, user):
                     pass
             if asked.size is not None:
-                with self._writable(asked.path, user, asked.ino, is_open=bool(asked.ino)) as file:
+                with self._writable(asked.path, user, asked.ino or asked.meant, is_open=bool(asked.ino)) as file:
                     self.drop_privileges(file)
                     os.truncate(file, asked.size)
                     self._disk.sync_file(file)
@@ -357,13 +366,21 @@ class Changes:
         if asked.name.startswith(PREFIX.encode()):
             raise NotPermitted("this attribute is the exporter's own")
         with self.folder.opened(asked.path, user, follow=True) as found, disk_errors():
-            require(user, self.folder.attr_of(found), WRITE)
+            attr = self.folder.attr_of(found)
+            _require_meant(attr, asked.meant)
+            require(user, attr, WRITE)
             if asked.value is None:
                 os.removexattr(_at(found), asked.name)
             else:
                 flags = os.XATTR_CREATE * asked.create | os.XATTR_REPLACE * asked.replace
                 os.setxattr(_at(found), asked.name, asked.value, flags)
             return self.folder.attr(found)
+
+
+def _require_meant(attr: Attr, ino: int) -> None:
+    """Raises Stale where a path has led to another inode than who asks has in mind; 0: any."""
+    if ino not in (0, attr.ino):
+        raise Stale
 
 
 def _settable_bits(attr: Attr, user: User | None) -> int:

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import logging
 import os
+import posixpath
 import stat
 from array import array
 from collections.abc import Iterator, Sequence
@@ -49,8 +51,11 @@ from dfslib.mount.mounted import FSTYPE, mount_id
 from dfslib.runtime.beneath import open_beneath, require_beneath
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
+from dfslib.runtime.logs import event
 from dfslib.security.modes import LIST, READ, SEARCH, require
 from dfslib.wire.exports import Space
+
+log = logging.getLogger("dfs.export")
 
 _ERRORS: Final[dict[int, type[DfsError]]] = {
     errno.EEXIST: Exists,
@@ -77,6 +82,8 @@ _WITH_MEMORY: Final = frozenset({"bcachefs", "btrfs", "ext2", "ext3", "ext4", "f
 _GET_FLAGS: Final = 0x80086601
 _CASEFOLD: Final = 0x40000000
 _AS_PATH: Final = os.O_PATH | os.O_NOFOLLOW
+_LINKS_MAX: Final = 40
+"""As in path_resolution(7)."""
 
 
 @contextmanager
@@ -144,6 +151,7 @@ class Folder:
         self._is_there = True
         self._root: Final = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
+            self._resolved = _path_of(self._root)
             kind = _kind_of_mount(self._root)
             if kind == FSTYPE:
                 raise InvalidArgument("this lies in a mount of DFS: all have it already", os.fsdecode(path))
@@ -165,7 +173,8 @@ class Folder:
 
     def look_again(self) -> bool:
         """Its path may lead to another directory by now: a disk was mounted, or it was made anew. Without any, there is
-        nothing to be read, and not an empty directory. Whether something has changed."""
+        nothing to be read, and not an empty directory; nor behind a new link, which others may have made. Whether
+        something has changed."""
         was_there = self._is_there
         try:
             now = os.open(self._path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -174,6 +183,11 @@ class Folder:
             return was_there
         try:
             if is_another := not os.path.sameopenfile(now, self._root):
+                if (leads_to := _path_of(now)) != self._resolved:
+                    if was_there:
+                        log.error(event("a link has taken the place of the folder", leads_to=os.fsdecode(leads_to)))
+                    self._is_there = False
+                    return was_there
                 os.dup2(now, self._root, inheritable=False)  # whoever is at work there has the one or the other
                 self._device = os.fstat(now).st_dev
                 self.is_local = _kind_of_mount(now) in _WITH_MEMORY
@@ -204,7 +218,7 @@ class Folder:
     def _require_way(self, descriptor: int, user: User) -> None:
         """That he may search all directories above it: those in which it lies, whatever links led there."""
         with disk_errors():
-            root, here = (os.fsencode(Path(f"/proc/self/fd/{one}").readlink()) for one in (self._root, descriptor))
+            root, here = _path_of(self._root), _path_of(descriptor)
         self._require_search(here.removeprefix(root).split(b"/")[1:], user)
 
     def _require_search(self, names: list[bytes], user: User) -> None:
@@ -218,13 +232,18 @@ class Folder:
                     os.close(above)
 
     def followed(self, path: bytes, user: User | None = None) -> bytes:
-        """The path that is meant where this one leads over a link to something; else it itself."""
-        try:
-            with self.opened(path, user, follow=True) as found, disk_errors():
-                root, here = (os.fsencode(Path(f"/proc/self/fd/{one}").readlink()) for one in (self._root, found))
-                return here.removeprefix(root).lstrip(b"/")
-        except NotFound:
-            return path
+        """The path that is meant where this one names a link that leads to something; else it itself. It goes by the
+        links: the file may have another name by the time that it is open."""
+        meant = path
+        for _ in range(_LINKS_MAX):
+            try:
+                with self.opened(meant, user, follow=False) as found, disk_errors():
+                    if not stat.S_ISLNK(os.fstat(found).st_mode):
+                        return meant
+                    meant = posixpath.join(posixpath.dirname(meant), os.readlink(b"", dir_fd=found))
+            except NotFound:
+                return path
+        raise TooManySymlinks
 
     def stat(self, path: bytes, user: User | None = None, *, follow: bool = False) -> Attr:
         with self.opened(path, user, follow=follow) as descriptor, disk_errors():
@@ -427,6 +446,11 @@ def ignores_case(directory: int) -> bool:
     except OSError:  # a file system without flags
         return False
     return bool(flags[0] & _CASEFOLD)
+
+
+def _path_of(descriptor: int) -> bytes:
+    """Where it lies now, without links."""
+    return os.fsencode(Path(f"/proc/self/fd/{descriptor}").readlink())
 
 
 def _kind_of_mount(descriptor: int) -> str:

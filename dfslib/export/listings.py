@@ -14,6 +14,8 @@ from dfslib.runtime.executor import Executor
 
 _NAMES_KEPT: Final = 500_000
 """Of all directories together; some 40 MB."""
+_COARSE_NS: Final = 2 * 10**9
+"""Where a file system keeps whole seconds, or every other one (FAT), changes within so long may have the same time."""
 
 _Key = tuple[int, int, int, int]
 
@@ -41,7 +43,7 @@ class Listings:
             names = self._kept.get(key)
         if names is None:
             names = sorted(names_in(directory))
-            if len(names) > limit and is_settled(about, asked_ns):
+            if len(names) > limit and is_settled(about, asked_ns - _COARSE_NS * (about.st_ctime_ns % 10**9 == 0)):
                 self._keep(key, names)
         start = bisect_right(names, after) if after else 0
         return names[start : start + limit], len(names) > start + limit

@@ -80,6 +80,7 @@ class Settings:
         folders = [Offered(root.resolve(), os.fsencode(path), writable) for root, (path, writable) in places]
         state = (values["DFS_EXPORT_STATE"] or _own_state(folders, env)).resolve()
         _check(folders, state)
+        _require_no_planted_link(roots, folders)
         tls = TlsFiles.of(values)
         return cls(
             folders=folders,
@@ -100,6 +101,19 @@ def _own_state(folders: Sequence[Offered], env: Mapping[str, str]) -> Path:
     about = b"\0".join(part for one in folders for part in (os.fsencode(one.root), one.path))
     home = Path(env.get("XDG_STATE_HOME") or Path.home() / ".local/state")
     return home / "dfs" / f"export-{blake2b(about, digest_size=8).hexdigest()}"
+
+
+def _require_no_planted_link(roots: Sequence[Path], folders: Sequence[Offered]) -> None:
+    """Raises ConfigError where the way to a folder leads over a link that others may have made."""
+    ways = [root.absolute() for root in roots]
+    seen: set[Path] = set()
+    while ways:
+        way = ways.pop()
+        for link in {one.parent.resolve() / one.name for one in (way, *way.parents) if one.is_symlink()} - seen:
+            if any(folder.is_writable and link.is_relative_to(folder.root) for folder in folders):
+                raise ConfigError(f"{link} is a link in a folder that others may change: name where it is to lead")
+            seen.add(link)
+            ways.append(link.parent / link.readlink())
 
 
 def _check(folders: Sequence[Offered], state: Path) -> None:

@@ -129,8 +129,13 @@ class _Upload:
             return self._append(conditions), False
         owner = (0, 0) if present is None else (present.uid, present.gid)
         owner = (owner[0] if wanted.uid is None else wanted.uid, owner[1] if wanted.gid is None else wanted.gid)
+        # Who replaces the content alone does not take the file from its owner, or from its group.
+        is_content = present is not None and (wanted.mode, wanted.uid, wanted.gid) == (None, None, None)
         mode = (_MODE if present is None else present.mode) if wanted.mode is None else wanted.mode
-        self._changes.finish(self._directory, self._file, mode, owner, self._user)
+        if is_content:
+            self._changes.finish(None, self._file, mode, owner, None)
+        else:
+            self._changes.finish(self._directory, self._file, mode, owner, self._user)
         with disk_errors():
             if wanted.mtime_ns is not None:
                 os.utime(self._file, ns=(wanted.mtime_ns, wanted.mtime_ns))
@@ -161,11 +166,11 @@ class _Upload:
                 at = 0
                 try:
                     while data := os.pread(self._file, _COPIED_BYTES, at):
-                        _write_all(file, data)
-                        at += len(data)
+                        at += os.write(file, data)
                     self._uploads.disk.sync_file(file)
-                except OSError:  # a full disk: it is as it was
-                    os.truncate(file, size)
+                except OSError:  # a full disk: it is as it was, unless others have added to it meanwhile
+                    if os.fstat(file).st_size == size + at:
+                        os.truncate(file, size)
                     raise
                 return self._folder.attr_of(file)
             finally:

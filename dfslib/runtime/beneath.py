@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import NotSupported
@@ -18,6 +19,7 @@ _OPENAT2: Final = 437
 _NO_XDEV: Final = 0x01
 _BENEATH: Final = 0x08
 _CACHED: Final = 0x20
+_NOREPLACE: Final = 1
 _TURNS: Final = 100
 """The kernel gives up where directories are renamed under it, and one is to ask again."""
 
@@ -59,3 +61,17 @@ def open_beneath(root: int, path: bytes, flags: int, *, cached: bool = False) ->
         if code not in (errno.EAGAIN, errno.EINTR):
             break
     raise OSError(code, os.strerror(code), path)
+
+
+def rename_unless_taken(source: int, name: bytes, target: int, new: bytes) -> None:
+    """Move an entry from one open directory to another; in one step where the system can (renameat2(2); NFS cannot).
+    Raises FileExistsError where the new name is taken, and as rename(2)."""
+    if hasattr(_LIBC, "renameat2"):
+        if _LIBC.renameat2(source, name, target, new, _NOREPLACE) == 0:
+            return
+        if (code := ctypes.get_errno()) not in (errno.EINVAL, errno.ENOSYS):
+            raise OSError(code, os.strerror(code), new)
+    with suppress(FileNotFoundError):
+        os.stat(new, dir_fd=target, follow_symlinks=False)
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), new)
+    os.rename(name, new, src_dir_fd=source, dst_dir_fd=target)

@@ -23,7 +23,8 @@ under its name (`Ask.request`).
 A client that knows inodes remembers by which name in which directory it came to each. `Attr.ino` is unique in the
 whole tree: below 2^62 are the tree's own, above it those of exports; but for the export's directory itself, which has
 the tree's number. Where a path leads to another number than it did, the name leads elsewhere by now, and the file
-that was meant is ESTALE.
+that was meant is ESTALE. So a change says which inode is `meant` by its path, and `within` which directory its name
+lies: where it is another one, nothing is changed. 0 stands for any.
 
 The exporter's own programs change what they like. A client asks again for names and attributes that are older than
 CACHED_S, but for those of a listing that `is_watched`: of what happens to these it is told by `Changed`, once for
@@ -141,6 +142,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=7):
     gid: int = 0
     target: Path = b""
     exclusive: bool = True
+    within: int = 0
 
 
 class Link(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -148,6 +150,8 @@ class Link(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
     path: Path
     to: Path
+    meant: int = 0
+    to_within: int = 0
 
 
 class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
@@ -156,6 +160,8 @@ class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
     path: Path
     to: Path
     noreplace: bool = False
+    within: int = 0
+    to_within: int = 0
 
 
 class Removal(enum.IntEnum):
@@ -172,6 +178,7 @@ class Remove(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
     path: Path
     what: Removal
+    within: int = 0
 
 
 class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=11):
@@ -188,6 +195,7 @@ class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=11):
     size: Offset | None = None
     ino: int = 0
     opens: bool = False
+    meant: int = 0
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag=12):
@@ -208,12 +216,14 @@ class SetXattr(msgspec.Struct, frozen=True, array_like=True, tag=13):
     value: bytes | None
     create: bool = False
     replace: bool = False
+    meant: int = 0
 
 
 class Sync(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """-> Done, when all of the file is on disk. `Write` alone leaves that open."""
 
     path: Path
+    meant: int = 0
 
 
 class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -251,3 +251,12 @@ def test_neither_the_whole_machine_nor_the_key_is_exported(cluster: Cluster, tmp
     for folder, reason in (("/", "name a folder"), (tmp_path, "holds this exporter's key")):
         refused = run(cluster, "export", f"{folder}=/x", "--data-dir", str(tmp_path / "state"), cluster.url)
         assert (refused.returncode != 0, reason in refused.stderr) == (True, True), refused
+
+
+def test_no_folder_is_exported_by_a_link_that_others_may_have_made(cluster: Cluster, tmp_path: Path) -> None:
+    for name in ("shared", "secret"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "shared" / "public").symlink_to("../secret")
+    folders = f"{tmp_path}/shared=/s:rw", f"{tmp_path}/shared/public=/p"
+    refused = run(cluster, "export", *folders, "--data-dir", str(tmp_path / "state"), cluster.url)
+    assert (refused.returncode != 0, "others may change" in refused.stderr) == (True, True), refused

@@ -201,6 +201,10 @@ def test_others_change_what_they_may(cluster: Cluster, dfs: HttpNameNode) -> Non
     found = (root / "b/a").stat()
     assert (found.st_size, found.st_mtime_ns, found.st_mode & 0o777) == (4, 2, 0o444)
     dfs.touch(f"{top}/new")
+    for method, target in (("DELETE", "new/"), ("POST", f"hard?op=rename&to={top}/new/")):
+        assert call(cluster.url, method, f"/fs{top}/{target}").error == "ENOTDIR"
+    dfs.mkdir(f"{top}/gone")
+    assert [call(cluster.url, "DELETE", f"/fs{top}/gone/", X_DFS_Request_Id="d").status for _ in "12"] == [204, 204]
     dfs.tee("/from/tree.txt", b"tree", parents=True)
     dfs.cp("/from", f"{top}/copied")
     assert (root / "copied/tree.txt").read_text() == "tree"

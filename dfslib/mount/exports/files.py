@@ -303,6 +303,7 @@ class ExportedFiles:
             mtime_ns=now_ns if update.now_mtime else update.mtime_ns,
             size=update.size,
             ino=place.theirs if is_open else 0,
+            meant=place.meant,
         )
         return self._again(place, await self._change_file(place, operation))
 
@@ -312,7 +313,7 @@ class ExportedFiles:
     async def make(
         self, caller: Caller, parent: ExportedInode, name: bytes, kind: FileType, mode: int, target: bytes
     ) -> Attr:
-        operation = wire.Create(parent.beneath(name), kind, mode, caller.uid, caller.gid, target)
+        operation = wire.Create(parent.beneath(name), kind, mode, caller.uid, caller.gid, target, within=parent.meant)
         found = await self._change(parent, operation, wire.Found)
         return self._enter(parent, name, found.attr)
 
@@ -324,7 +325,8 @@ class ExportedFiles:
 
     async def link(self, place: ExportedInode, parent: ExportedInode, name: bytes) -> Attr:
         old_parent, old_name = place.parent, place.name
-        attr = await self._change_name(parent, wire.Link(place.path, parent.beneath(name)), parent, name)
+        operation = wire.Link(place.path, parent.beneath(name), place.meant, parent.meant)
+        attr = await self._change_name(parent, operation, parent, name)
         if old_parent is not None:  # the exporter tells of the new name alone
             self._told.changed(place.root, old_parent.theirs, [old_name])
         return attr
@@ -333,12 +335,12 @@ class ExportedFiles:
         """A file that programs here have open has another name until they close it, as over NFS."""
         if any(file.place.parent is parent and file.place.name == name for file in self._files):
             hidden = _HIDDEN + self._chance.randbytes(8).hex().encode()
-            renaming = wire.Rename(parent.beneath(name), parent.beneath(hidden), noreplace=True)
+            renaming = wire.Rename(parent.beneath(name), parent.beneath(hidden), noreplace=True, within=parent.meant)
             place = self._places.get((await self._change_name(parent, renaming, parent, hidden)).ino)
             place.hidden.append((parent, hidden))
             await self._remove_closed(place)
         else:
-            await self._change(parent, wire.Remove(parent.beneath(name), what), wire.Done)
+            await self._change(parent, wire.Remove(parent.beneath(name), what, parent.meant), wire.Done)
 
     async def _remove_closed(self, place: ExportedInode) -> None:
         while place.hidden and not place.opened:
@@ -351,7 +353,8 @@ class ExportedFiles:
     ) -> None:
         if flags & ~1:  # RENAME_NOREPLACE
             raise InvalidArgument("files of another machine cannot be exchanged")
-        operation = wire.Rename(parent.beneath(name), new_parent.beneath(new_name), noreplace=bool(flags))
+        old, new = parent.beneath(name), new_parent.beneath(new_name)
+        operation = wire.Rename(old, new, noreplace=bool(flags), within=parent.meant, to_within=new_parent.meant)
         await self._change_name(parent, operation, new_parent, new_name)
 
     # ------------------------------------------------------------------------------------------------- files
@@ -361,7 +364,7 @@ class ExportedFiles:
     ) -> tuple[Attr, Opened]:
         operation = wire.Create(
             parent.beneath(name), FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
-            exclusive=bool(flags & os.O_EXCL),
+            exclusive=bool(flags & os.O_EXCL), within=parent.meant,
         )  # fmt: skip
         found = await self._change(parent, operation, wire.Found)
         attr = self._enter(parent, name, found.attr)
@@ -462,7 +465,7 @@ class ExportedFiles:
 
     async def fsync(self, handle: Handle) -> None:
         place = self._files.get(handle).place
-        await self._ask(place, wire.Sync(place.path), wire.Done)
+        await self._ask(place, wire.Sync(place.path, place.meant), wire.Done)
 
     async def release(self, handle: Handle) -> None:
         file = self._files.get(handle)
@@ -569,5 +572,5 @@ class ExportedFiles:
 
     async def setxattr(self, place: ExportedInode, name: bytes, value: bytes | None, flags: int) -> None:
         """`value` None: it is taken away."""
-        operation = wire.SetXattr(place.path, name, value, create=bool(flags & _CREATE), replace=bool(flags & _REPLACE))
+        operation = wire.SetXattr(place.path, name, value, bool(flags & _CREATE), bool(flags & _REPLACE), place.meant)
         await self._change_file(place, operation)

@@ -119,6 +119,11 @@ class ExportedInode:
         self.version = after
 
     @property
+    def meant(self) -> int:
+        """For a change, as wire/exports.py has it. The folder itself is whichever the exporter has."""
+        return 0 if self.parent is None else self.theirs
+
+    @property
     def path(self) -> bytes:
         """Below the folder."""
         names: list[bytes] = []

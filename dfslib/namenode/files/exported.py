@@ -9,7 +9,7 @@ from typing import Final
 from aiohttp import web
 from crc32c import crc32c
 
-from dfslib.errors import Exists, Exported, InvalidArgument, NotFound, Unavailable
+from dfslib.errors import Exists, Exported, InvalidArgument, IsADirectory, NotADirectory, NotFound, Unavailable
 from dfslib.model import FILE_SIZE_MAX, FileType, InodeId
 from dfslib.namenode.access.admission import payer_of, who_asks
 from dfslib.namenode.exports.asking import Elsewhere, ExportedFiles
@@ -91,10 +91,14 @@ class ExportedChanges:
         return None
 
     async def _change(self, request: web.Request, target: AskedPath, place: Elsewhere, query: str) -> web.Response:
+        name = request.query.get("op", "")
+        if target.path.must_be_dir and name != "mkdir":
+            await self._require_directory(request, place, follow=request.method != "DELETE" and name != "rename")
+            if request.method == "PUT":
+                raise IsADirectory
         if request.method == "PUT":
             params = Params(query, allowed("PUT", routes.FS))
             return answer_change(await self._put(request, place, params), target.raw)
-        name = request.query.get("op", "")
         if request.method == "DELETE" or name != "append":  # the exporter checks those of a body, and once only
             await self._require_conditions(request, place)
         if request.method == "DELETE":
@@ -107,6 +111,12 @@ class ExportedChanges:
         params = Params(query, allowed("POST", routes.FS, name) | {"op"})
         path = to_of(params).raw if name in ("rename", "link") else target.raw
         return answer_change(await post(request, place, params), path)
+
+    async def _require_directory(self, request: web.Request, place: Elsewhere, *, follow: bool = False) -> None:
+        """Of a path that ends in a slash. Raises NotADirectory."""
+        with suppress(NotFound):  # the exporter tells that, unless it has done this very request
+            if not (await self._exported.attr(place, who_asks(request), follow=follow)).is_dir:
+                raise NotADirectory
 
     async def _require_conditions(self, request: web.Request, place: Elsewhere) -> None:
         """Raises ConditionFailed."""
@@ -165,21 +175,23 @@ class ExportedChanges:
                     above, wire.Create(above.path, FileType.DIRECTORY, 0o755), who_asks(request), ""
                 )
 
-    def _other(self, request: web.Request, place: Elsewhere, params: Params) -> Elsewhere:
+    async def _other(self, request: web.Request, place: Elsewhere, params: Params) -> Elsewhere:
         """Where `to` leads. Raises Exported where that is not in the same export."""
         to = to_of(params)
         with naming(to.text):
             other = self._find(request, to)
         if other is None or other.export != place.export:
             raise Exported("one of the two lies on the disk of another machine")
+        if to.path.must_be_dir:
+            await self._require_directory(request, place)
         return other
 
     async def _rename(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
-        other = self._other(request, place, params)
+        other = await self._other(request, place, params)
         return await self._ask(request, place, wire.Rename(place.path, other.path, params.flag("noreplace")))
 
     async def _link(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
-        other = self._other(request, place, params)
+        other = await self._other(request, place, params)
         return await self._ask(request, place, wire.Link(place.path, other.path), created=True)
 
     async def _symlink(self, request: web.Request, place: Elsewhere, params: Params) -> Done:

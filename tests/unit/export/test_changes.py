@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
 
-from dfslib.errors import AccessDenied, DfsError, Exists, InvalidArgument, NotFound, NotPermitted, Stale
+from dfslib.errors import AccessDenied, DfsError, Exists, InvalidArgument, NoSpace, NotFound, NotPermitted, Stale
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
 from dfslib.export.services import Uploads
 from dfslib.export.uploads import Wanted, _Upload
 from dfslib.model import FileType, User
+from dfslib.runtime.beneath import open_beneath
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.wire import exports as wire
 from dfslib.wire.conditions import NO_CONDITIONS
@@ -152,8 +154,8 @@ def test_appends_of_all_are_whole(root: Path, changes: Changes) -> None:
     assert sorted((root / "file").read_text().split()) == [str(who) for who in range(4) for _ in range(200)]
 
 
-def upload(changes: Changes, path: bytes, *, append: bool) -> None:
-    with closing(_Upload(changes.folder, changes, path, None, "part", Uploads(DISK, EXECUTOR))) as made:
+def upload(changes: Changes, path: bytes, *, append: bool, user: User | None = None) -> None:
+    with closing(_Upload(changes.folder, changes, path, user, "part", Uploads(DISK, EXECUTOR))) as made:
         made.write(b"theirs")
         made.end(Wanted(append), NO_CONDITIONS)
 
@@ -236,3 +238,75 @@ def test_a_user_writes_the_read_only_file_that_she_has_open(root: Path, changes:
         with pytest.raises(AccessDenied):
             changes.run(closed, ANN)
     assert (root / "new").read_bytes() == b"ab"
+
+
+def test_nothing_is_changed_where_a_path_leads_to_another_inode_than_is_meant(root: Path, changes: Changes) -> None:
+    (root / "in" / "x").touch()
+    before = [(path, path.lstat().st_ctime_ns) for path in (root, root / "file", root / "in", root / "in" / "x")]
+    for asked in (
+        wire.Create(b"in/new", FileType.FILE, 0o644, within=1),
+        wire.Remove(b"in/x", wire.Removal.FILE, within=1),
+        wire.Rename(b"in/x", b"y", within=1),
+        wire.Rename(b"file", b"in/x", to_within=1),
+        wire.Link(b"file", b"y", meant=1),
+        wire.Link(b"file", b"in/y", to_within=1),
+        wire.SetAttr(b"file", mode=0o666, size=0, meant=1),
+        wire.SetXattr(b"file", b"user.a", b"", meant=1),
+        wire.Sync(b"file", meant=1),
+    ):
+        with pytest.raises(Stale):
+            changes.run(asked, None)
+    assert [(path, path.lstat().st_ctime_ns) for path, _ in before] == before
+
+
+def test_of_renames_that_replace_nothing_one_gets_the_name(root: Path, changes: Changes) -> None:
+    def rename(name: bytes) -> None:
+        with suppress(Exists):
+            changes.run(wire.Rename(b"in/" + name, b"in/taken", noreplace=True), None)
+
+    with ThreadPoolExecutor(4) as pool:
+        for _ in range(200):
+            for name in "abcd":
+                (root / "in" / name).touch()
+            list(pool.map(rename, [b"a", b"b", b"c", b"d"]))
+            assert len(list((root / "in").iterdir())) == 4
+            (root / "in" / "taken").unlink()
+
+
+def test_an_upload_goes_to_its_name_though_the_file_is_moved_meanwhile(
+    root: Path, changes: Changes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def open_and_move(directory: int, path: bytes, flags: int) -> int:
+        descriptor = open_beneath(directory, path, flags)
+        if path == b"file":
+            (root / "file").rename(root / "file~")
+        return descriptor
+
+    monkeypatch.setattr("dfslib.export.folder.open_beneath", open_and_move)
+    upload(changes, b"file", append=False)
+    assert [(root / name).read_text() for name in ("file", "file~")] == ["theirs", "file"]
+
+
+@pytest.mark.parametrize("others", ["", " and the owner's"])
+def test_an_append_that_fails_takes_back_its_own_bytes_alone(
+    root: Path, changes: Changes, monkeypatch: pytest.MonkeyPatch, others: str
+) -> None:
+    def fail(_: object, descriptor: int) -> None:
+        monkeypatch.undo()
+        with (root / "file").open("a") as file:
+            file.write(others)
+        raise OSError(errno.ENOSPC, "full")
+
+    monkeypatch.setattr(type(DISK), "sync_file", fail)
+    with pytest.raises(NoSpace):
+        upload(changes, b"file", append=True)
+    assert (root / "file").read_text() == (f"filetheirs{others}" if others else "file")
+
+
+@as_root
+def test_who_replaces_the_content_does_not_get_the_file(root: Path, changes: Changes) -> None:
+    root.chmod(0o777)
+    os.chown(root / "file", 1001, ANN.gid)
+    (root / "file").chmod(0o660)
+    upload(changes, b"file", append=False, user=ANN)
+    assert ((root / "file").stat().st_uid, (root / "file").read_text()) == (1001, "theirs")

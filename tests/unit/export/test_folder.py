@@ -244,6 +244,14 @@ def test_a_folder_that_is_made_anew(root: Path, folder: Folder) -> None:
     assert names(folder) == [b"new"]
 
 
+def test_a_link_in_place_of_the_folder_is_not_followed(root: Path, folder: Folder) -> None:
+    root.rename(root.with_name("moved"))
+    root.symlink_to("/")
+    folder.look_again()
+    with pytest.raises(InputOutput):
+        names(folder)
+
+
 def test_space(folder: Folder) -> None:
     space = folder.space()
     assert 0 < space.available <= space.free <= space.total
