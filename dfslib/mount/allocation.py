@@ -71,8 +71,8 @@ class Allocation:
     async def seek(self, number: Handle, offset: int, whence: int) -> int:
         if whence not in (os.SEEK_DATA, os.SEEK_HOLE):
             raise InvalidArgument("only SEEK_DATA and SEEK_HOLE are asked of a file system")
-        await self._files.flush(number)
-        file = self._files.get(number).file
+        file = self._files.usable(number).file
+        await self._files.written(file.ino)  # what is lost is a hole, and who writes next is told
         await self._files.refresh(file)
         size = file.attr.size
         if not 0 <= offset < size:

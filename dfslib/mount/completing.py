@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Container, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -112,7 +112,8 @@ class Completing:
             if files and self._steps:  # meanwhile more may have been done to them
                 await self._until_heard(operation, limit_s)
             mark = self._steps.mark()
-            answer = await ask(operation)
+            with self._disowning_in_doubt(files):
+                answer = await ask(operation)
         if isinstance(operation, wire.Write | wire.Commit):
             self._steps.may_write = True  # there was room
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
@@ -125,6 +126,19 @@ class Completing:
         if isinstance(operation, wire.SetXattr | wire.RemoveXattr):
             self._given.forget(operation.ino)  # its time of change is another one
         return answer
+
+    @contextmanager
+    def _disowning_in_doubt(self, files: Sequence[InodeId]) -> Iterator[None]:
+        """A change whose program is killed, or whose answer is late, may be done all the same: later steps would name a
+        version that is none any more, and be refused."""
+        try:
+            yield
+        except BaseException as error:
+            if not isinstance(error, DfsError) or error.retryable:
+                for ino in files:
+                    self._given.disown(ino)
+                    self._given.forget(ino)
+            raise
 
     def _require_no_loss(self, operation: wire.Operation, losses: int) -> None:
         """Raises InputOutput where it may destroy something, and a step was lost since `losses` was counted."""

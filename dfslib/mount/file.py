@@ -67,10 +67,12 @@ class OpenFile:
         if self.loss is not None:
             self.loss = self.loss._replace(at_s=float("-inf"))
 
-    def raise_error(self, waited_for: DfsError | None = None) -> None:
-        """Raise what is to be told, and has been told then; else what was lost while the caller waited for it, which
-        another call through this handle may have been told."""
-        error, self.error = self.fenced or self.error or waited_for, None
+    def raise_error(self, waited_for: DfsError | None = None, *, is_heard: bool = True) -> None:
+        """Raise what is to be told, and has been told then if it `is_heard`; else what was lost while the caller waited
+        for it, which another call through this handle may have been told."""
+        error = self.fenced or self.error or waited_for
+        if is_heard:
+            self.error = None
         if error is not None:
             raise error.again()
 

@@ -454,7 +454,8 @@ class OpenFiles:
         lost = await self.written(handle.file.ino)
         handle.check()
         if handle.wrote:
-            handle.raise_error(lost)
+            # Each copy of a descriptor is closed, also by a child that heeds no error: the writer is still to hear it.
+            handle.raise_error(lost, is_heard=not closes)
 
     async def fsync(self, number: Handle) -> None:
         handle = self.usable(number)

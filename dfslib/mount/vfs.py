@@ -348,6 +348,7 @@ class VFS:
 
     async def link(self, caller: Caller, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
         _check_name(name)
+        await self._files.before_changing(ino, None)
         mark = self._making(parent, name)
         with self._tree.changing:
             attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
