@@ -36,7 +36,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         remote_is_directory(invocation),
         source_is_directory=remote_source_is_directory(invocation),
     )
-    _require_apart(pairs)
+    if not args.no_clobber:
+        _require_apart(pairs)
     with counting(invocation, args) as transfer:
         for source, place in pairs:
             try:
@@ -53,10 +54,23 @@ def _require_apart(pairs: Sequence[tuple[str, str]]) -> None:
             raise FileExistsError(errno.EEXIST, f"both {first} and {source} would go there", place)
 
 
+def _leads_to(invocation: Invocation, source: str, place: str) -> bool:
+    """Whether the source is a symbolic link to the file at the place."""
+    dfs = invocation.namenode
+    try:
+        return dfs.lstat(source).is_symlink and dfs.lstat(place).ino == dfs.stat(source).ino
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EACCES):
+            raise
+        return False
+
+
 def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str, *, replace: bool) -> None:
     """Where another machine has one of the two on its disk, it is copied, compared and removed, as between DFS and a
     local disk."""
     dfs = invocation.namenode
+    if replace and _leads_to(invocation, source, place):
+        raise FileExistsError(errno.EEXIST, f"{source} is a link to it, and would take its place", place)
     try:
         transfer.count(source, dfs.rename(source, place, replace=replace).size)
         return
@@ -85,7 +99,8 @@ def _move_across(
     from dfslib.client.trees.sides import LocalSide, RemoteSide
 
     pairs = pairs_across(invocation, sources, destination, recursive=True)
-    _require_apart(pairs)
+    if not args.no_clobber:
+        _require_apart(pairs)
     with transferring(invocation, "mv", args) as transfer:
         options = transfer.options._replace(keep_owners=True)
         for source, place in pairs:

@@ -227,7 +227,11 @@ def test_no_source_is_replaced_by_another_one(run: Run, dfs: HttpNameNode, tmp_p
     assert dfs.ls("/all") == []
     dfs.symlink("/a/x", "/all/x")
     assert run("cp", "-r", "/all/.", "/a").status == 1
+    assert run("mv", "/all/x", "/a/x").status == 1
     assert dfs.read_text("/a/x") == "a"
+    dfs.rm("/all/x")
+    assert run("mv", "-n", "/a/x", "/b/x", "/all").status == 1
+    assert [dfs.read_text(path) for path in ("/all/x", "/b/x")] == ["a", "b"]
 
 
 @pytest.mark.parametrize("to_remote", [True, False])
