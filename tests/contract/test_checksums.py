@@ -6,14 +6,16 @@ import asyncio
 import os
 import re
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import lmdb
+import msgspec
 import pytest
 
-from dfslib.errors import Unavailable
+from dfslib.errors import NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedMetadata, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
@@ -21,6 +23,8 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.metadata.write_buffer import WriteBuffer
+from dfslib.namenode.namespace.records import ClusterRecord, decode_cluster, put_cluster
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 # Some pages of them, so that there is a page that leads to the others.
@@ -137,3 +141,26 @@ def test_checksums_come_and_go_with_their_key_and_change_nothing_else(tmp_path: 
             stored = as_stored(folder)
             assert stored[FORMAT] == b"plain"
             assert {len(stored[key]) - len(value) for key, value in wanted.items() if key != FORMAT} == {longer}
+
+
+def test_no_bit_of_the_clusters_record_changes_unseen() -> None:
+    record, txn = ClusterRecord("c" * 32, 1 << 60, 6, 3), WriteBuffer(Mock())
+    put_cluster(txn, record)
+    data = txn.writes[FORMAT]
+    assert data is not None
+    assert msgspec.msgpack.decode(data, type=ClusterRecord) == record, "as builds read it that know of no checksum"
+    assert decode_cluster(msgspec.msgpack.encode(record)) == record, "as they write it"
+    for bit in range(8 * len(data)):
+        with suppress(DamagedMetadata, msgspec.DecodeError):
+            assert decode_cluster((int.from_bytes(data) ^ 1 << bit).to_bytes(len(data))) == record
+
+
+def test_checksums_do_not_come_where_they_would_fill_the_disk(tmp_path: Path) -> None:
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        commit(engine, {b"%d" % number: bytes(1000) for number in range(2000)})
+        little = patch("dfslib.namenode.metadata.lmdb_engine.free_bytes", return_value=2 << 20)
+        with little, pytest.raises(NoSpace):
+            commit(engine, {CHECKSUMS: b""})
+        commit(engine, {CHECKSUMS: b""})
+        with little:
+            commit(engine, {CHECKSUMS: b"", FORMAT: b"they are there already"})

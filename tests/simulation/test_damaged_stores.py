@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
 from asyncio import sleep
 from pathlib import Path
+from unittest.mock import patch
 
 from tests.cluster.store_harms import HARMS, Harm, lower_the_newer, raise_the_older
 from tests.simulation.cluster import Server
@@ -223,3 +226,18 @@ async def test_a_member_whose_meta_pages_have_changed_their_order_leads_with_all
             await sleep(5)
             assert (await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}")).status == 204
             await require_open(scene, files)
+
+
+@scenario(2)
+async def test_a_store_that_cannot_be_opened_behind_its_check_ends_the_process(scene: Scene) -> None:
+    """A second attempt would serve it without the folder's lock."""
+    files = await write_files(scene)
+    await sleep(12)
+    await scene.stop(scene.namenode)
+    (scene.namenode.folder / "db" / "crash.txt").write_text("Fatal Python error: Bus error\n")
+    with patch("dfslib.namenode.metadata.lmdb_engine.open_durably", side_effect=OSError(errno.EIO, "the disk fails")):
+        scene.namenode.start()
+        ended = asyncio.Event()
+        scene.namenode.process.on_death.append(ended.set)
+        await asyncio.wait_for(ended.wait(), 30)
+    await require_open(scene, files)

@@ -17,11 +17,15 @@ class Gate(Protocol):
         ...
 
     async def admit(self) -> bool:
-        """Open the store, if it may be opened now; else it is opened by `check_first`. Raises OSError, CheckFailed."""
+        """Open the store, if it may be opened now; else `check_first` and `open` do. Raises OSError, CheckFailed."""
         ...
 
     async def check_first(self) -> None:
         """Raises OSError, CheckFailed."""
+        ...
+
+    def open(self) -> None:
+        """Raises OSError, DfsError; it is not to be tried again."""
         ...
 
     def opened(self, cluster_id: str) -> None:

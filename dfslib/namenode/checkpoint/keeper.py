@@ -282,6 +282,7 @@ class Keeper:
             return _AGAIN_S
         self.cluster.state = State.WAITING
         try:
+            self._gate.open()
             await self._load()
         except (DfsError, OSError, StartAgain) as error:
             self.ending.cannot_open(error)

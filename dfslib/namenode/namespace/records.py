@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator
 
 import msgspec
+from crc32c import crc32c
 
 from dfslib.errors import Exported, NotADirectory, NotFound
 from dfslib.model import ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
@@ -37,7 +39,8 @@ class BlockRecord(msgspec.Struct, frozen=True, array_like=True):
 class ClusterRecord(msgspec.Struct, frozen=True, array_like=True):
     """`epoch` counts how often the metadata was restored. `level`: of everything that is stored (wire/features.py). A
     namenode refuses a store of a later one than it knows; those of the first level looked for a format in this place,
-    and know 1."""
+    and know 1. The store keeps no checksum with it, so a fifth field is the CRC32C of these four. Builds that do not
+    know that field pass over it, and write none."""
 
     cluster_id: str
     created_ns: int
@@ -124,7 +127,6 @@ decode_block = msgspec.msgpack.Decoder(BlockRecord).decode
 _decode_totals = msgspec.msgpack.Decoder(Totals).decode
 _decode_node = msgspec.msgpack.Decoder(NodeRecord).decode
 _decode_admitted = msgspec.msgpack.Decoder(AdmittedRecord).decode
-decode_cluster = msgspec.msgpack.Decoder(ClusterRecord).decode
 _decode_index = msgspec.msgpack.Decoder(IndexRecord).decode
 _decode_restored = msgspec.msgpack.Decoder(RestoredRecord).decode
 decode_restoring = msgspec.msgpack.Decoder(RestoringRecord).decode
@@ -289,13 +291,30 @@ def reserve_inodes(txn: Txn, count: int) -> tuple[InodeId, InodeId]:
     return InodeId(first), InodeId(first + count)
 
 
+@functools.lru_cache(maxsize=1)  # most changes ask for the level
+def decode_cluster(data: bytes) -> ClusterRecord:
+    """Raises DamagedMetadata, msgspec.DecodeError."""
+    try:
+        record, fields = msgspec.msgpack.decode(data, type=ClusterRecord), msgspec.msgpack.decode(data)
+    except UnicodeDecodeError as error:
+        raise DamagedMetadata(f"the cluster's record cannot be read: {error}") from error
+    match fields:
+        case [_, _, _, _, bytes(checksum), *_] if checksum != _checksum_of(record):
+            raise DamagedMetadata("the cluster's record is not what was written")
+    return record
+
+
+def _checksum_of(record: ClusterRecord) -> bytes:
+    return crc32c(encode(record)).to_bytes(4, "little")
+
+
 def get_cluster(txn: ReadTxn) -> ClusterRecord | None:
     data = txn.get(keys.CLUSTER)
     return None if data is None else decode_cluster(data)
 
 
 def put_cluster(txn: Txn, record: ClusterRecord) -> None:
-    txn.put(keys.CLUSTER, encode(record))
+    txn.put(keys.CLUSTER, encode((*msgspec.structs.astuple(record), _checksum_of(record))))
     if record.level >= CHECKED_VALUES.level:
         txn.put(CHECKSUMS, b"")
 

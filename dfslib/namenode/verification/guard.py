@@ -167,9 +167,13 @@ class Guard:
             self._save(absolved="", starts=self._marker.starts + 1)
 
     async def check_first(self) -> None:
-        """Check all of a store that is not open, and open it, or begin another one. Raises CheckFailed, OSError."""
+        """Check all of a store that is not open, and set it aside if it is damaged; `open` comes next. Raises
+        CheckFailed and OSError, after which it may be tried again."""
         log.warning(event("the metadata is checked before it is served", reason=self._marker.suspect))
         self._judge(await self._check(at_rest=True, in_turn=False))
+
+    def open(self) -> None:
+        """Open the store, or begin another one. Raises OSError and DfsError: then the folder is given up for good."""
         self._open_store()
 
     def opened(self, cluster_id: str) -> None:
@@ -352,15 +356,21 @@ class Guard:
 
     def _behind(self, verdict: Verdict) -> str:
         """Why a store that is right is not all of it; empty where it is."""
-        kept = max(self._marker.ended, last_kept(self._folder / RECENT, verdict.cluster_id))
+        kept = self._last_made(verdict.cluster_id)
         if verdict.epoch is None or kept <= (verdict.epoch, verdict.number):
             return ""
         return f"it ends with commit {verdict.number}, and commit {kept[1]} was made"
+
+    def _last_made(self, cluster_id: str) -> tuple[int, int]:
+        """Epoch and number of the last commit of which the folder knows, apart from the store."""
+        return max(self._marker.ended, last_kept(self._folder / RECENT, cluster_id))
 
     def _set_aside(self, reason: str) -> None:
         """What is here goes; what is left was something."""
         now_ns = self._wall_ns()
         cluster_id = self._marker.cluster_id or self._cluster_of_copies()
+        # `recent` goes first, and may be all that tells a later start that the store is behind.
+        self._save(ended=self._last_made(cluster_id))
         aside = set_aside(self._folder, reason, now_ns, self._disk, (COPIES, RECENT))
         self._save(
             begun=True,

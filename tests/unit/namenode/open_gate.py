@@ -20,6 +20,9 @@ class OpenGate:
     async def check_first(self) -> None:
         raise AssertionError("it was admitted")
 
+    def open(self) -> None:
+        pass
+
     def opened(self, cluster_id: str) -> None:
         pass
 

@@ -211,6 +211,7 @@ def test_the_marker_is_damaged(store: Store) -> None:
     guard = store.guard()
     assert not asyncio.run(guard.admit())
     asyncio.run(guard.check_first())
+    guard.open()
     assert (guard.remnant, store.opened, store.aside) == (None, 1, [])
 
 
@@ -248,6 +249,7 @@ def test_what_the_last_end_tells_is_looked_into_before_the_store_is_opened(
     assert not asyncio.run(again.admit())
     assert (store.opened, reason in again.detail) == (0, True)
     asyncio.run(again.check_first())
+    again.open()
     if damaged:
         require_set_aside(store, again, "")
     else:
@@ -349,6 +351,7 @@ def test_what_is_met_makes_the_next_start_check(store: Store) -> None:
     again = store.guard()
     assert not asyncio.run(again.admit())
     asyncio.run(again.check_first())
+    again.open()
     again.opened(CLUSTER)
     # The store is right: it is our own mistake, and no reason to start again.
     assert again.met("a record cannot be read")
@@ -368,6 +371,7 @@ def test_a_check_that_finds_nothing_out_opens_nothing(store: Store) -> None:
     assert "No such file" in guard.failure
     (store.folder / "away").rename(store.folder / DATA)
     asyncio.run(guard.check_first())
+    guard.open()
     assert (store.opened, store.aside, guard.failure) == (1, [], "")
 
 
@@ -377,3 +381,17 @@ def test_several_stores_are_set_aside_at_the_same_time(store: Store) -> None:
         os.truncate(store.folder / DATA, 0) if (store.folder / DATA).exists() else (store.folder / DATA).touch()
         store.admit()
         assert len(store.aside) == count
+
+
+def test_a_store_that_is_behind_is_so_still_where_setting_it_aside_broke_off(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def break_off(*_: object) -> Path:
+        raise OSError("the process ends")
+
+    with monkeypatch.context() as patched:
+        patched.setattr("dfslib.namenode.verification.guard.last_kept", lambda *_: (0, 1 << 40))
+        patched.setattr("dfslib.namenode.verification.guard.set_aside", break_off)
+        with pytest.raises(OSError, match="ends"):
+            store.admit()
+    require_set_aside(store, store.admit(), "was made")
