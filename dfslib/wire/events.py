@@ -13,7 +13,7 @@ LAST_ID: Final = "Last-Event-ID"
 """The header by which a browser says how far it has come."""
 POSITION: Final = "position"
 RESET: Final = "reset"
-_MESSAGE_MAX: Final = 1 << 20
+MESSAGE_MAX: Final = 1 << 20
 """Two paths of 4,096 bytes, percent-encoded, with all else are 40 KB."""
 
 
@@ -69,7 +69,7 @@ class Parser:
     def feed(self, piece: bytes) -> list[Message]:
         """The messages that are whole now. Raises ValueError for one without an end."""
         *lines, self._rest = (self._rest + piece).split(b"\n")
-        if len(self._rest) > _MESSAGE_MAX:
+        if len(self._rest) > MESSAGE_MAX:
             raise ValueError("a line of events has no end")
         found = []
         for line in lines:

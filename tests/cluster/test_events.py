@@ -225,6 +225,23 @@ def test_what_a_mount_does(cluster: Cluster, dfs: HttpNameNode, folder: str) -> 
     ]  # fmt: skip
 
 
+def test_what_a_mount_has_done_itself_is_told_in_its_order(cluster: Cluster, dfs: HttpNameNode, folder: str) -> None:
+    """It tells the namenode of all at once."""
+    for name in "ab":
+        dfs.write_text(f"{folder}/{name}", name)
+    parent, a, b = (InodeId(dfs.stat(f"{folder}{name}").ino) for name in ("", "/a", "/b"))
+
+    async def change() -> None:
+        mount = Client(cluster.url)
+        await mount.connect()
+        moves = [(a, b"a", b"t"), (b, b"b", b"a"), (a, b"t", b"c")]
+        await mount(wire.Follow([wire.Step(wire.Rename(parent, old, parent, new), 1, ino) for ino, old, new in moves]))
+        await mount.close()
+
+    found = told(dfs, folder, lambda: asyncio.run(change()))
+    assert [line.replace(folder, "") for line in found] == ["moved /a -> /t", "moved /b -> /a", "moved /t -> /c"]
+
+
 def test_restarts_in_the_middle(make_cluster: MakeCluster) -> None:
     """Whether it is ended or killed, each change is told once, in its order, to who watched all the time and to who
     comes back later."""

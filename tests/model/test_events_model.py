@@ -97,9 +97,14 @@ def test_events_lead_from_one_tree_to_the_next(tmp_path: Path, seed: int) -> Non
     changes, kept = Changes(tmp_path / "changes", DISK, EXECUTOR), Kept(tmp_path / "kept", DISK, EXECUTOR)
     now = iter(range(1, 1 << 30))
 
+    def steps(txn: Txn) -> None:
+        for _ in range(random.choice([1, 1, 2, 3])):
+            some_change(txn, random, next(now) * 1000)
+            txn.end_step()
+
     async def change() -> None:
         with suppress(DfsError):
-            await engine.transact(lambda txn: some_change(txn, random, next(now) * 1000))
+            await engine.transact(steps)
 
     async def main() -> None:
         await engine.transact(lambda txn: make_root(txn, 1))

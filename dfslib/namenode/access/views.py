@@ -108,6 +108,9 @@ class WriteView(ReadView):
     def writes(self) -> Writes:
         return self._txn.writes
 
+    def end_step(self) -> None:
+        self._txn.end_step()
+
     def before(self, key: bytes) -> bytes | None:
         return self._txn.before(key)
 

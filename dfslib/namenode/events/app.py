@@ -26,7 +26,16 @@ from dfslib.namenode.params import Params
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text, format_time
-from dfslib.wire.events import CONTENT_TYPE, LAST_ID, POSITION, RESET, EventBody, PositionBody, format_message
+from dfslib.wire.events import (
+    CONTENT_TYPE,
+    LAST_ID,
+    MESSAGE_MAX,
+    POSITION,
+    RESET,
+    EventBody,
+    PositionBody,
+    format_message,
+)
 from dfslib.wire.paths import encode_path, split_path
 
 WATCHERS_MAX: Final = 1000
@@ -110,10 +119,13 @@ class _Watcher:
         self._engine = engine
         self._answer = answer
         self._prefix = prefix
+        self._loop = asyncio.get_running_loop()
+        self._quiet_until_s = self._loop.time() + _QUIET_S
 
     async def write(self, data: bytes) -> None:
         async with asyncio.timeout(_STALLED_S):
             await self._answer.write(data)
+        self._quiet_until_s = self._loop.time() + _QUIET_S
 
     async def run(self, after: Position | None) -> None:
         """Until the process stops. Raises Unavailable."""
@@ -140,12 +152,14 @@ class _Watcher:
                 await self.write(b"".join(self._message(at, event, within) for at, event in found))
                 told = found[-1][0]
             place = page.until
-            if page.events:
-                continue
             try:
-                async with asyncio.timeout(_QUIET_S):
-                    await news.wait()
+                async with asyncio.timeout_at(self._quiet_until_s):
+                    # Who is far behind waits for nothing else, and would keep the event loop from all others.
+                    await (asyncio.sleep(0) if page.events else news.wait())
+                is_due = self._loop.time() >= self._quiet_until_s
             except TimeoutError:
+                is_due = True
+            if is_due:
                 # How far it has come, also where all that happened was elsewhere: else it would be too old one day.
                 await self.write(b":\n\n" if place == told else b"id: %b\n\n" % self._position(place))
                 told = place
@@ -156,15 +170,21 @@ class _Watcher:
         return place
 
     async def _tell_place(self, event: str, place: EventCursor, reason: str = "") -> None:
+        await self.write(self._of_place(event, place, reason))
+
+    def _of_place(self, event: str, place: EventCursor, reason: str) -> bytes:
         position = self._position(place).decode()
-        await self.write(format_message(event, position, PositionBody(position, reason)))
+        return format_message(event, position, PositionBody(position, reason))
 
     def _position(self, place: EventCursor) -> bytes:
         return str(position_of(place, self._engine.history)).encode()
 
     def _message(self, place: EventCursor, event: Event, within: bytes) -> bytes:
-        event = seen_from(event, within) if within else event
-        return format_message(event.kind, self._position(place).decode(), _body(event))
+        seen = seen_from(event, within) if within else event
+        if seen is None:
+            return self._of_place(RESET, place, "something was exchanged with what the token is not for")
+        message = format_message(seen.kind, self._position(place).decode(), _body(seen))
+        return message if len(message) <= MESSAGE_MAX else self._of_place(RESET, place, "a path is too long to be told")
 
 
 def _prefix(path: bytes) -> bytes:
@@ -190,22 +210,22 @@ def concerns(event: Event, prefix: bytes) -> bool:
     return False
 
 
-def seen_from(event: Event, within: bytes) -> Event:
+def seen_from(event: Event, within: bytes) -> Event | None:
     """What somebody sees who is bound to a directory that it concerns: nothing is said of where something came from, or
-    went."""
+    went. None where the event does not tell what is there now."""
     is_new, is_old = (path is not None and _is_below(path, within) for path in (event.path, event.old_path))
     if is_new and (is_old or event.old_path is None):
         return event
-    if is_new:
-        return replace(event, kind=Kind.CREATED, old_path=None)
     kind = event.kind
-    if kind is Kind.EXCHANGED:  # something else is there now
-        kind = Kind.CHANGED
-    elif is_old:
+    if kind is Kind.EXCHANGED:
+        return None
+    if is_new:  # what is created is empty
+        return replace(event, kind=kind if event.has_below else Kind.CREATED, old_path=None)
+    if is_old:
         kind = Kind.DELETED
     elif kind is Kind.MOVED:  # a directory above
         leaves = event.old_path is not None and _is_below(within, event.old_path)
-        kind = Kind.DELETED if leaves else Kind.CREATED
+        kind = Kind.DELETED if leaves else kind
     path = event.old_path if is_old else within
     return replace(event, kind=kind, path=path, old_path=None, size=None, version=None, mtime_ns=None)
 

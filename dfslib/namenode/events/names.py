@@ -16,6 +16,8 @@ _KEY: Final = struct.Struct(">cQQ")
 _INODE: Final = struct.Struct(">cQ")
 _PATHS_MAX: Final = 10_000
 """Directories whose paths are remembered."""
+_PATH_BYTES_MAX: Final = 4096
+"""Of a directory in which others are remembered: renames nest them without any bound."""
 
 Place = tuple[InodeId, bytes]
 """A directory and a name in it."""
@@ -77,7 +79,7 @@ class Names:
             ino = place[0]
         if len(self._paths) + len(passed) > _PATHS_MAX:
             self._paths.clear()
-        for below, name in reversed(passed):
-            path = b"%b/%b" % (path, name)
-            self._paths[below] = path
-        return path
+        while passed and len(path) < _PATH_BYTES_MAX:
+            below, name = passed.pop()
+            path = self._paths[below] = b"%b/%b" % (path, name)
+        return b"/".join([path, *(name for _, name in reversed(passed))])

@@ -28,6 +28,8 @@ class Draft:
         """What the keys of `written` had."""
         self.each: Final[list[tuple[object, Writes]]] = []
         """Who made each transaction, and what it wrote."""
+        self.steps: Final[list[Writes]] = []
+        """See `Upcoming.transactions`."""
         self.size = 0
         """Bytes of all that."""
         self._store = store
@@ -53,6 +55,7 @@ class Draft:
         self._lay(writes)
         self.written.update(writes)
         self.each.append((by, writes))
+        self.steps.extend(buffer.steps)
         return result
 
     def finish(self, records: Writes) -> Memtable:

@@ -21,7 +21,7 @@ CHECKSUMS: Final = b"#checksums"
 """Who puts this key, with an empty value, has the store keep a checksum with each value (lmdb_txn.py). It comes before
 all others, so that a store which is filled from a copy has them from its first key on."""
 FORMAT: Final = b"skcluster"
-"""The key whose value has no checksum: each build reads in it whether it knows the store's format."""
+"""The key whose value has no checksum behind it: each build reads in it whether it knows the store's format."""
 UNCOUNTED: Final = b"\xff" * KEY_MAX
 """The engine's: how many more commits there were than LMDB has counted (lmdb_txn.py). No scan reaches it, so that it is
 in no sum and in no copy."""
@@ -37,8 +37,8 @@ Watch = Callable[[Sequence[tuple[object, Writes]]], None]
 class Upcoming(NamedTuple):
     """A commit that is about to be made durable, and that may still fail: then another one has its number.
 
-    `before`: the last commit until now; `head`: this one. `transactions`: what each of its transactions wrote, in their
-    order; `was`: what those keys had before the commit, None where there was nothing.
+    `before`: the last commit until now; `head`: this one. `transactions`: what each of its transactions wrote, or each
+    step of one, in their order; `was`: what those keys had before the commit, None where there was nothing.
     """
 
     before: Lineage
@@ -101,6 +101,11 @@ class Txn(ReadTxn, Protocol):
 
     def before(self, key: bytes) -> bytes | None:
         """What the key had when the transaction began."""
+        ...
+
+    def end_step(self) -> None:
+        """The follower of commits is told what was written up to here apart from what comes: of several changes of
+        names, their sum does not tell the order."""
         ...
 
 

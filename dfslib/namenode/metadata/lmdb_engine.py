@@ -157,8 +157,7 @@ class LmdbEngine:
             self.open()
 
     def open(self) -> None:
-        """Open the store, or begin it. Raises OSError, InputOutput where it cannot be read; then the folder is given
-        up."""
+        """Open the store, or begin it. Raises OSError, DfsError; then the folder is given up."""
         try:
             if self._agree is not None:
                 absorb_log(self._path, self._ports.disk)
@@ -179,7 +178,9 @@ class LmdbEngine:
             if self._env is not None:
                 self._env.close()
             self._give_up_folder()
-            if isinstance(error, lmdb.Error | DamagedMetadata) and not isinstance(error, NO_DAMAGE):
+            if isinstance(error, NO_DAMAGE):
+                raise for_callers(error) from error
+            if isinstance(error, lmdb.Error | DamagedMetadata):
                 self._on_damage(str(error))
                 raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
             raise
@@ -454,13 +455,14 @@ class LmdbEngine:
         head = self.history.head
         step = self._recorder.step(draft.number, draft.written, draft.before)
         writes, memtable = draft.written | step.records, draft.finish(step.records)
-        self._listeners.prepare(Upcoming(head, step.history.head, [one for _, one in draft.each], draft.before))
+        self._listeners.prepare(Upcoming(head, step.history.head, draft.steps, draft.before))
         lags = may_lag and _may_wait(memtable, writes)
+        converts = CHECKSUMS in writes and writes[CHECKSUMS] != draft.before[CHECKSUMS]
+        if converts or (self._agree is not None and not lags):
+            self._require_room(memtable, converts=converts)
         if self._agree is not None:
             if draft.size > _AGREED_BYTES:
                 raise InputOutput(f"a change of {draft.size} bytes is more than a group's log takes at a time")
-            if not lags:
-                self._require_room(memtable)
             self._has_asked = True
             self._agree(draft.number, writes)
         elif lags and (record := self._log.record(head, writes)) is not None:
@@ -489,12 +491,13 @@ class LmdbEngine:
         if self._fixed is not None:
             self._fixed.committed(memtable.last - memtable.first + 1, memtable.size)
 
-    def _require_room(self, memtable: Memtable) -> None:
-        """Before others have a commit that could not be written here then: raise NoSpace where the disk may be too
-        small for it. LMDB writes anew each page on the way to a key, and all where the checksums come or go."""
+    def _require_room(self, memtable: Memtable, *, converts: bool) -> None:
+        """Raise NoSpace where the disk may be too small for a commit: before others have it, and before it fills the
+        disk with a file that never shrinks. LMDB writes anew each page on the way to a key, and all where the commit
+        `converts`: the checksums come or go."""
         file_bytes = os.fstat(self._file).st_size
         pages = min(len(memtable.keys) * _PAGES_BYTES, file_bytes)
-        size = memtable.size + (file_bytes if CHECKSUMS in memtable.writes else 0)
+        size = memtable.size + (file_bytes if converts else 0)
         if free_bytes(self._file, self._ports.disk) < FULL_BYTES + pages + 2 * size:
             raise NoSpace("the namenode's disk is full")
 

@@ -196,6 +196,7 @@ class MemoryEngine:
         written: dict[bytes, bytes | None] = {}
         before: dict[bytes, bytes | None] = {}
         each: list[tuple[object, Writes]] = []
+        steps: list[Writes] = []
         changed = False
         if self._readers:
             self._state = self._state.copy()
@@ -220,12 +221,12 @@ class MemoryEngine:
                 changed |= state.apply(key, value)
             written.update(buffer.writes)
             each.append((request.by, buffer.writes))
+            steps += buffer.steps
         if changed:
             step = self._recorder.step(state.number, written, before)
             for key, record in step.records.items():
                 state.apply(key, record)
-            transactions = [writes for _, writes in each]
-            self._listeners.prepare(Upcoming(self.history.head, step.history.head, transactions, before))
+            self._listeners.prepare(Upcoming(self.history.head, step.history.head, steps, before))
             self._recorder.adopted(step)
             self._listeners.tell(state.number, written | step.records, each)
         else:

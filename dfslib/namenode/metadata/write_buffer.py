@@ -4,7 +4,7 @@ function that raises leaves no trace, and so that a transaction's writes can be 
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from dfslib.namenode.metadata.engine import KEY_MAX, UNCOUNTED, ReadTxn, Writes
 from dfslib.namenode.metadata.lineage import OWN_KEYS
@@ -18,6 +18,7 @@ class WriteBuffer:
         self._base = base
         self._sorted: list[bytes] | None = None  # the written keys in order, kept from the first scan on
         self._writes: dict[bytes, bytes | None] = {}
+        self._steps: list[dict[bytes, bytes | None]] = []
 
     @property
     def number(self) -> int:
@@ -27,6 +28,17 @@ class WriteBuffer:
     def writes(self) -> Writes:
         """New values by key; None for a key that is deleted."""
         return self._writes
+
+    @property
+    def steps(self) -> Sequence[Writes]:
+        """The same, divided at each `end_step`."""
+        return self._steps or [self._writes]
+
+    def end_step(self) -> None:
+        if not self._steps:
+            self._steps.append(dict(self._writes))
+        if self._steps[-1]:
+            self._steps.append({})
 
     def before(self, key: bytes) -> bytes | None:
         return self._base.get(key)
@@ -50,6 +62,8 @@ class WriteBuffer:
         if self._sorted is not None and key not in self._writes:
             insort(self._sorted, key)
         self._writes[key] = value
+        if self._steps:
+            self._steps[-1][key] = value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         if self._sorted is None:

@@ -55,7 +55,11 @@ class Follow(Operation, frozen=True):
             for name, ino in step.found:
                 if _leads_to(txn, name) != ino:
                     raise Stale("somebody else has changed this name meanwhile")
+            if step.found:  # it takes a name away: events tell of that alone, between the others
+                txn.end_step()
             step.operation.run(txn, clamped_time(step.time_ns))
+            if step.found:
+                txn.end_step()
         return Done(None)
 
 

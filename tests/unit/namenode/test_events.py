@@ -362,21 +362,46 @@ def test_who_hears_nothing_is_told_how_far_it_is(tmp_path: Path, monkeypatch: py
     run(tmp_path / "a", use)
 
 
+def test_who_is_far_behind_lets_others_work_and_hears_how_far_it_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(app, "_QUIET_S", 0.0)
+    monkeypatch.setattr(app, "_PAGE", 1)
+
+    async def use(process: Process) -> None:
+        await begin(process)
+        first = process.feed.now()
+        for name in "abcdefgh":
+            await process.mkdir(name)
+        assert await process.names(first) == list("abcdefgh")
+        answer: Any = _Answer()
+        watcher = app._Watcher(process.feed, process.engine, answer, b"/elsewhere", bytes)
+        watching = asyncio.create_task(watcher.run(position_of(first, process.engine.history)))
+        await answer.until(b"\n\n")
+        assert answer.data.count(b"id: ") < 8
+        await answer.until(b"\n\n:\n\n")
+        assert answer.data.count(b"id: ") > 8
+        process.feed.stop()
+        await asyncio.wait_for(watching, DEADLINE_S)
+
+    run(tmp_path / "a", use)
+
+
 @pytest.mark.parametrize(
     ("kind", "path", "old_path", "seen"),
     [
-        (Kind.MOVED, b"/t/a/new", b"/b/secret", (Kind.CREATED, b"/t/a/new", None)),
+        (Kind.MOVED, b"/t/a/new", b"/b/secret", (Kind.MOVED, b"/t/a/new", None)),
         (Kind.MOVED, b"/b/secret", b"/t/a/old", (Kind.DELETED, b"/t/a/old", None)),
         (Kind.MOVED, b"/t/a/new", b"/t/a/old", (Kind.MOVED, b"/t/a/new", b"/t/a/old")),
-        (Kind.EXCHANGED, b"/b/secret", b"/t/a/x", (Kind.CHANGED, b"/t/a/x", None)),
+        (Kind.EXCHANGED, b"/b/secret", b"/t/a/x", None),
         (Kind.MOVED, b"/secret", b"/t", (Kind.DELETED, b"/t/a", None)),
-        (Kind.MOVED, b"/t", b"/secret", (Kind.CREATED, b"/t/a", None)),
+        (Kind.MOVED, b"/t", b"/secret", (Kind.MOVED, b"/t/a", None)),
         (Kind.DELETED, b"/t", None, (Kind.DELETED, b"/t/a", None)),
     ],
 )
 def test_who_is_bound_to_a_directory_hears_of_no_other(
-    kind: Kind, path: bytes, old_path: bytes | None, seen: tuple[Kind, bytes, bytes | None]
+    kind: Kind, path: bytes, old_path: bytes | None, seen: tuple[Kind, bytes, bytes | None] | None
 ) -> None:
     event = Event(kind, path, FileType.DIRECTORY, InodeId(7), 1, old_path, True, 3, 4, 5)
     told = app.seen_from(event, b"/t/a")
-    assert (told.kind, told.path, told.old_path) == seen
+    assert (told and (told.kind, told.path, told.old_path)) == seen
