@@ -81,11 +81,12 @@ def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str,
         with suppress(FileNotFoundError):
             dfs.lstat(place)
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
-    from dfslib.client.trees.moving import copy_within, remove_copied  # a rename reads none of this
+    from dfslib.client.trees.moving import copy_within, remove_copied, require_no_link  # a rename reads none of this
     from dfslib.client.trees.sides import RemoteSide
 
     dfs.lstat(source)  # what is not there is no empty directory
     a, b, failed = RemoteSide(dfs, source), RemoteSide(dfs, place), transfer.failed
+    require_no_link(a, b)
     copy_within(dfs, a, b, transfer.options)
     if transfer.failed == failed:
         remove_copied(a, b, transfer.options)
@@ -95,7 +96,7 @@ def _move_across(
     args: argparse.Namespace, invocation: Invocation, sources: Sequence[SidedPath], destination: SidedPath
 ) -> None:
     """One source after the other: what has arrived is gone from here also where a later one fails."""
-    from dfslib.client.trees.moving import remove_copied  # a move within DFS reads none of this
+    from dfslib.client.trees.moving import remove_copied, require_no_link  # a move within DFS reads none of this
     from dfslib.client.trees.sides import LocalSide, RemoteSide
 
     pairs = pairs_across(invocation, sources, destination, recursive=True)
@@ -110,6 +111,7 @@ def _move_across(
             try:
                 if args.no_clobber and b.status("") is not None:
                     raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
+                require_no_link(a, b)
                 failed = transfer.failed
                 copy_across(invocation, [(source, place)], options, to_remote=destination.is_remote)
                 if transfer.failed == failed:

@@ -8,6 +8,7 @@ and FIFOs are left out. Where a tree goes is decided by the caller.
 
 from __future__ import annotations
 
+import errno
 import functools
 import os
 import stat
@@ -98,6 +99,8 @@ class Uploader:
             item = pending.pop()
             try:
                 if stat.S_ISDIR(item[2].st_mode):
+                    if item[3] is not None and item[3].is_symlink:  # it may lead anywhere
+                        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), os.fsdecode(item[1]))
                     pending += reversed(self._scan_directory(*item[:3]))
                 else:
                     self._take(*item)

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
@@ -16,7 +17,7 @@ from dfslib.cli.main import main
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.trees import moving
 from dfslib.client.trees.comparing import Options, Outcome, compare
-from dfslib.client.trees.sides import Side
+from dfslib.client.trees.sides import LocalSide, Side
 from tests.cluster.real_cluster import ROOT, Cluster
 from tests.cluster.test_cli import tree
 from tests.unit.cli.command import Result, Run
@@ -232,6 +233,61 @@ def test_no_source_is_replaced_by_another_one(run: Run, dfs: HttpNameNode, tmp_p
     dfs.rm("/all/x")
     assert run("mv", "-n", "/a/x", "/b/x", "/all").status == 1
     assert [dfs.read_text(path) for path in ("/all/x", "/b/x")] == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "sync --include *.txt local/top dfs:/top",
+        "sync --include *.txt dfs:/source/top top",
+        "put -r local/top /",
+        "mv local/top dfs:/",
+        "mv dfs:/source/top .",
+        "mv local/top/d/x.txt dfs:/top/link",
+        "mv dfs:/source/top/d/x.txt top/link",
+    ],
+)
+def test_nothing_is_written_through_a_link(run: Run, dfs: HttpNameNode, tmp_path: Path, command: str) -> None:
+    for name, text in (("local/top/d/x.txt", "new"), ("outside/x.txt", "kept")):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(text)
+        dfs.tee(f"/{name}".replace("local", "source"), text.encode(), parents=True)
+    (tmp_path / "top").mkdir()
+    dfs.mkdir("/top")
+    for name, target in (("top/d", "../outside"), ("top/link", "../outside/x.txt")):
+        (tmp_path / name).symlink_to(target)
+        dfs.symlink(target, f"/{name}")
+    assert run(*command.split()).status == 1
+    assert [(tmp_path / "outside/x.txt").read_text(), dfs.read_text("/outside/x.txt")] == ["kept", "kept"]
+
+
+def test_sync_copies_what_a_link_at_the_top_leads_to(run: Run, dfs: HttpNameNode, tmp_path: Path) -> None:
+    (tmp_path / "v2").write_text("second")
+    (tmp_path / "latest").symlink_to("v2")
+    dfs.write_text("/backup", "first")
+    assert run("sync", "latest", "dfs:/backup").status == 0
+    assert dfs.read_text("/backup") == "second"
+
+
+def test_sync_leaves_other_names_of_a_file_their_content(run: Run, dfs: HttpNameNode, tmp_path: Path) -> None:
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a/x").write_text("second")
+    dfs.tee("/b/x", b"first", parents=True)
+    dfs.ln("/b/x", "/snapshot")
+    assert run("sync", "a", "dfs:/b").status == 0
+    assert [dfs.read_text("/b/x"), dfs.read_text("/snapshot"), dfs.listdir("/b")] == ["second", "first", ["x"]]
+
+
+def test_what_could_not_be_compared_does_not_pass_for_equal_afterwards(
+    run: Run, dfs: HttpNameNode, tmp_path: Path
+) -> None:
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a/x").write_text("999")
+    dfs.tee("/b/x", b"100", parents=True)
+    with patch.object(LocalSide, "digest", side_effect=PermissionError(13, "Permission denied", "a/x")):
+        assert run("sync", "-c", "a", "dfs:/b").status == 1
+    assert run("sync", "a", "dfs:/b").status == 0
+    assert dfs.read_text("/b/x") == "999"
 
 
 @pytest.mark.parametrize("to_remote", [True, False])

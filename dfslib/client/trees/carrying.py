@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import functools
 import os
+import stat
 from collections.abc import Callable, Sequence
 
 from dfslib.client.bodies import Sent
@@ -20,6 +21,8 @@ def carry(
 ) -> None:
     """Have B's `path` be what A's is, with its mode and time, for each (path, attributes in A). One side is of DFS."""
     if not isinstance(a, RemoteSide):
+        if any(not path and not stat.S_ISLNK(status.st_mode) for path, status in found):  # the top may be a link to it
+            options = options._replace(follow_sources=True)
         namenode.upload([(a.place(path), os.fsencode(b.place(path))) for path, _ in found], options)
         return
     known = [(path, info) for path, info in found if isinstance(info, FileInfo)]

@@ -115,6 +115,7 @@ class _Comparison:
             self._found[difference.path] = difference
         for difference in (*self._unequal, *self._unread):
             self._outcome.equal.pop(difference.path, None)
+        self._outcome.unread.update(difference.path for difference in self._unread)
         self._outcome.differences = sorted(self._found.values(), key=lambda found: found.path.split("/"))
         return self._outcome
 
@@ -124,8 +125,8 @@ class _Comparison:
             self._outcome.holding.update((path, *above(path)))
         if not (_is_directory(a) or _is_directory(b)) or not self._options.selection.enters(path):
             return False
-        if b is None:
-            self._passing[path] = Difference(path, Kind.ONLY_A, a, b)
+        if not _is_directory(b):
+            self._passing[path] = Difference(path, Kind.ONLY_A if b is None else Kind.TYPE, a, b)
         return True
 
     def _below(self, path: str, a: Status | None, b: Status | None) -> list[tuple[str, Status | None, Status | None]]:

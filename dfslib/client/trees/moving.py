@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import functools
 import os
 import stat
@@ -40,6 +41,21 @@ def remove_copied(a: Side, b: Side, options: TransferOptions) -> None:
             _try(functools.partial(a.remove, path, outcome.directories[path]), failures.append)
     for error in failures:
         options.on_error(error)
+
+
+def require_no_link(a: Side, b: Side) -> None:
+    """Before a move: raises FileExistsError where its copy would go through a symbolic link of B's, and replace what
+    nobody has named."""
+    tops = a.status(""), b.status("")
+    if tops[0] is None or tops[1] is None or stat.S_ISLNK(tops[0].st_mode):
+        return
+    if stat.S_ISLNK(tops[1].st_mode):
+        links = [""]
+    else:
+        differences = compare(a, b, Options(on_error=lambda _: None)).differences  # the copy tells what is not read
+        links = [one.path for one in differences if one.kind is Kind.TYPE and one.b and stat.S_ISLNK(one.b.st_mode)]
+    if links:
+        raise FileExistsError(errno.EEXIST, "not moved, a link is in the way", b.place(links[0]))
 
 
 def copy_within(namenode: HttpNameNode, a: Side, b: Side, options: TransferOptions) -> None:

@@ -11,7 +11,9 @@ import contextlib
 import errno
 import hashlib
 import os
+import posixpath
 import re
+import secrets
 import stat
 from collections.abc import Iterator
 from typing import Final, Protocol
@@ -219,6 +221,13 @@ class RemoteSide:
 
     def make_durable(self, path: str, found: Status) -> None:
         """Whatever was acknowledged is."""
+
+    def set_apart(self, path: str) -> None:
+        """Have a name lead to a copy of its file: an upload writes into the file, under all of its names."""
+        place = self.place(path)
+        copy = posixpath.join(posixpath.dirname(place), f".{secrets.token_hex(8)}.dfs-part")
+        self._namenode.copy(place, copy)
+        self._namenode.rename(copy, place)
 
 
 def _is_users(name: str) -> bool:

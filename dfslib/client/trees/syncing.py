@@ -10,14 +10,14 @@ import errno
 import functools
 import stat
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.parallel import Tally, run_all
 from dfslib.client.transfers import TransferOptions, kind_of_mode, not_copied
 from dfslib.client.trees.carrying import carry
 from dfslib.client.trees.comparing import Difference, Kind, Outcome
-from dfslib.client.trees.sides import Side, Status
+from dfslib.client.trees.sides import RemoteSide, Side, Status, above
 
 
 @dataclass(frozen=True)
@@ -37,6 +37,14 @@ class Plan:
         """Each with its verb."""
         verbs = ("delete", self.clear), ("make", self.make), ("copy", self.copy), ("set", self.set)
         return [(verb, step) for verb, steps in (*verbs, ("delete", self.delete)) for step in steps]
+
+    def without(self, paths: set[str]) -> Plan:
+        """Nothing is made or copied at these, or below them."""
+
+        def kept(steps: list[Difference]) -> list[Difference]:
+            return [step for step in steps if paths.isdisjoint(("", step.path, *above(step.path)))]
+
+        return replace(self, make=kept(self.make), copy=kept(self.copy)) if paths else self
 
 
 def plan(outcome: Outcome, *, delete: bool) -> Plan:
@@ -81,6 +89,7 @@ class Syncer:
         self._options = options._replace(on_error=self._fail)
         self._on_error = options.on_error
         self._failed = False
+        self._in_the_way: set[str] = set()
         self.deleted = 0
         self.has_spared = False
         """Whether there was something to delete, and it was left, as a copy had failed."""
@@ -89,6 +98,11 @@ class Syncer:
         """`directories`: A's, by their paths."""
         self.refuse(plan)
         self._remove(plan.clear)
+        if isinstance(self._b, RemoteSide):
+            for step in plan.copy:
+                if step.kind is Kind.CONTENT and step.b and stat.S_ISREG(step.b.st_mode) and step.b.st_nlink > 1:
+                    self._clear(step, functools.partial(self._b.set_apart, step.path))
+        plan = plan.without(self._in_the_way)
         for difference in plan.make:
             self._try(functools.partial(self._make, difference))
         carry(self._namenode, self._a, self._b, [(step.path, step.a) for step in plan.copy if step.a], self._options)
@@ -121,8 +135,14 @@ class Syncer:
 
     def _remove_one(self, step: Difference) -> None:
         assert step.b is not None
-        if self._try(functools.partial(self._b.remove, step.path, step.b)):
+        if self._clear(step, functools.partial(self._b.remove, step.path, step.b)):
             self.deleted += 1
+
+    def _clear(self, step: Difference, action: Callable[[], object]) -> bool:
+        """Where it fails, nothing is written there: that may lead elsewhere."""
+        if not (is_done := self._try(action)):
+            self._in_the_way.add(step.path)
+        return is_done
 
     def _try(self, action: Callable[[], object]) -> bool:
         try:
