@@ -306,6 +306,8 @@ class GivenKeys:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         if start[:1] == keys.XATTRS:
             return iter(())  # they are only looked for to be removed with their inode
+        if start == keys.DETACHED:
+            return iter(())  # the namenode looks when it is told
         if start[:1] != keys.DENTRIES:
             raise NotGiven
         directory = keys.parent_of(start)

@@ -17,7 +17,7 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, keys, records
-from dfslib.namenode.namespace.unlink import free_orphans, reap
+from dfslib.namenode.namespace.unlink import closed_orphans, free_orphans, reap
 from dfslib.namenode.operations.once import KEEP_S, expire
 from dfslib.runtime.clocks import Clocks
 from dfslib.runtime.logs import event
@@ -60,7 +60,7 @@ class GarbageCollector:
         """Collect all that can be; how many blocks were given up."""
         while await self._engine.transact(lambda txn: reap(txn, _BATCH, self._clocks.wall_ns())):
             pass
-        while await self._engine.transact(lambda txn: free_orphans(txn, _BATCH, self._is_open)):
+        while await self._free_orphans():
             pass
         horizon = self._clocks.stamps.older_than(KEEP_S)
         while await self._engine.transact(lambda txn: expire(txn, _BATCH, horizon)):
@@ -78,6 +78,11 @@ class GarbageCollector:
         if total:
             log.info(event("garbage collected", blocks=total))
         return total
+
+    async def _free_orphans(self) -> int:
+        """Only those whose removal is durable: until then a mount sees the name, and may open the file."""
+        seen = set(self._engine.read(lambda txn: closed_orphans(txn, _BATCH, self._is_open)))
+        return await self._engine.transact(lambda txn: free_orphans(txn, _BATCH, self._is_open, seen)) if seen else 0
 
     def _look(self, txn: ReadTxn) -> list[BlockId]:
         """The blocks that have been garbage for the delay."""

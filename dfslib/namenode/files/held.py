@@ -10,12 +10,12 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import DfsError, NotFound
-from dfslib.model import InodeId
+from dfslib.errors import DfsError
+from dfslib.model import ROOT, InodeId
 from dfslib.namenode.files.parsing import split_url
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.lookup import TreePath, is_within, resolve
+from dfslib.namenode.namespace.lookup import TreePath, resolve
 from dfslib.namenode.operations.targets import parse_target
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.wire import routes
@@ -88,9 +88,18 @@ def _below(txn: ReadTxn, top: InodeId, delegations: Delegations, is_deep: bool) 
     directories = delegations.of_others(None)
     if len(directories) > _LOOKED_AT_MAX:
         return directories
-    found = []
-    for one in directories:
-        with suppress(NotFound):  # it is being made, in another one that is held
-            if is_within(txn, one, top):
-                found.append(one)
-    return found
+    known = {ROOT: False} | {top: True}
+    return [one for one in directories if _is_below(txn, one, known)]
+
+
+def _is_below(txn: ReadTxn, directory: InodeId, known: dict[InodeId, bool]) -> bool:
+    """What `known` says of the nearest directory above; it learns that of all on the way, which may be long."""
+    way = []
+    while directory not in known:
+        way.append(directory)
+        if (attr := records.find_attr(txn, directory)) is None:  # it is being made, in another one that is held
+            known[directory] = False
+        else:
+            directory = attr.parent
+    known.update(dict.fromkeys(way, known[directory]))
+    return known[directory]

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from bisect import insort
 from collections.abc import Callable
 from typing import Final, TypeVar
 
 from dfslib.namenode.metadata.engine import Txn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE
-from dfslib.namenode.metadata.memtable import Memtable, Overlay
+from dfslib.namenode.metadata.memtable import Memtable, Overlay, add_keys
 from dfslib.namenode.metadata.read_cache import CachedTxn
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
 
 T = TypeVar("T")
-_FEW_KEYS: Final = 100
-"""So many are put into their places one by one."""
 
 
 class Draft:
@@ -65,10 +62,5 @@ class Draft:
         return Memtable(base, first, self.number, self._writes, self._keys, size + self.size)
 
     def _lay(self, writes: Writes) -> None:
-        new = [key for key in writes if key not in self._writes]
-        if len(new) > _FEW_KEYS:
-            self._keys[:] = sorted(self._keys + new)
-        else:
-            for key in new:
-                insort(self._keys, key)
+        add_keys(self._keys, [key for key in writes if key not in self._writes])
         self._writes.update(writes)

@@ -6,7 +6,7 @@ ours at a time, and until then they lie over it, in memory.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections.abc import Iterator, Sequence
 from heapq import merge
 from operator import itemgetter
@@ -14,6 +14,9 @@ from typing import Final, NamedTuple
 
 from dfslib.namenode.metadata.engine import ReadTxn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE
+
+_FEW_KEYS: Final = 100
+"""So many are put into their places one by one."""
 
 
 class Memtable(NamedTuple):
@@ -55,6 +58,15 @@ class Overlay:
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return scan_over(self._base, self._writes, self._keys, start, end)
+
+
+def add_keys(keys: list[bytes], new: list[bytes]) -> None:
+    """Put new keys among sorted ones."""
+    if len(new) > _FEW_KEYS:
+        keys[:] = sorted(keys + new)
+    else:
+        for key in new:
+            insort(keys, key)
 
 
 def scan_over(

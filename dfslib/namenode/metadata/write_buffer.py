@@ -3,12 +3,12 @@ function that raises leaves no trace, and so that a transaction's writes can be 
 
 from __future__ import annotations
 
-from bisect import insort
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from dfslib.namenode.metadata.engine import KEY_MAX, UNCOUNTED, ReadTxn, Writes
 from dfslib.namenode.metadata.lineage import OWN_KEYS
-from dfslib.namenode.metadata.memtable import scan_over
+from dfslib.namenode.metadata.memtable import add_keys, scan_over
 
 
 class WriteBuffer:
@@ -16,7 +16,8 @@ class WriteBuffer:
 
     def __init__(self, base: ReadTxn) -> None:
         self._base = base
-        self._sorted: list[bytes] | None = None  # the written keys in order, kept from the first scan on
+        self._sorted: list[bytes] = []
+        """The keys that were written before the last scan, in order."""
         self._writes: dict[bytes, bytes | None] = {}
         self._steps: list[dict[bytes, bytes | None]] = []
 
@@ -59,13 +60,11 @@ class WriteBuffer:
             raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
         if key in OWN_KEYS or key == UNCOUNTED:
             raise ValueError(f"the engine alone writes {key!r}")
-        if self._sorted is not None and key not in self._writes:
-            insort(self._sorted, key)
         self._writes[key] = value
         if self._steps:
             self._steps[-1][key] = value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        if self._sorted is None:
-            self._sorted = sorted(self._writes)
+        new = list(islice(reversed(self._writes), len(self._writes) - len(self._sorted)))
+        add_keys(self._sorted, new)
         return scan_over(self._base, self._writes, self._sorted, start, end)

@@ -5,15 +5,16 @@ from __future__ import annotations
 from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs, touch_parent
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.exports import ExportRecord, find_export, put_export, scan_exports
+from dfslib.namenode.namespace.lookup import is_in_tree
 
 
 def find_placed(txn: ReadTxn, record: ExportRecord) -> InodeId | None:
     """Where this export is in the tree, if it has a place there."""
-    return next((ino for ino, found in scan_exports(txn) if found == record and _is_in_tree(txn, ino)), None)
+    return next((ino for ino, found in scan_exports(txn) if found == record and is_in_tree(txn, ino)), None)
 
 
 def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) -> InodeId:
@@ -37,19 +38,9 @@ def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) 
     return ino
 
 
-def _is_in_tree(txn: ReadTxn, directory: InodeId) -> bool:
-    """Whether neither it nor a directory above it was removed and is only not reaped yet."""
-    while directory != ROOT:
-        attr = records.find_attr(txn, directory)
-        if attr is None or txn.get(keys.detached(directory)) is not None:
-            return False
-        directory = attr.parent
-    return True
-
-
 def path_of(txn: ReadTxn, directory: InodeId, before: bytes) -> bytes | None:
     """Where an export is now; None where it was removed. `before`: where it was once, which is looked at first."""
-    if not _is_in_tree(txn, directory):
+    if not is_in_tree(txn, directory):
         return None
     here = ROOT
     for name in before.split(b"/")[1:]:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import NameTooLong, NotADirectory, NotFound, TooManySymlinks
 from dfslib.model import NAME_MAX, ROOT, SYMLINKS_MAX, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.exports import require_entries
 
 _WALKED_MAX: Final = 4096
@@ -143,6 +143,16 @@ def nearest(txn: ReadTxn, names: Sequence[bytes]) -> Attr:
             return here
         here = found
     return here
+
+
+def is_in_tree(txn: ReadTxn, directory: InodeId) -> bool:
+    """Whether neither it nor a directory above it was removed and is only not reaped yet."""
+    while directory != ROOT:
+        attr = records.find_attr(txn, directory)
+        if attr is None or txn.get(keys.detached(directory)) is not None:
+            return False
+        directory = attr.parent
+    return True
 
 
 def is_within(txn: ReadTxn, ino: InodeId, ancestor: InodeId) -> bool:

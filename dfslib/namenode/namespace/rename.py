@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.immutable import require_mutable
-from dfslib.namenode.namespace.lookup import is_within
+from dfslib.namenode.namespace.lookup import is_in_tree, is_within
 from dfslib.namenode.namespace.unlink import rmdir, unlink
 
 
@@ -33,6 +33,7 @@ def rename(txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool
     if moved is None:
         raise NotFound
     records.get_directory(txn, target.parent)
+    _require_kept(txn, source, target)
     replaced = _at(txn, target)
     if replaced is not None and noreplace:
         raise Exists
@@ -52,12 +53,23 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
     first, second = _at(txn, one), _at(txn, other)
     if first is None or second is None:
         raise NotFound
+    _require_kept(txn, one, other)
+    _require_kept(txn, other, one)
     for attr, place in ((first, other), (second, one)):
         if attr.is_dir and is_within(txn, place.parent, attr.ino):
             raise InvalidArgument("a directory cannot be moved below itself")
     if first.ino != second.ino:
         _move(txn, first, one, other, now_ns)
         _move(txn, second, other, one, now_ns)
+
+
+def _require_kept(txn: Txn, source: Name, target: Name) -> None:
+    """A program may be at work in a tree that was removed and is not reaped yet. Raises NotFound where something would
+    be moved into that, and reaped with it."""
+    if source.parent == target.parent or next(records.scan_state(txn, keys.DETACHED), None) is None:
+        return
+    if not is_in_tree(txn, target.parent) and is_in_tree(txn, source.parent):
+        raise NotFound("the directory was removed")
 
 
 def _at(txn: Txn, place: Name) -> Attr | None:

@@ -9,16 +9,20 @@ from __future__ import annotations
 
 from collections.abc import Container
 from itertools import islice
+from typing import Final
 
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.namenode.metadata.engine import Txn, prefix_end
+from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.content import release_content
 from dfslib.namenode.namespace.immutable import require_mutable, require_none_below
+
+_WRITES_MAX: Final = 20_000
+"""Behind so many keys a transaction frees no further file: those of a thousand files with a block each are fewer."""
 
 
 def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
@@ -94,14 +98,19 @@ def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
     _delete_file(txn, attr.ino)
 
 
-def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId]) -> int:
-    """Free up to `limit` files that have no name and are not open; how many."""
+def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> list[InodeId]:
+    """Up to `limit` files that have no name and are not open."""
+    orphans = (InodeId(number) for number, _ in records.scan_state(txn, keys.ORPHANS))
+    return list(islice((ino for ino in orphans if ino not in is_open), limit))
+
+
+def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Container[InodeId] | None = None) -> int:
+    """Free some of `closed_orphans`, fewer where they have many blocks; how many. `among`: no others than these."""
     done = 0
-    for number, _ in records.scan_state(txn, keys.ORPHANS):
-        ino = InodeId(number)
-        if done == limit:
+    for ino in closed_orphans(txn, limit, is_open):
+        if len(txn.writes) > _WRITES_MAX:
             break
-        if ino not in is_open:
+        if among is None or ino in among:
             release_content(txn, ino)
             _delete_file(txn, ino)
             txn.delete(keys.orphan(ino))

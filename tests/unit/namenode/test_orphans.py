@@ -16,8 +16,8 @@ from dfslib.namenode.namespace import content, extents, keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.rename import Name, rename
-from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, unlink
+from dfslib.namenode.namespace.rename import Name, exchange, rename
+from dfslib.namenode.namespace.unlink import closed_orphans, detach, free_orphans, reap, unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from tests.interleaving import memory_engine
 
@@ -108,3 +108,28 @@ def test_orphans_are_freed_in_batches() -> None:
     for number in range(5):
         tree.run(partial(create_and_unlink, name=b"%d" % number))
     assert [tree.run(lambda txn: free_orphans(txn, 2, ())) for _ in range(4)] == [2, 2, 1, 0]
+
+
+def test_a_file_is_not_freed_before_its_removal_can_be_seen() -> None:
+    tree = Tree()
+    seen = tree.engine.read(lambda txn: closed_orphans(txn, 100, ()))
+    tree.run(remove_all)
+    assert tree.run(lambda txn: free_orphans(txn, 100, (), seen)) == 0
+
+
+def test_nothing_is_moved_into_a_tree_that_is_removed() -> None:
+    tree = Tree()
+
+    def furnish(txn: Txn) -> Name:
+        top = create(txn, ROOT, b"top", NewInode(type=FileType.DIRECTORY, mode=0o755), 1).ino
+        below = create(txn, top, b"below", NewInode(type=FileType.DIRECTORY, mode=0o755), 1).ino
+        create(txn, below, b"g", FILE, 1)
+        detach(txn, ROOT, b"top", 2)
+        return Name(below, b"g")
+
+    kept, removed = Name(ROOT, b"f"), tree.run(furnish)
+    with pytest.raises(NotFound):
+        tree.run(lambda txn: rename(txn, kept, removed, 3))
+    with pytest.raises(NotFound):
+        tree.run(lambda txn: exchange(txn, removed, kept, 3))
+    tree.run(lambda txn: rename(txn, removed, Name(ROOT, b"saved"), 3))
