@@ -7,8 +7,9 @@ until the kernel has dropped it. Suspect is what that name led to, and all that 
 from __future__ import annotations
 
 import os
-from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final
 
 from dfslib.model import ROOT, InodeId
@@ -47,6 +48,7 @@ class Names:
         """The kernel may know names that are not here."""
         self._suspicions: dict[InodeId | None, _Suspicion] = {}
         """Under None: of what a name led to that is not here."""
+        self._moving: Counter[InodeId] = Counter()
         self._all_until_s = 0.0
         self._forgot_until_s = 0.0
 
@@ -170,6 +172,22 @@ class Names:
         """Whether the kernel knows no names but these."""
         return not self._evicted
 
+    # What this mount changes.
+
+    @contextmanager
+    def moving(self, inodes: Sequence[InodeId | None]) -> Iterator[None]:
+        """Inside, the namenode is asked to take names from these. Others may see that before the kernel does."""
+        moved = Counter(filter(None, inodes))
+        self._moving += moved
+        try:
+            yield
+        finally:
+            self._moving -= moved
+
+    def is_moving(self, ino: InodeId) -> bool:
+        """Whether a program may have come to it by such a name."""
+        return bool(self._moving) and any(one in self._moving for one in self._on_ways_to(ino))
+
     # What others have changed.
 
     def changed(self, parent: InodeId, name: bytes) -> InodeId | None:
@@ -210,18 +228,20 @@ class Names:
         if not self._suspicions:
             return False
         self._forget_settled(now_s)
+        return any(
+            one in self._suspicions or (None in self._suspicions and len(self.of(one)) < (links if one == ino else 1))
+            for one in self._on_ways_to(ino)
+        )
+
+    def _on_ways_to(self, ino: InodeId) -> Iterator[InodeId]:
+        """It, and the directories by which the kernel came to it, without the root."""
         seen = {ROOT}
         pending = [ino]
         while pending:
-            one = pending.pop()
-            if one in seen:
-                continue
-            seen.add(one)
-            names = self._names.get(one, ())
-            if one in self._suspicions or (None in self._suspicions and len(names) < (links if one == ino else 1)):
-                return True
-            pending += [parent for parent, _ in names]
-        return False
+            if (one := pending.pop()) not in seen:
+                seen.add(one)
+                yield one
+                pending += [parent for parent, _ in self.of(one)]
 
     def _forget_settled(self, now_s: float) -> None:
         for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:

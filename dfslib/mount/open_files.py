@@ -147,7 +147,7 @@ class OpenFiles:
             try:
                 answer = await asyncio.shield(asking)
             except asyncio.CancelledError:
-                self._tasks.spawn(self._close_unused(asking), "close unused")
+                self._tasks.spawn(self._close_unused(operation, asking), "close unused")
                 raise
         assert isinstance(answer, wire.Attributes)
         try:
@@ -157,12 +157,13 @@ class OpenFiles:
             raise
         return answer, mark
 
-    async def _close_unused(self, asking: asyncio.Future[wire.Result]) -> None:
+    async def _close_unused(self, operation: wire.Open | wire.Create, asking: asyncio.Future[wire.Result]) -> None:
         try:
             answer = await asking
         except DfsError:
             return
         assert isinstance(answer, wire.Attributes)
+        self._session.disregard(operation)
         await self._close(answer.attr.ino)
 
     def _opened(

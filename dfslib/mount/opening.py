@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Collection
+from functools import partial
 
 from dfslib.errors import DfsError, NotFound, Stale
 from dfslib.model import Attr, InodeId
@@ -64,9 +65,10 @@ class Opening:
         """As `FileSystem.open`."""
         if (known := self.find(caller, ino, flags)) is not None:
             return known
+        is_moving = self._kernel.names.is_moving(ino)  # that may have ended when the answer comes
         try:
             _, number = await self._files.open(
-                ino, flags, kill_privileges=kill_privileges, refuse=lambda attr: self._refuse(caller, attr)
+                ino, flags, kill_privileges=kill_privileges, refuse=partial(self._refuse, caller, is_moving)
             )
         except NotFound:
             self._retries.refuse(caller, ino, OPEN_S)
@@ -81,8 +83,8 @@ class Opening:
             raise
         return self._passthrough.answer(number, flags)
 
-    def _refuse(self, caller: Caller, attr: Attr) -> bool:
-        if not self._kernel.names.are_suspect(attr.ino, 1 if attr.is_dir else attr.nlink):
+    def _refuse(self, caller: Caller, was_moving: bool, attr: Attr) -> bool:
+        if not was_moving and not self._kernel.names.are_suspect(attr.ino, 1 if attr.is_dir else attr.nlink):
             return False
         return self._retries.refuse(caller, attr.ino, OPEN_S, is_open=self._files.is_open(attr.ino))
 

@@ -35,7 +35,9 @@ from dfslib.errors import (
     from_code,
 )
 from dfslib.model import InodeId, Rights
+from dfslib.mount.outbox import Outbox, Pending
 from dfslib.mount.predecessors import Predecessors
+from dfslib.mount.unheeded import changed_by
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization, why_refused
 from dfslib.runtime.tls import ClientTls
@@ -119,19 +121,6 @@ class Listener(Protocol):
         ...
 
 
-class _Pending:
-    """A request without an answer. `first`: it is part of what the namenode is to be told before all else."""
-
-    __slots__ = ("answer", "first", "frame", "sent", "sent_s")
-
-    def __init__(self, frame: bytes, answer: asyncio.Future[Result], *, first: bool) -> None:
-        self.frame = frame
-        self.answer = answer
-        self.first = first
-        self.sent = False
-        self.sent_s = 0.0
-
-
 class SessionClient:
     """`url`: of the namenode, or of several of a group with commas between them: where one does not answer, the next is
     asked. `timeout_s`: how long a call waits for a namenode that is away. `name`: of the mount, for operators.
@@ -164,7 +153,10 @@ class SessionClient:
         self._predecessors = predecessors or Predecessors((), url)
         self._id = ""
         self._seq = 0
-        self._pending: dict[int, _Pending] = {}
+        self._pending: dict[int, Pending] = {}
+        self._unheeded: dict[int, Operation] = {}
+        """Requests that were sent over this connection, and for whose answers nobody waits any more."""
+        self._outbox: Outbox | None = None
         self._http: aiohttp.ClientSession | None = None
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._ready = False
@@ -290,35 +282,41 @@ class SessionClient:
     def begin(self, operation: Operation, *, patient: bool = False) -> tuple[int, Coroutine[Any, Any, Result]]:
         """A call's number, and the call, which is to be awaited."""
         seq, pending = self._new(operation, first=False)
-        return seq, self._wait(seq, pending, patient)
+        return seq, self._wait(seq, pending, operation, patient)
 
-    def _new(self, operation: Operation, *, first: bool) -> tuple[int, _Pending]:
+    def _new(self, operation: Operation, *, first: bool) -> tuple[int, Pending]:
         self._seq = seq = self._seq + 1
         frame = encode(Request(seq, operation, next(iter(self._pending), seq)))
-        self._pending[seq] = pending = _Pending(frame, asyncio.get_running_loop().create_future(), first=first)
+        self._pending[seq] = pending = Pending(frame, first=first)
         return seq, pending
 
-    async def _wait(self, seq: int, pending: _Pending, patient: bool) -> Result:
+    async def _wait(self, seq: int, pending: Pending, operation: Operation, patient: bool) -> Result:
         try:
             if self._ready:
-                await self._send(pending)
+                self._send(pending)
             if patient:
                 return await pending.answer
             async with asyncio.timeout(self._timeout_s):
                 return await pending.answer
-        except TimeoutError:
-            raise Unavailable(f"no answer from the namenode for {self._timeout_s:g} s") from None
+        except (TimeoutError, asyncio.CancelledError) as error:
+            if pending.is_answered:
+                self.disregard(operation)
+            elif pending.sent and changed_by(operation) is not None:
+                self._unheeded[seq] = operation
+            if isinstance(error, TimeoutError):
+                raise Unavailable(f"no answer from the namenode for {self._timeout_s:g} s") from None
+            raise
         finally:
             del self._pending[seq]
 
-    async def _send(self, pending: _Pending) -> None:
-        socket = self._socket
-        if socket is None:
-            return
-        if not pending.sent:  # what comes for one that is sent again may answer the first
-            pending.sent, pending.sent_s = True, self._since_boot_s()
-        with contextlib.suppress(ConnectionError, aiohttp.ClientError, RuntimeError):  # it is sent again
-            await socket.send_bytes(pending.frame)
+    def disregard(self, operation: Operation) -> None:
+        """It is answered, and nobody is going to correct what is cached: see unheeded.py."""
+        if (changed := changed_by(operation)) is not None:
+            self._listener.invalidated(changed)
+
+    def _send(self, pending: Pending) -> None:
+        if self._outbox is not None:
+            self._outbox.add(pending)
 
     # ------------------------------------------------------------------------------------------- connection
 
@@ -450,6 +448,8 @@ class SessionClient:
             self._predecessors.note(self._id)
         self._listener.nodes_changed(welcome.nodes)
         self._reader = reading = asyncio.create_task(self._read(socket), name="session reading")
+        self._outbox = Outbox(socket, self._since_boot_s)
+        writing = asyncio.create_task(self._outbox.run(), name="session writing")
         try:
             if lost or welcome.restarted:
                 await self._end_recovery()
@@ -458,14 +458,16 @@ class SessionClient:
             if not await self._recovered(reading):
                 return False
             if self._recovery is None:
-                await self._send_all(first=False)
+                self._send_all(first=False)
                 self._ready = True  # nothing that comes now is sent before what was waiting
             await asyncio.wait([reading])
             return True
         finally:
-            self._ready, self._socket = False, None
+            self._ready, self._socket, self._outbox = False, None, None
             reading.cancel()
-            await asyncio.gather(reading, return_exceptions=True)
+            writing.cancel()
+            await asyncio.gather(reading, writing, return_exceptions=True)
+            self._unheeded.clear()
             if not self._closing:
                 self._listener.disconnected()
             if isinstance(socket.exception(), TimeoutError):  # one that hangs would take the next connection, too
@@ -477,7 +479,7 @@ class SessionClient:
         with the next one. False where it failed for no good reason, and only a new session is known to be right."""
         if self._recovery is None:
             return True
-        await self._send_all(first=True)
+        self._send_all(first=True)
         await asyncio.wait([reading, self._recovery], return_when=asyncio.FIRST_COMPLETED)
         if not self._recovery.done():
             return True
@@ -501,7 +503,7 @@ class SessionClient:
         while True:
             seq, pending = self._new(operation, first=True)
             try:
-                await self._send(pending)
+                self._send(pending)
                 return await pending.answer
             except DfsError as error:
                 if not error.retryable:
@@ -512,14 +514,11 @@ class SessionClient:
             await asyncio.sleep(delay_s)
             delay_s = min(_RETRY_MOST_S, delay_s * 2)
 
-    async def _send_all(self, *, first: bool) -> None:
-        """Those of the recovery, or the others, in their order, also those that come meanwhile."""
-        sent = 0
-        while waiting := [(seq, one) for seq, one in self._pending.items() if seq > sent and one.first == first]:
-            sent = waiting[-1][0]
-            for _, pending in waiting:
-                if not pending.answer.done():
-                    await self._send(pending)
+    def _send_all(self, *, first: bool) -> None:
+        """Those of the recovery, or the others, in their order."""
+        for pending in self._pending.values():
+            if pending.first == first:
+                self._send(pending)
 
     async def _read(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         while True:
@@ -539,14 +538,11 @@ class SessionClient:
     def _take(self, message: FromNamenode) -> None:
         match message:
             case Answer(seq, result):
-                if (pending := self._pending.get(seq)) is not None and not pending.answer.done():
-                    self._has_leave_until_s = max(self._has_leave_until_s, pending.sent_s + self._leave_s)
-                    pending.answer.set_result(result)
+                if (answer := self._answered(seq)) is not None:
+                    answer.set_result(result)
             case Failure(seq, code, text):
-                if (pending := self._pending.get(seq)) is not None and not pending.answer.done():
-                    self._has_leave_until_s = max(self._has_leave_until_s, pending.sent_s + self._leave_s)
-                    error = TokenRefused(text) if code == NoToken.code else from_code(code, text)
-                    pending.answer.set_exception(error)
+                if (answer := self._answered(seq)) is not None:
+                    answer.set_exception(TokenRefused(text) if code == NoToken.code else from_code(code, text))
             case Invalidate():
                 self._listener.invalidated(message)
             case Nodes(nodes, reserve):
@@ -556,6 +552,18 @@ class SessionClient:
                 self._listener.recalled(message)
             case LevelRaised(level):
                 self.level = level
+
+    def _answered(self, seq: int) -> asyncio.Future[Result] | None:
+        """What waits for the answer that has come; None where nothing does."""
+        if (pending := self._pending.get(seq)) is None:
+            if (operation := self._unheeded.pop(seq, None)) is not None:
+                self.disregard(operation)
+            return None
+        pending.is_answered = True
+        if pending.answer.done():
+            return None
+        self._has_leave_until_s = max(self._has_leave_until_s, pending.sent_s + self._leave_s)
+        return pending.answer
 
     def _fail_what_was_sent(self) -> None:
         """Their numbers meant something in a session that is gone: whether they were done is not known."""

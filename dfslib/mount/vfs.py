@@ -397,7 +397,7 @@ class VFS:
         for one in names:  # nothing is known of them until that is done
             self._tree.name_changed(*one)
         try:
-            with self._tree.changing:
+            with self._tree.changing, self._names.moving(led_to):
                 await self._files.untold.tell(led_to)  # what loses its name is kept for who is known to have it open
                 answer = await self._session.call(operation)
         finally:

@@ -10,14 +10,13 @@ import pytest
 
 from dfslib.errors import NoSpace
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
+from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.write import BlockWriter
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_own_directories import slow_down_commits
 
 
 async def mount_with_directory(scene: Scene) -> tuple[Mount, InodeId]:
@@ -59,27 +58,3 @@ async def test_the_close_of_a_child_takes_no_error_from_the_writer(scene: Scene)
 
     with patch.object(BlockWriter, "grant", side_effect=NoSpace):
         await scene.world.run(mount.process, program(mount.vfs))
-
-
-@scenario(1)
-async def test_a_program_that_is_killed_while_it_truncates_takes_no_later_write_with_it(scene: Scene) -> None:
-    mount, directory = await mount_with_directory(scene)
-    world, vfs = scene.world, mount.vfs
-    ino, handle = await world.run(mount.process, write_new(vfs, directory, b"first"))
-    await world.run(mount.process, close(vfs, handle))
-    await sleep(0.2)
-    slow_down_commits(0.5)
-    truncating = world.start(mount.process, vfs.setattr(caller(), ino, AttrUpdate(size=0), None))
-    await sleep(0.3)
-    truncating.cancel()
-    await sleep(30)
-
-    async def append() -> None:
-        await vfs.statfs(ROOT)  # any answer renews its leave
-        opened = await vfs.open(caller(), ino, os.O_WRONLY | os.O_APPEND)
-        await vfs.write(caller(), opened.handle, 0, b"second", append=True)
-        await close(vfs, opened.handle)
-
-    await world.run(mount.process, append())
-    await sleep(5)
-    assert await scene.read("/d/f") == b"second"

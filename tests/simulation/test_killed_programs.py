@@ -1,0 +1,134 @@
+"""A program is killed within a call, or waits for its answer: the mount stays right for all others."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from asyncio import sleep
+from collections.abc import Coroutine
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from dfslib.errors import NotFound
+from dfslib.model import ROOT, InodeId
+from dfslib.mount.filesystem import AttrUpdate, LockOwner
+from dfslib.namenode.sessions.requests import Requests
+from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+from tests.simulation.test_lost_writes import close, mount_with_directory, write_new
+from tests.simulation.test_own_directories import slow_down_commits
+
+
+async def mount_with_files(scene: Scene, names: str) -> tuple[Mount, InodeId]:
+    """They are in /d, which is nobody's own, and have their names as their contents."""
+    for name in names:
+        await scene.write(f"/d/{name}", name.encode())
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    await sleep(3)
+    directory = (await scene.world.run(mount.process, mount.vfs.lookup(caller(), ROOT, b"d"))).ino
+    mount.kernel.used |= {ROOT, directory}
+    return mount, directory
+
+
+async def kill_within(call: Coroutine[Any, Any, object]) -> None:
+    """The namenode does it a little later."""
+    program = asyncio.create_task(call)
+    await sleep(0.1)
+    program.cancel()
+    await sleep(0.01)
+
+
+@scenario(1)
+async def test_what_a_killed_program_has_changed_is_seen(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "f")
+    vfs, kernel = mount.vfs, mount.kernel
+    slow_down_commits(0.3)
+
+    async def programs() -> None:
+        attr = await vfs.lookup(caller(), directory, b"f")
+        for name, make in (
+            (b"linked", lambda: vfs.link(caller(), attr.ino, directory, b"linked")),
+            (b"created", lambda: vfs.create(caller(), directory, b"created", 0o644, os.O_WRONLY | os.O_CREAT)),
+        ):
+            await kill_within(make())
+            with pytest.raises(NotFound):
+                await kernel.read(vfs, (directory, name))
+            await sleep(5)
+            await vfs.statfs(ROOT)  # any answer renews its leave
+            await kernel.read(vfs, (directory, name))
+        opened = await vfs.open(caller(), attr.ino, os.O_RDONLY)
+        await kill_within(vfs.setattr(caller(), attr.ino, AttrUpdate(size=0), None))
+        await sleep(5)
+        assert (await vfs.getattr(caller(), attr.ino, opened.handle)).size == 0
+
+    await scene.world.run(mount.process, programs())
+
+
+@scenario(1)
+async def test_a_call_that_is_killed_in_a_full_connection_takes_no_other_with_it(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "abcde")
+    vfs = mount.vfs
+
+    async def programs() -> None:
+        inodes = [(await vfs.lookup(caller(), directory, name.encode())).ino for name in "abcde"]
+        handles = [(await vfs.open(caller(), ino, os.O_WRONLY)).handle for ino in inodes]
+        for handle in handles:
+            await vfs.write(caller(), handle, 0, bytes(100_000), append=False)
+        scene.world.network.cut(mount.process, scene.namenode.process)
+        closing = asyncio.gather(*(vfs.flush(handle, LockOwner(1)) for handle in handles))
+        await sleep(0.05)
+        await kill_within(vfs.setxattr(caller(), directory, b"user.a", bytes(63_000), 0))
+        scene.world.network.mend()
+        await closing
+
+    await scene.world.run(mount.process, programs())
+
+
+@scenario(1)
+async def test_a_name_is_not_opened_as_it_was_where_others_have_seen_this_mounts_change(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "ab")
+    world, vfs, change = scene.world, mount.vfs, Requests.change
+
+    async def answer_late(*arguments: Any) -> Any:
+        answer = await change(*arguments)
+        await sleep(1)
+        return answer
+
+    for name in (b"a", b"b"):
+        await world.run(mount.process, mount.kernel.read(vfs, (directory, name)))
+    with patch.object(Requests, "change", answer_late):
+        exchanging = world.start(mount.process, vfs.rename(caller(), directory, b"a", directory, b"b", 2))
+        await sleep(0.3)
+        assert await scene.read("/d/b") == b"a"
+        assert not exchanging.done()
+        assert await world.run(mount.process, mount.kernel.read(vfs, (directory, b"b"))) == b"a"
+        await exchanging
+
+
+@scenario(1)
+async def test_a_program_that_is_killed_while_it_truncates_takes_no_later_write_with_it(scene: Scene) -> None:
+    mount, directory = await mount_with_directory(scene)
+    world, vfs = scene.world, mount.vfs
+    ino, handle = await world.run(mount.process, write_new(vfs, directory, b"first"))
+    await world.run(mount.process, close(vfs, handle))
+    await sleep(0.2)
+    slow_down_commits(0.5)
+    truncating = world.start(mount.process, vfs.setattr(caller(), ino, AttrUpdate(size=0), None))
+    await sleep(0.3)
+    truncating.cancel()
+    await sleep(30)
+
+    async def append() -> None:
+        await vfs.statfs(ROOT)  # any answer renews its leave
+        opened = await vfs.open(caller(), ino, os.O_WRONLY | os.O_APPEND)
+        await vfs.write(caller(), opened.handle, 0, b"second", append=True)
+        await close(vfs, opened.handle)
+
+    await world.run(mount.process, append())
+    await sleep(5)
+    assert await scene.read("/d/f") == b"second"
