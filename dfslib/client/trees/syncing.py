@@ -38,7 +38,7 @@ class Plan:
         verbs = ("delete", self.clear), ("make", self.make), ("copy", self.copy), ("set", self.set)
         return [(verb, step) for verb, steps in (*verbs, ("delete", self.delete)) for step in steps]
 
-    def without(self, paths: set[str]) -> Plan:
+    def without(self, paths: frozenset[str]) -> Plan:
         """Nothing is made or copied at these, or below them."""
 
         def kept(steps: list[Difference]) -> list[Difference]:
@@ -102,7 +102,7 @@ class Syncer:
             for step in plan.copy:
                 if step.kind is Kind.CONTENT and step.b and stat.S_ISREG(step.b.st_mode) and step.b.st_nlink > 1:
                     self._clear(step, functools.partial(self._b.set_apart, step.path))
-        plan = plan.without(self._in_the_way)
+        plan = plan.without(frozenset(self._in_the_way))
         for difference in plan.make:
             self._try(functools.partial(self._make, difference))
         carry(self._namenode, self._a, self._b, [(step.path, step.a) for step in plan.copy if step.a], self._options)
