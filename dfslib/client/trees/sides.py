@@ -227,7 +227,14 @@ class RemoteSide:
         place = self.place(path)
         copy = posixpath.join(posixpath.dirname(place), f".{secrets.token_hex(8)}.dfs-part")
         self._namenode.copy(place, copy)
-        self._namenode.rename(copy, place)
+        try:
+            for name, value in self.extended(path).items():
+                self._namenode.setxattr(copy, name, value)
+            self._namenode.rename(copy, place)
+        except BaseException:
+            with contextlib.suppress(FileNotFoundError):  # it has the name after all
+                self._namenode.unlink(copy)
+            raise
 
 
 def _is_users(name: str) -> bool:

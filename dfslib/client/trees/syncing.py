@@ -100,7 +100,7 @@ class Syncer:
         self._remove(plan.clear)
         if isinstance(self._b, RemoteSide):
             for step in plan.copy:
-                if step.kind is Kind.CONTENT and step.b and stat.S_ISREG(step.b.st_mode) and step.b.st_nlink > 1:
+                if step.path and step.kind is Kind.CONTENT and _has_other_names(step.b):
                     self._clear(step, functools.partial(self._b.set_apart, step.path))
         plan = plan.without(frozenset(self._in_the_way))
         for difference in plan.make:
@@ -161,6 +161,10 @@ def _is_directory(found: Status | None) -> bool:
     return found is not None and stat.S_ISDIR(found.st_mode)
 
 
+def _has_other_names(found: Status | None) -> bool:
+    return found is not None and stat.S_ISREG(found.st_mode) and found.st_nlink > 1
+
+
 def _is_common(found: Status) -> bool:
     return stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode) or stat.S_ISDIR(found.st_mode)
 
@@ -174,4 +178,6 @@ def _refusal(a: Side, b: Side, difference: Difference) -> OSError:
         return not_copied(kind_of_mode(difference.a.st_mode), a.place(difference.path))
     number = errno.EISDIR if _is_directory(difference.b) else errno.ENOTDIR
     what = "a directory is in the way" if _is_directory(difference.b) else "a file is in the way of a directory"
-    return OSError(number, f"not replaced, {what}; sync --delete removes it", b.place(difference.path))
+    return OSError(
+        number, f"not replaced, {what}; sync --delete removes it unless it is excluded", b.place(difference.path)
+    )
