@@ -16,16 +16,22 @@ from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.namenode.namespace.deferred import scan_deferred
 from tests.cluster.leave import leave
 from tests.cluster.plain_http import call, read_file
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.real_cluster import AT_ONCE, Cluster, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
 MIB = 1 << 20
 
 
 @pytest.fixture
-def small_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def settings() -> dict[str, str]:
+    """The namenode's, for a test to name others."""
+    return {}
+
+
+@pytest.fixture
+def small_cluster(tmp_path: Path, request: pytest.FixtureRequest, settings: dict[str, str]) -> Iterator[Cluster]:
     """Three datanodes; those whose numbers the test names have a volume of 64 MiB."""
-    cluster = Cluster(tmp_path, 3, DFS_GARBAGE_DELAY="0.1")
+    cluster = Cluster(tmp_path, 3, DFS_GARBAGE_DELAY="0.1", **settings)
     mounted: list[str] = []
     try:
         for number, server in enumerate(cluster.datanodes):
@@ -82,6 +88,7 @@ def test_one_full_disk_is_left_out(small_cluster: Cluster) -> None:
     assert next(node for node in nodes(cluster) if node["url"].rstrip("/") == small)["state"] == "alive"
 
 
+@pytest.mark.parametrize("settings", [AT_ONCE])  # a datanode that follows the log has it open for writing all the time
 @pytest.mark.parametrize("small_cluster", [(1,)], indirect=True)
 def test_a_disk_that_becomes_read_only_is_left_out(small_cluster: Cluster) -> None:
     cluster = small_cluster
@@ -90,7 +97,9 @@ def test_a_disk_that_becomes_read_only_is_left_out(small_cluster: Cluster) -> No
     assert call(cluster.url, "PUT", "/fs/before", data).json()["replicas"] == 3
 
     def remount(how: str) -> None:
-        subprocess.run(["mount", "-o", f"remount,{how}", sick.env["DFS_FS_ROOT"]], check=True)
+        """The kernel refuses it while a file is being written, as copies of the metadata are now and then."""
+        command = ["mount", "-o", f"remount,{how}", sick.env["DFS_FS_ROOT"]]
+        wait_until(lambda: subprocess.run(command, check=False).returncode == 0, f"it is mounted {how}")
 
     def writable() -> bool:
         return bool(next(node for node in nodes(cluster) if node["url"].rstrip("/") == sick.url)["writable"])
