@@ -6,6 +6,9 @@ import asyncio
 import random
 from asyncio import sleep
 
+from dfslib.wire import routes
+from dfslib.wire import session as wire
+from tests.cluster.test_sessions import Client, file
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 
@@ -64,3 +67,22 @@ async def test_no_copy_is_left_over_where_a_dead_datanode_goes_on_without_joinin
     await sleep(60)
     assert sum(len(blocks(one)) for one in scene.datanodes) == 2
     assert await scene.is_healthy()
+
+
+@scenario(1)
+async def test_a_block_goes_that_comes_behind_the_order_to_delete_it(scene: Scene) -> None:
+    """The two come by different connections."""
+    (datanode,), client = scene.datanodes, Client(scene.world.namenodes[0])
+    scene.world.users.append(client)
+    await sleep(30)
+    await client.connect()
+    granted = await client(wire.Allocate((await client.attributes(file(b"f"))).attr.ino))
+    assert isinstance(granted, wire.Grants)
+    (grant,) = granted.grants
+    await client(wire.Abandon([grant.block]))
+    await sleep(3)
+    writing = grant.targets[0].writing
+    late = await scene.call("PUT", routes.block(grant.block), b"late", server=datanode, X_DFS_Pass=writing)
+    assert late.status == 201
+    await sleep(10)
+    assert not blocks(datanode)

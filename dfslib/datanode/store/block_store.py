@@ -39,6 +39,8 @@ log = logging.getLogger("dfs.store")
 
 _OPEN_MAX: Final = 256
 """Blocks kept open for the next reader; below the usual limit of 1,024 file descriptors, with sockets."""
+_MISSED_MAX: Final = 10_000
+"""Blocks that were to be deleted and were not here. A mount that ends leaves some dozens which it never wrote."""
 
 
 @dataclass(frozen=True)
@@ -59,7 +61,8 @@ class Finding(enum.Enum):
     MISSING = "missing"
     """A block's file has vanished."""
     UNEXPECTED = "unexpected"
-    """A file with a block's name has appeared that was not written here; it may be a good block."""
+    """A block has appeared that the namenode may not know of: its file was not written here, or it has come behind the
+    order to delete it. It may be a good one."""
     UNSYNCED = "unsynced"
     """The disk failed before a block was surely on it."""
 
@@ -109,6 +112,8 @@ class BlockStore:
         self._open: OrderedDict[BlockId, OpenBlock] = OrderedDict()
         self._pins: Counter[BlockId] = Counter()
         self._doomed: set[BlockId] = set()
+        self._missed: OrderedDict[BlockId, None] = OrderedDict()
+        """What deletions did not find, the oldest first: it may be on its way here."""
         self._intents: dict[BlockId, set[WriteIntent]] = {}
         self._removals = 0
         """Counts names taken away: a block opened while one was is not kept open, it may be that one."""
@@ -277,6 +282,10 @@ class BlockStore:
                 found = False
             with self._tables:
                 self._index.remove(block)
+                if not found:
+                    self._missed[block] = None
+                    if len(self._missed) > _MISSED_MAX:
+                        self._missed.popitem(last=False)
             self.unsynced.gone(block)
             return found
 
@@ -431,7 +440,11 @@ class BlockStore:
                 self._index.add(block, size)
                 for listing in self._listings:
                     listing.recent.add(block)
+                is_late = block in self._missed
+                self._missed.pop(block, None)
             self.unsynced.published(block)
+        if is_late:
+            self._on_finding(block, Finding.UNEXPECTED)
         return change
 
     def confirm(self, block: BlockId, inode: int, change: int, *, was_here: bool) -> None:
