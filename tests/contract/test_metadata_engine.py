@@ -429,7 +429,7 @@ def test_one_who_fails_takes_nothing_from_the_other_nor_from_the_caller(
     engine.journal(journal)
     engine.watch(failing)
     assert asyncio.run(engine.transact(putting(b"b"), "two")) == b"b"
-    assert told == [(engine.read(lambda txn: txn.number), {b"b": b""}), "failing"]
+    assert told == [(engine.read(lambda txn: txn.number), {b"b": b""}), ("two", {b"b": b""}), "failing"]
     assert [text.split(" of ")[0] for text in logged()] == ["the watch"]
     assert everything(engine) == {b"a": b"", b"b": b""}
 

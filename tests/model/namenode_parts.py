@@ -15,6 +15,7 @@ from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks import compaction as compaction_module
+from dfslib.namenode.blocks import tails
 from dfslib.namenode.blocks.compaction import Compaction
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.discarding import Discarding
@@ -196,5 +197,7 @@ class Parts:
 
 
 def use_parts(module_patch: Any, parts: Parts) -> None:
-    """Compaction reads from these datanodes."""
+    """Compaction reads from these datanodes, and finds short tails worth it."""
+    module_patch.setattr(tails, "_PIECES_MIN", 2)
+    module_patch.setattr(tails, "_GROWTH", 1)
     module_patch.setattr(compaction_module, "read_block", parts.read_block)

@@ -288,7 +288,7 @@ class Cluster:
         node = parts.random.choice(list(parts.nodes.values()))
         return [
             parts.deferral.run_once, parts.deferral.run_once, parts.collector.run_once, parts.compaction.run_once,
-            self._read_over_http, lambda: parts.beat(node), lambda: parts.report(node),
+            parts.compaction.merge_tails, self._read_over_http, lambda: parts.beat(node), lambda: parts.report(node),
         ]  # fmt: skip
 
     async def go_on(self, of: int) -> None:

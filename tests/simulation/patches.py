@@ -29,6 +29,9 @@ _LOG_BYTES: Final = 1 << 16
 """In a file of a log: each sync of it reads all of the file, and it is full several times in a run."""
 _COMMITS: Final = 20
 """Synced together: a run has some hundred."""
+_TAILS_EVERY_S: Final = 4.0
+_TAIL_PIECES: Final = 4
+"""Worth being made one: the files of a run get some dozen."""
 
 
 def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.Random) -> None:
@@ -55,14 +58,18 @@ def _patch_parts(chance: random.Random) -> None:
     """What the simulated world has no place for."""
     from dfslib.datanode import scrub
     from dfslib.datanode.store import block_index, block_store
+    from dfslib.namenode.blocks import tails
     from dfslib.namenode.group.raft import log
     from dfslib.namenode.metadata import fixed_commit, local_log
     from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+    from dfslib.namenode.parts import blocks
     from dfslib.namenode.repair import worker
 
     for module in (block_index, block_store, scrub):
         vars(module)["DIRECTORIES"] = _DIRECTORIES
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
+    vars(blocks)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
+    vars(tails).update(_PIECES_MIN=_TAIL_PIECES, _GROWTH=2)
     vars(fixed_commit)["_COMMITS"] = _COMMITS
     vars(log).update(_AHEAD_BYTES=_AHEAD_BYTES, _FILE_BYTES=_LOG_BYTES)
     vars(local_log)["_FILE_BYTES"] = _LOG_BYTES

@@ -1,15 +1,18 @@
-"""Rewrites blocks of which less than half is used: their live bytes move together into a new block."""
+"""Rewrites blocks of which less than half is used, and the ends of files that lie in many small pieces (tails.py): the
+bytes move together into a new block."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
 from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, UsedPiece, pieces_of
+from dfslib.namenode.blocks.tails import Tails, tail_of
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
@@ -22,10 +25,12 @@ log = logging.getLogger("dfs.compaction")
 
 _BATCH_BYTES: Final = BLOCK_SIZE // 2
 """Live bytes in one new block; a sparse block has fewer. Also what a round holds in memory."""
+_GAP_BYTES: Final = 64 << 10
+"""Between two pieces of a block: to read so many in vain costs less than another request."""
 
 
-class _Sparse(NamedTuple):
-    """Blocks to be rewritten into one."""
+class _Batch(NamedTuple):
+    """Pieces to be rewritten into one block, and who holds the blocks that they lie in."""
 
     pieces: list[UsedPiece]
     nodes: dict[BlockId, tuple[NodeId, ...]]
@@ -47,21 +52,24 @@ class Compaction:
         self._writer = writer
         self._mover = mover
         self._urls = urls
+        self._turn = asyncio.Lock()
+        """Tails that move leave their blocks sparse, whose other pieces are tails that are about to move."""
+        self._tails = Tails()
+        engine.watch(self._tails.note)
 
-    async def run_once(self) -> int:
-        """Rewrite what fits into one new block; how many old ones that took."""
-        sparse = await asyncio.to_thread(self._engine.read, self._choose)
-        if not sparse.pieces:
-            return 0
-        try:
-            ref = await self._mover.move(sparse.pieces, await self._read(sparse), sparse.copies)
-        except DfsError as error:
-            log.warning(event("compaction put off", error=error))
-            return 0
-        log.info(event("blocks compacted", old=len(sparse.nodes), new=f"{ref.block:x}", bytes=ref.size))
-        return len(sparse.nodes)
+    async def run_once(self) -> None:
+        """Rewrite as many sparse blocks as fit into a new one."""
+        async with self._turn:
+            await self._rewrite(await asyncio.to_thread(self._engine.read, self._choose_sparse))
 
-    def _choose(self, txn: ReadTxn) -> _Sparse:
+    async def merge_tails(self) -> None:
+        """Rewrite the ends of the files that were written to since the last call, where that is worth it."""
+        async with self._turn:
+            chunks = self._tails.take()
+            while chunks:
+                await self._rewrite(await asyncio.to_thread(self._engine.read, partial(self._choose_tails, chunks)))
+
+    def _choose_sparse(self, txn: ReadTxn) -> _Batch:
         """Sparse blocks that are to have the same number of copies, as many as fit."""
         chosen: list[UsedPiece] = []
         nodes: dict[BlockId, tuple[NodeId, ...]] = {}
@@ -84,12 +92,51 @@ class Compaction:
             chosen += pieces
             nodes[block] = record.nodes
             room -= live
-        return _Sparse(chosen, nodes, copies or 0)
+        return _Batch(chosen, nodes, copies or 0)
 
-    async def _read(self, sparse: _Sparse) -> bytes:
-        data = bytearray()
-        for piece in sparse.pieces:
-            urls = self._urls(sparse.nodes[piece.block])
-            async for chunk in read_block(self._session, urls, piece.block, piece.start, piece.end):
+    def _choose_tails(self, chunks: list[bytes], txn: ReadTxn) -> _Batch:
+        """Those of the last chunks that are to have the same number of copies, as many as fit. Takes them out of the
+        list, one at least."""
+        chosen: list[UsedPiece] = []
+        copies, room = 0, _BATCH_BYTES
+        while chunks:
+            if pieces := tail_of(txn, chunks[-1]):
+                wanted = self._writer.copies(records.get_attr(txn, pieces[0].ino).replication)
+                room -= sum(piece.size for piece in pieces)
+                if chosen and (wanted != copies or room < 0 or len(chosen) + len(pieces) > PIECES_MAX):
+                    break
+                chosen += pieces
+                copies = wanted
+            chunks.pop()
+        return _Batch(chosen, {piece.block: records.used_block(txn, piece.block).nodes for piece in chosen}, copies)
+
+    async def _rewrite(self, batch: _Batch) -> None:
+        if not batch.pieces:
+            return
+        try:
+            ref = await self._mover.move(batch.pieces, await self._read(batch), batch.copies)
+        except DfsError as error:
+            log.warning(event("compaction put off", error=error))
+            return
+        log.info(event("blocks compacted", old=len(batch.nodes), new=f"{ref.block:x}", bytes=ref.size))
+
+    async def _read(self, batch: _Batch) -> bytes:
+        found: dict[UsedPiece, bytearray] = {}
+        for near in _near_one_another(batch.pieces):
+            block, start, end = near[0].block, near[0].start, max(piece.end for piece in near)
+            data = bytearray()
+            async for chunk in read_block(self._session, self._urls(batch.nodes[block]), block, start, end):
                 data += chunk
-        return bytes(data)
+            found |= {piece: data[piece.start - start : piece.end - start] for piece in near}
+        return b"".join(found[piece] for piece in batch.pieces)
+
+
+def _near_one_another(pieces: Sequence[UsedPiece]) -> Iterator[list[UsedPiece]]:
+    """The pieces in groups that one request each reads, in the order of their block."""
+    near: list[UsedPiece] = []
+    for piece in sorted(pieces):
+        if near and (piece.block != near[-1].block or piece.start - near[-1].end > _GAP_BYTES):
+            yield near
+            near = []
+        near.append(piece)
+    yield near

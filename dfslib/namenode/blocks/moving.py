@@ -159,14 +159,16 @@ def _repoint(
         if not suffices(records.get_attr(txn, ino).replication):
             continue
         old = records.get_chunk(txn, ino, index)
-        new = [_moved(extent, ranges.get(extent.block, ()), ref.block) for extent in old]
-        extents.store_chunk(txn, ino, index, old, extents.join(new))
+        new = extents.join([_moved(extent, ranges.get(extent.block, ()), ref.block) for extent in old])
+        if new != old:
+            extents.store_chunk(txn, ino, index, old, new)
     for block in ranges:
         drop_unused(txn, block)
 
 
 def _moved(extent: Extent, ranges: Sequence[_Moved], new: BlockId) -> Extent:
-    """The extent on the new block, if all of it was copied. `ranges` are in order, and none meets another."""
+    """The extent on the new block, if all of it is in the last of the `ranges`, which are in order, that begins no
+    later."""
     start = extent.block_offset
     index = bisect_right(ranges, start, key=_start) - 1
     if index >= 0 and start + extent.length <= (copied := ranges[index]).end:

@@ -143,8 +143,8 @@ class MetadataEngine(MetadataReader, Protocol):
         ...
 
     def watch(self, listener: Watch) -> None:
-        """Tell `listener` of every transaction that wrote something, from now on; when, and in which thread, is as
-        with `journal`."""
+        """Tell `listener` of every transaction that wrote something, from now on, behind those who watch already; when,
+        and in which thread, is as with `journal`."""
         ...
 
     def follow(self, follower: Follower) -> None:

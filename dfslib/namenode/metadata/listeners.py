@@ -15,7 +15,7 @@ class Listeners:
 
     def __init__(self) -> None:
         self.journal: Journal | None = None
-        self.watch: Watch | None = None
+        self.watches: list[Watch] = []
         self.follower: Follower | None = None
 
     def prepare(self, commit: Upcoming) -> None:
@@ -38,8 +38,8 @@ class Listeners:
                 self.journal(number, writes)
             except Exception:
                 log.exception("the journal of commits failed at commit %d", number)
-        if self.watch is not None:
+        for watch in self.watches:
             try:
-                self.watch(each)
+                watch(each)
             except Exception:
                 log.exception("the watch of commits failed at commit %d", number)

@@ -327,7 +327,7 @@ class LmdbEngine:
         self._listeners.journal = listener
 
     def watch(self, listener: Watch) -> None:
-        self._listeners.watch = listener
+        self._listeners.watches.append(listener)
 
     def follow(self, follower: Follower) -> None:
         self._listeners.follower = follower

@@ -135,7 +135,7 @@ class MemoryEngine:
 
     def watch(self, listener: Watch) -> None:
         with self._lock:
-            self._listeners.watch = listener
+            self._listeners.watches.append(listener)
 
     def follow(self, follower: Follower) -> None:
         with self._lock:

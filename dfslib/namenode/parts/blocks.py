@@ -32,6 +32,8 @@ from dfslib.wire.features import PROOFS
 from dfslib.wire.group import GroupBody
 
 _COMPACT_EVERY_S: Final = 2
+_TAILS_EVERY_S: Final = 60
+"""Logs that share blocks leave them in one round."""
 _REPAIR_EVERY_S: Final = 0.5
 _SURPLUS_EVERY_S: Final = 0.5
 _SURVEY_EVERY_S: Final = 1
@@ -150,6 +152,7 @@ class Blocks:
             Chore(surplus.run_once, _SURPLUS_EVERY_S, "surplus"),
             Chore(self.survey.run_once, _SURVEY_EVERY_S, "survey"),
             Chore(compaction.run_once, _COMPACT_EVERY_S, "compaction"),
+            Chore(compaction.merge_tails, _TAILS_EVERY_S, "tails"),
             Chore(self.deferral.run_once, _DEFER_S, "deferral"),
             Chore(self.unsynced.run_once, _SYNC_EVERY_S, "sync"),
             Chore(Deaths(engine, registry, monotonic_s).run_once, _DEATHS_EVERY_S, "deaths"),
