@@ -20,7 +20,9 @@ class Metrics:
         self.findings = {
             Finding.BAD: self._counter("bad_blocks", "Blocks moved to the quarantine"),
             Finding.MISSING: self._counter("missing_blocks", "Blocks whose files have vanished"),
-            Finding.UNEXPECTED: self._counter("unexpected_blocks", "Blocks that were put here by hand, or came too late"),
+            Finding.UNEXPECTED: self._counter(
+                "unexpected_blocks", "Blocks that were put here by hand, or came too late"
+            ),
             Finding.UNSYNCED: self._counter("unsynced_blocks", "Blocks lost because the disk failed to sync"),
         }
         self.bad_metadata = self._counter("bad_metadata_files", "Copies of metadata moved to the quarantine")

@@ -6,9 +6,14 @@ import asyncio
 import random
 from asyncio import sleep
 
+from crc32c import crc32c
+
+from dfslib.model import ROOT, BlockRef, Extent
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 from tests.cluster.test_sessions import Client, file
+from tests.simulation.clients import MountFiles
+from tests.simulation.cluster import Mount
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 
@@ -86,3 +91,25 @@ async def test_a_block_goes_that_comes_behind_the_order_to_delete_it(scene: Scen
     assert late.status == 201
     await sleep(10)
     assert not blocks(datanode)
+
+
+@scenario(1)
+async def test_no_file_gets_a_block_that_was_given_up_while_its_commit_waited(scene: Scene) -> None:
+    """It waits for a mount that may rely on the file, and is cut off."""
+    reader, client = Mount(scene.world, 0, completes=False), Client(scene.world.namenodes[0])
+    scene.world.users.append(client)
+    await reader.start()
+    await client.connect()
+    await scene.write("/file", b"old")
+    ino = (await client.attributes(wire.Lookup(ROOT, b"file"))).attr.ino
+    granted = await client(wire.Allocate(ino))
+    assert isinstance(granted, wire.Grants)
+    ((block, (target,)),) = ((grant.block, grant.targets) for grant in granted.grants)
+    await scene.call("PUT", routes.block(block), b"new", server=scene.datanodes[0], X_DFS_Pass=target.writing)
+    await MountFiles(scene.world, reader).get("file")
+    scene.cluster.cut_off(reader)
+    await client.send(wire.Commit(ino, [Extent(0, 3, block)], [BlockRef(block, 3, crc32c(b"new"), (target.node,))]))
+    await sleep(0.3)
+    await client(wire.Abandon([block]))
+    await sleep(10)
+    assert await scene.read("/file") == b"old"

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from asyncio import sleep
+from asyncio import create_task, sleep
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
+import pytest
+
+from dfslib.errors import Exists, NoSpace
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.sessions.session import Session
 from tests.simulation import threads
 from tests.simulation.clients import again_where_stale
 from tests.simulation.cluster import Mount
@@ -17,6 +22,9 @@ from tests.simulation.orders import Orders
 from tests.simulation.own_directories import Program, part
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+
+_EXCHANGE = 2
+"""RENAME_EXCHANGE of rename(2)."""
 
 
 @scenario(2)
@@ -116,15 +124,8 @@ def slow_down_commits(seconds: float) -> None:
 @scenario(2)
 async def test_what_a_mount_has_told_is_seen_though_the_disk_takes_its_time(scene: Scene) -> None:
     """Meanwhile the mount has nothing else to say."""
-    world = scene.world
-    own, other = (Mount(world, number, completes=completes) for number, completes in ((4, True), (5, False)))
-    for mount in (own, other):
-        await mount.start()
-    directory = (await world.run(own.process, own.vfs.mkdir(caller(), ROOT, b"own", 0o777))).ino
+    world, (own, other, directory) = scene.world, await own_directory(scene)
     first, second = Program(world, own, directory), Program(world, other, directory)
-    for number in range(5):
-        await first.make(b"%d" % number, 1)
-        await sleep(0.2)
     slow_down_commits(4.0)
     began_s = world.loop.time()
     await first.make(b"new", 1)
@@ -134,3 +135,69 @@ async def test_what_a_mount_has_told_is_seen_though_the_disk_takes_its_time(scen
     await sleep(1.2)
     assert await second.owner(b"behind") == 1
     assert await second.owner(b"new") == 1
+
+
+async def own_directory(scene: Scene) -> tuple[Mount, Mount, InodeId]:
+    """A mount, another one, and a directory that is the first one's, with the files 0 to 4."""
+    world = scene.world
+    own, other = (Mount(world, number, completes=completes) for number, completes in ((4, True), (5, False)))
+    for mount in (own, other):
+        await mount.start()
+    directory = (await world.run(own.process, own.vfs.mkdir(caller(), ROOT, b"own", 0o777))).ino
+    for number in range(5):
+        await Program(world, own, directory).make(b"%d" % number, 1)
+        await sleep(0.2)
+    return own, other, directory
+
+
+@scenario(1)
+async def test_a_directory_that_has_changed_places_with_another_one_is_asked_back(scene: Scene) -> None:
+    world, (own, other, directory) = scene.world, await own_directory(scene)
+    made = [await world.run(own.process, own.vfs.mkdir(caller(), directory, name, 0o777)) for name in (b"x", b"y")]
+    await world.run(own.process, own.vfs.rename(caller(), directory, b"x", directory, b"y", _EXCHANGE))
+    await sleep(0.2)
+    for one in made:
+        await Program(world, other, one.ino).make(b"theirs", 2)
+        assert await Program(world, own, one.ino).owner(b"theirs") == 2
+
+
+@scenario(1)
+async def test_a_new_namenode_waits_for_a_mount_that_has_much_to_tell(scene: Scene) -> None:
+    world, (own, other, directory) = scene.world, await own_directory(scene)
+
+    async def make_many() -> None:
+        for name in (*(b"n%d" % number for number in range(300)), b"lock"):
+            await own.vfs.mknod(caller(1), directory, name, 0o644, 0)
+
+    await world.run(own.process, make_many())
+    scene.kill(scene.namenode)
+    locking = create_task(Program(world, other, directory).make(b"lock", 2))
+    await sleep(8)
+    slow_down_commits(0.8)
+    scene.namenode.start()
+    with pytest.raises(Exists):
+        await locking
+
+
+@scenario(1)
+async def test_steps_that_are_told_again_to_a_full_disk_are_not_done_again(scene: Scene) -> None:
+    """The answer to them is lost with the namenode, whose successor fails all commits at first."""
+    world, (own, other, directory) = scene.world, await own_directory(scene)
+    with patch.object(Session, "answer"):
+        await world.run(own.process, own.vfs.rename(caller(), directory, b"0", directory, b"1", _EXCHANGE))
+        await sleep(0.2)
+        await Program(world, own, directory).remove(b"3")
+        scene.kill(scene.namenode)
+    transact = LmdbEngine.transact
+
+    async def fail_for_mounts(engine: LmdbEngine, run: Any, by: object = None) -> Any:
+        if isinstance(by, Session):
+            raise NoSpace
+        return await transact(engine, run, by)
+
+    with patch.object(LmdbEngine, "transact", fail_for_mounts):
+        scene.namenode.start()
+        await sleep(3)
+    await sleep(20)
+    assert not own.vfs._completing.losses
+    assert await Program(world, other, directory).owner(b"3") == 0

@@ -21,6 +21,9 @@ from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.wire import session as wire
 from dfslib.wire.paths import check_name
 
+_PIECES_MAX: Final = 1 << 15
+"""Of one write: nothing else is committed while they are laid. A mount sends a quarter of this at most."""
+
 
 def operation_of(request: wire.Operation, ino: InodeId = wire.NOTHING) -> Operation:
     """`ino`: the number of what is made, where one was reserved. Raises InvalidArgument, NameTooLong."""
@@ -91,6 +94,7 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
     request = step.operation
     found: list[tuple[Named, InodeId]] = []
     if isinstance(request, wire.Write):
+        require_pieces(request.pieces)
         deferred = Deferred(new_block(), b"".join(piece.data for piece in request.pieces))
         write = write_of(request, placed(request.pieces, deferred.block, 0), deferred=deferred)
         return Step(write, step.time_ns, file=step.ino)
@@ -117,6 +121,14 @@ def write_of(
         ByNumber(request.ino), extents, blocks, deferred, append=request.append, size=size, version=request.version,
         kill_privileges=request.kill_privileges, mtime_ns=request.mtime_ns,
     )  # fmt: skip
+
+
+def require_pieces(pieces: Sequence[wire.Piece] | Sequence[Extent]) -> None:
+    """Raises InvalidArgument unless they can be those of a write."""
+    if len(pieces) > _PIECES_MAX:
+        raise InvalidArgument(f"a write has at most {_PIECES_MAX} pieces")
+    if any(piece.offset < 0 for piece in pieces):
+        raise InvalidArgument("an offset is not negative")
 
 
 def placed(pieces: Sequence[wire.Piece], block: BlockId, at: int) -> list[Extent]:

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-from dfslib.errors import DfsError, Stale
+from dfslib.errors import DfsError, InputOutput, NoSpace, Stale
 from dfslib.model import Attr
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
@@ -98,7 +98,13 @@ class Service:
             told = () if repeated else context.directories
             return Outcome(done, repeated, [attr for ino in told if (attr := records.find_attr(txn, ino)) is not None])
 
-        return await self.transact(change, context.by)
+        try:
+            return await self.transact(change, context.by)
+        except (NoSpace, InputOutput):  # all of a commit fail together, and a repetition must not be told so
+            if context.identity is None or (before := self.remembered(context)) is None:
+                raise
+            context.identity.check(before.asked)
+            return Outcome(before.done, True, [])
 
     async def transact(self, run: Callable[[Txn], T], by: object = None) -> T:
         """The last step alone, for a change of the tree that no client asks for."""

@@ -217,8 +217,10 @@ class SessionRoutes:
         if self._leaves_to_others(session):
             return
         session.forget_answers(request.done_below)
-        if session.recovering and not _recovers(request):
-            self._sessions.came_back(session)
+        if session.recovering:
+            self._sessions.delegations.is_telling(session)
+            if not _recovers(request):
+                self._sessions.came_back(session)
         seq = request.seq
         if session.answer_again(seq) or seq in session.running:
             return

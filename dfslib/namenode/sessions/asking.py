@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import NamedTuple
 
-from dfslib.model import InodeId
+from dfslib.errors import BlockGone
+from dfslib.model import BlockId, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.operations.asked import Identity
 from dfslib.namenode.operations.context import Context
@@ -33,14 +34,18 @@ class Asking:
         *directories: InodeId,
         fence: Fence | None = None,
         repeats: Sequence[str] = (),
+        blocks: Sequence[BlockId] = (),
     ) -> Context:
-        """For request `seq`, which repeats others of lost sessions. Whether the session lives, and has its locks, is
-        found out in the transaction, so that nothing is done for it behind what others did with them."""
+        """For request `seq`, which repeats others of lost sessions. Whether the session lives, and has its locks and
+        these blocks, is found out in the transaction, so that nothing is done for it behind what others did with
+        them."""
         identity = Identity(request_id(session, seq), [one.encode() for one in repeats], fence.ino if fence else None)
 
         def holding(_: ReadTxn) -> AbstractContextManager[None]:
             if fence is not None:
                 self._check_locks(session.id, *fence)
+            if any(block not in session.blocks for block in blocks):
+                raise BlockGone
             return nullcontext()
 
         return Context(

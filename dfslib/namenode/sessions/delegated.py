@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from itertools import islice
 from typing import Final
 
@@ -88,7 +86,7 @@ class Delegated:
             self._sessions.opened(session, ino)
         try:
             context = self._asking.context(session, seq, repeats=request.repeats)
-            with self._deferral.owe(size), _following(session):
+            with self._deferral.owe(size), self._sessions.delegations.following(session):
                 await self._service.run(operation, context)
         except DfsError:
             self._sessions.delegations.gave_back(session, made)
@@ -100,9 +98,7 @@ class Delegated:
         for step in request.steps:
             if step.opens < 0:
                 self._sessions.closed(session, step.ino, -step.opens)
-        gone = [step.ino for step in request.steps if isinstance(step.operation, wire.Rmdir)]
-        replaced = [step.replaced for step in request.steps if step.replaced != wire.NOTHING]
-        self._sessions.delegations.gave_back(session, gone + replaced)
+        self._sessions.delegations.gave_back(session, list(_removed(request.steps)))
         return wire.Followed(self._deferral.has_room)
 
     def _claim(self, session: Session, steps: Sequence[wire.Step]) -> list[InodeId]:
@@ -121,16 +117,18 @@ class Delegated:
         return made
 
 
-@contextmanager
-def _following(session: Session) -> Iterator[None]:
-    """Meanwhile others wait for it."""
-    done: asyncio.Future[object] = asyncio.get_running_loop().create_future()
-    session.following.add(done)
-    try:
-        yield
-    finally:
-        session.following.remove(done)
-        done.set_result(None)
+def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:
+    """What may have been a directory, and is no more."""
+    for step in steps:
+        operation = step.operation
+        if isinstance(operation, wire.Rmdir):
+            yield step.ino
+        elif (
+            isinstance(operation, wire.Rename)
+            and not operation.exchange
+            and step.replaced not in (wire.NOTHING, step.ino)
+        ):
+            yield step.replaced
 
 
 def _size_of_bytes(steps: Sequence[wire.Step]) -> int:

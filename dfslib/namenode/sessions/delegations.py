@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from dfslib.model import InodeId
@@ -48,10 +48,12 @@ class Delegations:
         self._resting: dict[InodeId, float] = {}
         """Until when."""
         self._returning: dict[InodeId, asyncio.Event] = {}
-        self._unsure: set[str] = set()
-        """Sessions from before this process: what they had is not known, nor what they have still to tell."""
-        self._unsure_until_s = 0.0
-        self._all_sure = asyncio.Event()
+        self._unsure: dict[str, float] = {}
+        """Sessions from before this process, and until when each is waited for: what they had is not known, nor what
+        they have still to tell."""
+        self._unsure_last_s = 0.0
+        """None of them is waited for any longer, whatever it tells."""
+        self._one_is_sure = asyncio.Event()
         self.recalls = 0
         self.fences = 0
 
@@ -74,17 +76,45 @@ class Delegations:
 
     def load(self, sessions: Collection[str]) -> None:
         """These were there before this process began."""
-        self._unsure = set(sessions)
-        self._unsure_until_s = self._monotonic() + WAITED_S
+        now_s = self._monotonic()
+        self._unsure = dict.fromkeys(sessions, now_s + WAITED_S)
+        self._unsure_last_s = now_s + _TELLING_S
 
-    def _is_unsure(self, own: str) -> bool:
-        return bool(self._unsure) and bool(self._unsure - {own}) and self._monotonic() < self._unsure_until_s
+    def _unsure_for_s(self, but: str = "") -> float:
+        """For how long sessions from before are still waited for, as far as can be told now; 0 or less: no more."""
+        now_s = self._monotonic()
+        if now_s >= self._unsure_last_s:
+            return 0.0
+        ends = (self._waited_until_s(one, now_s) for one in self._unsure if one != but)
+        return min(max(ends, default=now_s), self._unsure_last_s) - now_s
+
+    def _waited_until_s(self, session_id: str, now_s: float) -> float:
+        session = self._sessions.get(session_id)
+        return now_s + WAITED_S if session is not None and session.following else self._unsure[session_id]
+
+    def is_telling(self, session: Session) -> None:
+        """It tells what it has open or locked, or has done. One from before this process is waited for meanwhile."""
+        now_s = self._monotonic()
+        if session.id in self._unsure and now_s < self._waited_until_s(session.id, now_s):
+            self._unsure[session.id] = now_s + WAITED_S
+
+    @contextmanager
+    def following(self, session: Session) -> Iterator[None]:
+        """Steps of the session are being done. Meanwhile others wait for it."""
+        done: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        session.following.add(done)
+        try:
+            yield
+        finally:
+            self.is_telling(session)
+            session.following.remove(done)
+            done.set_result(None)
 
     def is_sure(self, session_id: str) -> None:
         """Nothing that it has not told is left."""
-        self._unsure.discard(session_id)
-        if not self._unsure:
-            self._all_sure.set()
+        if self._unsure.pop(session_id, None) is not None:
+            self._one_is_sure.set()
+            self._one_is_sure.clear()
 
     def held_by_others(self, by: object, directories: Iterable[InodeId]) -> list[InodeId]:
         """Those of the directories that are somebody else's than `by`."""
@@ -157,16 +187,16 @@ class Delegations:
 
     def in_the_way(self, session: Session, inodes: Sequence[InodeId]) -> list[InodeId]:
         """Directories that others have to give back before the session is answered something about these inodes."""
-        if inodes and self._unsure and not session.recovering and self._is_unsure(session.id):
+        if inodes and self._unsure and not session.recovering and self._unsure_for_s(but=session.id) > 0:
             return [wire.ALL_OF_THEM]
         return self.held_by_others(session, inodes)
 
     async def free(self, directories: Collection[InodeId] | None = None) -> None:
         """Return when none of these is anybody's; None: of all."""
-        if self._is_unsure(""):
+        while self._unsure and (left_s := self._unsure_for_s()) > 0:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._unsure_until_s - self._monotonic()):
-                    await self._all_sure.wait()
+                async with asyncio.timeout(left_s):
+                    await self._one_is_sure.wait()
         asked = [one for one in (list(self._holders) if directories is None else directories) if one in self._holders]
         by_holder: dict[str, list[InodeId]] = {}
         for one in asked:

@@ -3,7 +3,7 @@ sends here, of which most are deferred (blocks/deferral.py)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence, Sized
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument
@@ -19,7 +19,7 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.places import ByNumber
 from dfslib.namenode.operations.queries import FindUsable
-from dfslib.namenode.operations.requested import placed, write_of
+from dfslib.namenode.operations.requested import placed, require_pieces, write_of
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking, Fence
 from dfslib.namenode.sessions.session import Session
@@ -30,8 +30,6 @@ from dfslib.wire.origins import origin_path
 
 _GRANTS_MAX = 64
 """Blocks granted at a time; more are asked for again."""
-_PIECES_MAX = 1 << 15
-"""In one request: nothing else is committed while they are laid. A mount sends a quarter of this at most."""
 
 
 class Writing:
@@ -93,9 +91,7 @@ class Writing:
         data = b"".join(piece.data for piece in request.pieces)
         if len(data) > wire.INLINE_MAX:
             raise FileTooLarge(f"a write carries at most {wire.INLINE_MAX} bytes itself")
-        _require_few(request.pieces)
-        if any(piece.offset < 0 for piece in request.pieces):
-            raise InvalidArgument("an offset is not negative")
+        require_pieces(request.pieces)
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
             return _answer(before.done, request.append, len(data))
@@ -142,7 +138,7 @@ class Writing:
         sizes = {ref.block: ref.size for ref in request.blocks}
         if len(sizes) < len(request.blocks):
             raise InvalidArgument("a block is named twice")
-        _require_few(request.extents)
+        require_pieces(request.extents)
         for ref in request.blocks:
             if not (0 <= ref.size <= BLOCK_SIZE and 0 <= ref.crc32c < 1 << 32) or len(set(ref.nodes)) < len(ref.nodes):
                 raise InvalidArgument("no block has this size, this checksum or these datanodes")
@@ -155,20 +151,16 @@ class Writing:
             size = sizes.get(extent.block)
             if size is None:
                 raise BlockGone
-            if extent.offset < 0 or extent.length <= 0 or not 0 <= extent.block_offset <= size - extent.length:
+            if extent.length <= 0 or not 0 <= extent.block_offset <= size - extent.length:
                 raise InvalidArgument("an extent lies outside of its block")
 
     def _context(self, session: Session, seq: int, request: wire.Write | wire.Commit) -> Context:
         fence = Fence(request.ino, request.generation)
-        return self._asking.context(session, seq, fence=fence, repeats=request.repeats)
+        blocks = [ref.block for ref in request.blocks] if isinstance(request, wire.Commit) else []
+        return self._asking.context(session, seq, fence=fence, repeats=request.repeats, blocks=blocks)
 
     def _copies(self, session: Session, ino: InodeId) -> int:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)
-
-
-def _require_few(pieces: Sized) -> None:
-    if len(pieces) > _PIECES_MAX:
-        raise InvalidArgument(f"a write has at most {_PIECES_MAX} pieces")
 
 
 def _answer(done: Done, append: bool, length: int, *, synced: bool = False) -> wire.Attributes:
