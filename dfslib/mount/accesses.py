@@ -45,7 +45,7 @@ class Accesses:
 
     def note(self, handle: OpenFile) -> None:
         """It is read. As mount(8) has relatime: once a day, or once after each change."""
-        if handle.read_from:
+        if handle.read_from or not handle.notes_access:
             return
         handle.read_from = True
         file = handle.file

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -72,6 +73,15 @@ class Allocation:
         if whence not in (os.SEEK_DATA, os.SEEK_HOLE):
             raise InvalidArgument("only SEEK_DATA and SEEK_HOLE are asked of a file system")
         file = self._files.usable(number).file
+        if self._files.may_be_mapped(file.ino):  # what was stored in mapped pages is no hole
+            with suppress(NoSuchOffset):
+                found = await self._seek(file, offset, whence)
+                if found == (offset if whence == os.SEEK_DATA else file.attr.size):
+                    return found
+            await self._kernel.write_back(file.ino)
+        return await self._seek(file, offset, whence)
+
+    async def _seek(self, file: File, offset: int, whence: int) -> int:
         await self._files.written(file.ino)  # what is lost is a hole, and who writes next is told
         await self._files.refresh(file)
         size = file.attr.size

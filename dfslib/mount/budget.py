@@ -34,9 +34,9 @@ class Budget:
     def limit_bytes(self) -> int:
         return self._limit
 
-    async def take(self, size: int) -> None:
-        """Raises Unavailable where there is no room in time; then nothing is taken."""
-        if not self._waiting and self._fits(size):
+    async def take(self, size: int, *, at_once: bool = False) -> None:
+        """Raises Unavailable where there is no room in time; then nothing is taken. `at_once`: also without room."""
+        if at_once or (not self._waiting and self._fits(size)):
             self._add(size)
             return
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()

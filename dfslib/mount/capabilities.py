@@ -1,11 +1,14 @@
-"""What a program may, where the kernel leaves that to a file system to find out: capabilities(7)."""
+"""What a program may, where the kernel leaves that to a file system to find out: capabilities(7), inode(7)."""
 
 from __future__ import annotations
 
 import enum
+import os
 from pathlib import Path
 
+from dfslib.model import Attr
 from dfslib.mount.filesystem import Caller
+from dfslib.security.modes import READ, WRITE
 
 
 class Capability(enum.IntEnum):
@@ -24,6 +27,16 @@ def has_capability(caller: Caller, capability: Capability) -> bool:
         return caller.uid == 0
     effective = next((line.split()[1] for line in lines if line.startswith("CapEff:")), "0")
     return bool(int(effective, 16) >> capability & 1)
+
+
+def may_surely_open(caller: Caller, attr: Attr, flags: int) -> bool:
+    """Whether the mode allows it, whatever further groups the caller has. The kernel checks nothing of a file that it
+    has asked to be made, also where another host has made it first."""
+    access = flags & os.O_ACCMODE
+    wanted = (READ if access != os.O_WRONLY else 0) | (WRITE if access != os.O_RDONLY or flags & os.O_TRUNC else 0)
+    owner, group, others = attr.mode >> 6, attr.mode >> 3, attr.mode
+    allowed = owner if caller.uid == attr.uid else group if caller.gid == attr.gid else group & others
+    return caller.uid == 0 or allowed & wanted == wanted
 
 
 def _same_user_namespace(pid: int) -> bool:

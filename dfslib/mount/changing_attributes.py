@@ -45,9 +45,7 @@ class ChangingAttributes:
         atime_ns = None if atime_ns is None else clamped_time(atime_ns)
         mtime_ns = None if mtime_ns is None else clamped_time(mtime_ns)
         if mtime_ns is not None and self._files.may_be_mapped(ino):
-            # what was written into memory is to come before; the kernel writes it when it drops the pages
-            self._kernel.drop_inode(ino)
-            await self._kernel.has_been_told(ino)
+            await self._kernel.write_back(ino)  # later it would set the time again
         if update.size == 0:
             if handle is not None:
                 self._files.usable(handle)

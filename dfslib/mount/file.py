@@ -35,6 +35,7 @@ class OpenFile:
         self.loss: Loss | None = None
         """The last one that it was open at."""
         self.wrote = False
+        self.notes_access = True
         self.read_from = False
         self.next_offset = 0
         self.window = 0

@@ -1,8 +1,9 @@
-"""What a mount tells the kernel unasked: notifications to its caches, from a thread of their own, and backing files.
+"""What a mount tells the kernel unasked: notifications to its caches, from threads of their own, and backing files.
 
 Writing one blocks while the kernel holds a lock that it needs: the directory's while one of its names is being looked
 up, a page's while it is being read. Both end when the event loop has answered those requests, so the loop must never
-wait here. They are written in the order in which they were asked for.
+wait here. Those of single inodes are written in the order in which they were asked for, and so are all others, but
+apart: a request that holds an inode waits for the first kind, and a rename that waits for the inode holds a directory.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import os
 import queue
 import struct
 from collections.abc import Collection, Sequence
+from functools import partial
 from typing import Final
 
 from dfslib.model import ROOT, InodeId
@@ -27,6 +29,9 @@ log = logging.getLogger("dfs.fuse")
 
 _GONE = (errno.ENOENT, errno.ENODEV, errno.ENOTCONN, errno.EBADF)
 """The kernel does not know the inode or name (any more), or the mount is no more: nothing is left to drop."""
+
+_Notifications = tuple[list[bytes], asyncio.Future[None]]
+"""What is to be written, and what is done then."""
 
 
 class KernelBackings:
@@ -72,12 +77,13 @@ class KernelNotifier:
         self._minor = minor
         self._known = known
         self._loop = asyncio.get_running_loop()
-        self._queue: queue.SimpleQueue[tuple[list[bytes], asyncio.Future[None]] | None] = executor.queue()
-        self._thread = executor.thread(self._run, "fuse-notify", daemon=True)
-        self._thread.start()
+        self._of_inodes: queue.SimpleQueue[_Notifications | None] = executor.queue()
+        self._others: queue.SimpleQueue[_Notifications | None] = executor.queue()
+        for waiting in (self._of_inodes, self._others):
+            executor.thread(partial(self._run, waiting), "fuse-notify", daemon=True).start()
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
-        return self._put([_inode(ino, attributes_only)])
+        return self._put([_inode(ino, attributes_only)], of_inode=True)
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
         return self._put([_entry(parent, name, 0)])
@@ -105,15 +111,16 @@ class KernelNotifier:
         """What is queued is dropped; one that is being written ends with the mount."""
         if self.backings is not None:
             self.backings.close()
-        self._queue.put(None)
+        self._of_inodes.put(None)
+        self._others.put(None)
 
-    def _put(self, messages: list[bytes]) -> asyncio.Future[None]:
+    def _put(self, messages: list[bytes], *, of_inode: bool = False) -> asyncio.Future[None]:
         done: asyncio.Future[None] = self._loop.create_future()
-        self._queue.put((messages, done))
+        (self._of_inodes if of_inode else self._others).put((messages, done))
         return done
 
-    def _run(self) -> None:
-        while (entry := self._queue.get()) is not None:
+    def _run(self, waiting: queue.SimpleQueue[_Notifications | None]) -> None:
+        while (entry := waiting.get()) is not None:
             messages, done = entry
             for message in messages:
                 try:

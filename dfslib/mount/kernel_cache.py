@@ -149,12 +149,16 @@ class KernelCache:
 
     async def has_been_told(self, ino: InodeId) -> bool:
         """Return when the kernel has dropped what it was told to drop of the inode: what it asks of it after this is
-        fresh. False where that takes too long. Not to be waited for while the kernel holds a directory, of which it may
-        have to drop a name first."""
+        fresh. False where that takes too long."""
         if (task := self._telling.get(ino)) is None:
             return True
         done, _ = await asyncio.wait([task], timeout=_TELLING_S)
         return bool(done)
+
+    async def write_back(self, ino: InodeId) -> None:
+        """Have the kernel write what programs have stored in mapped pages: it does that when it drops them."""
+        self.drop_inode(ino)
+        await self.has_been_told(ino)
 
     def is_being_told(self, ino: InodeId) -> bool:
         """Whether it has still to drop something of it."""

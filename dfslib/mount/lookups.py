@@ -64,6 +64,8 @@ class Lookups:
         self._targets: dict[InodeId, bytes] = {}
         """Of the symbolic links that the kernel knows. They never change, and one that is removed can still be read by
         whoever has found it."""
+        self._specials: dict[InodeId, Attr] = {}
+        """FIFOs, sockets and devices that the kernel knows. It does not tell that it has one open."""
 
     # What is known.
 
@@ -96,6 +98,7 @@ class Lookups:
         """The kernel has."""
         self._kernel.forget(ino)
         self._targets.pop(ino, None)
+        self._specials.pop(ino, None)
         self._forgetting.remembers_no_more(ino)
 
     # What is asked for.
@@ -230,6 +233,8 @@ class Lookups:
                 return attr
             if self.is_stale(caller, ino):
                 raise Stale from None
+            if (attr := self._specials.get(ino)) is not None:
+                return replace(attr, nlink=0)  # removed, and still open
             raise
 
     async def call(self, ino: InodeId, operation: wire.Operation) -> wire.Result:
@@ -336,6 +341,8 @@ class Lookups:
         self._forgetting.is_given(attr.ino)
         if attr.type is FileType.SYMLINK:
             self._targets[attr.ino] = attr.target
+        elif attr.type is not FileType.FILE and not attr.is_dir:
+            self._specials[attr.ino] = attr
 
     def _enter(self, parent: InodeId, name: bytes, ino: InodeId, mark: int, seen: int) -> None:
         """A name was asked for after the marks were taken, and leads there."""

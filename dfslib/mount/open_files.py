@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.accesses import Accesses
+from dfslib.mount.capabilities import may_surely_open
 from dfslib.mount.completing import Completing
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import KERNEL_PID, Buffer, Caller, Handle, ReadDone
@@ -35,6 +36,8 @@ log = logging.getLogger("dfs.open_files")
 
 _FETCH_AT_OPEN: Final = 128 << 10
 """Who opens a file this small is going to read all of it."""
+_NO_ATIME: Final = getattr(os, "O_NOATIME", 0)
+"""Linux alone has it."""
 _ON_DISK_MAX: Final = 1 << 16
 """Some 100 bytes each."""
 _RECEIPT_S: Final = 24 * 3600.0
@@ -48,8 +51,9 @@ class OpenFiles:
 
     def __init__(
         self, session: SessionClient, reader: Reader, parts: Parts, invalidations: Invalidations, tree: KnownTree,
-        leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock,
+        leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock, *, notes_accesses: bool,
     ) -> None:  # fmt: skip
+        self._notes_accesses = notes_accesses
         self._session = session
         self._reader = reader
         self._parts = parts
@@ -76,13 +80,15 @@ class OpenFiles:
     # -------------------------------------------------------------------------------------- open and release
 
     async def create(
-        self, operation: wire.Create, flags: int, *, kill_privileges: bool
+        self, caller: Caller, operation: wire.Create, flags: int, *, kill_privileges: bool
     ) -> tuple[Attr, Handle, list[Attr]]:
-        """The file's attributes, the handle, and the directory's attributes."""
+        """The file's attributes, the handle, and the directory's attributes. Raises Stale where others have made the
+        name, and the kernel is to look at what they have made."""
         answer, mark = await self._ask_for_open(operation)
-        if answer.attr.type is not FileType.FILE:
+        is_file = answer.attr.type is FileType.FILE
+        if not answer.created and not (is_file and may_surely_open(caller, answer.attr, flags)):
             await self._close(answer.attr.ino)
-            raise Stale  # the name has become something that is opened in another way
+            raise Stale
         file, _, number = self._opened(answer, mark, flags)
         if answer.created:
             file.synced(file.begin_sync())
@@ -110,12 +116,12 @@ class OpenFiles:
         """What the namenode would answer to who opens a file that only this mount knows."""
         return None if self.completing is None else self.completing.find(ino)
 
-    def open_known(self, answer: wire.Attributes) -> tuple[OpenFile, Handle] | None:
+    def open_known(self, answer: wire.Attributes, flags: int) -> tuple[OpenFile, Handle] | None:
         """Read a file that the namenode need not be asked about, as it would answer. None where that is not all."""
         file = self._files.get(answer.attr.ino)
         if file is not None and (file.was_fenced or not file.fresh):
             return None
-        file, handle, number = self._opened(answer, self._invalidations.now(), os.O_RDONLY, is_told=False)
+        file, handle, number = self._opened(answer, self._invalidations.now(), flags, is_told=False)
         if answer.attr.size <= _FETCH_AT_OPEN:
             self._reader.fetch_small(file)
         return handle, number
@@ -188,6 +194,7 @@ class OpenFiles:
             file.layouts.learn_whole(self._parts.layout(answer))
         file.opens += is_told
         handle = OpenFile(file, may_map=(flags & os.O_ACCMODE) == os.O_RDWR, is_told=is_told)
+        handle.notes_access = self._notes_accesses and not flags & _NO_ATIME
         file.handles.add(handle)
         number = Handle(self._next_handle)
         self._next_handle += 1

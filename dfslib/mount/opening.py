@@ -53,7 +53,7 @@ class Opening:
         answer = self._leaves.find(ino) or self._files.find_own(ino)
         if answer is None or answer.attr.immutable:
             return None
-        opened = self._files.open_known(answer)
+        opened = self._files.open_known(answer, flags)
         if opened is None:
             return None
         self._retries.done(caller)

@@ -14,7 +14,7 @@ class Options(NamedTuple):
     call waits for a namenode or datanodes that are away. `names`: so many are remembered past the kernel. `token`: see
     ShownToken. `local_folders`: where datanodes of this host have their sockets (runtime/local_sockets.py).
     `unchanging`: nothing is written, and nobody changes a file that is open here: see passthrough.py. `completes`: see
-    completing.py."""
+    completing.py. `notes_accesses`: reading a file sets its time of access."""
 
     cache_bytes: int = 256 << 20
     timeout_s: float = 30.0
@@ -23,3 +23,4 @@ class Options(NamedTuple):
     local_folders: tuple[Path, ...] = ()
     unchanging: bool = False
     completes: bool = False
+    notes_accesses: bool = True

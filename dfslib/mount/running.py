@@ -21,7 +21,7 @@ from dfslib.mount.fuse_mounting import MountOptions
 from dfslib.mount.fuse_requests import Owners
 from dfslib.mount.known_tree import DEFAULT_NAMES
 from dfslib.mount.linux_binding import LinuxBinding
-from dfslib.mount.mount_options import for_fusermount
+from dfslib.mount.mount_options import MS_NOATIME, flags_of, for_fusermount
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.logs import event
@@ -78,7 +78,7 @@ async def _run(settings: MountSettings, ready: Callable[[], None]) -> bool:
     name = f"{socket.gethostname()}:{settings.mountpoint}"
     options = Options(
         settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
-        settings.unchanging, settings.completes,
+        settings.unchanging, settings.completes, not flags_of(settings.kernel_options) & MS_NOATIME,
     )  # fmt: skip
     vfs = VFS(settings.url, name, options, SYSTEM)
     await vfs.start()

@@ -114,7 +114,7 @@ class VFS:
         reader = Reader(self._session, parts, self._invalidations, self._cache, self._local, half)
         self._files = OpenFiles(
             self._session, reader, parts, self._invalidations, self._tree, self._leaves, self._kernel, self._tasks,
-            clock,
+            clock, notes_accesses=options.notes_accesses,
         )  # fmt: skip
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
         budget = Budget(half, options.timeout_s, self._files.seal, self._leave_to_reads)
@@ -423,8 +423,13 @@ class VFS:
             exclusive=bool(flags & os.O_EXCL), open=True,
         )  # fmt: skip
         mark = self._making(parent, name)
-        with self._tree.changing:
-            attr, number, directories = await self._files.create(operation, flags, kill_privileges=kill_privileges)
+        try:
+            with self._tree.changing:
+                made = await self._files.create(caller, operation, flags, kill_privileges=kill_privileges)
+        except Stale:
+            self._retries.refuse(caller, parent, OPEN_S, making=True)
+            raise
+        attr, number, directories = made
         self._forgetting.is_given(attr.ino)
         self._lookups.learn(directories, mark)
         self._made(parent, name, attr.ino, mark)

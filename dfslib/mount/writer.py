@@ -11,12 +11,17 @@ What can never succeed (no space, file too large) is lost, and all that was writ
 the file is a beginning of what was written, never a later part without the one before. Everybody who has the file
 open is told, at the next write, fsync or close. What is written after that goes to the file as it is then, but for what
 would come behind the lost bytes without them (file.OpenFile.check_behind_loss).
+
+Linux hands one write(2) over in two requests where it begins within a page that is not cached and goes beyond that.
+Of an append both have to be in one batch, or another host's come between them: a batch is not sent unasked behind what
+may be a first part.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import mmap
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import dropwhile
@@ -46,6 +51,8 @@ _PIECES_MAX: Final = 8192
 _SLICE: Final = 8 << 20
 _AHEAD: Final = 2
 """Batches on their way; behind so many, the current one is filled to the full."""
+_REST_S: Final = 0.5
+"""By then the kernel has brought the second part of a write."""
 _SYNC_PATIENCE: Final = 4
 """Time limits that the datanodes may take to sync all that they have in memory."""
 
@@ -152,7 +159,7 @@ class Writer:
         losses = self.file.losses
         for start in range(0, len(view), _SLICE):
             part = view[start : start + _SLICE] if len(view) > _SLICE else data
-            await self._out.budget.take(len(part))
+            await self._out.budget.take(len(part), at_once=self._is_cut)
             try:
                 if self.file.losses != losses and (loss := self.file.last_loss) is not None:
                     if handle is not None:
@@ -180,11 +187,19 @@ class Writer:
         self._out.budget.give(len(data) - (batch.size_bytes - before))  # written over: counted once
         batch.mtime_ns = now_ns
         batch.kill_privileges |= kill_privileges
+        may_be_cut = append and offset % mmap.PAGESIZE != 0 and (offset + len(data)) % mmap.PAGESIZE == 0
+        batch.cut_s = self._out.clock.monotonic_s() if may_be_cut and batch.cut_s is None else None
         self._send_if_full()
+
+    @property
+    def _is_cut(self) -> bool:
+        """Whether the rest of an append may be on its way here."""
+        cut_s = None if self._current is None else self._current.cut_s
+        return cut_s is not None and self._out.clock.monotonic_s() - cut_s < _REST_S
 
     def _send_if_full(self) -> None:
         batch = self._current
-        if batch is None:
+        if batch is None or self._is_cut:
             return
         full = batch.size_bytes >= _BATCH_MAX or len(batch.overlay) >= _PIECES_MAX
         if full or (batch.size_bytes >= _SEND_FROM and len(self._queue) < _AHEAD):
@@ -220,7 +235,7 @@ class Writer:
         return True
 
     def seal_if_older(self, born_before_s: float) -> None:
-        if self._current is not None and self._current.born_s < born_before_s:
+        if self._current is not None and self._current.born_s < born_before_s and not self._is_cut:
             self.seal()
 
     async def flush(self, *, sync: bool = False) -> DfsError | None:

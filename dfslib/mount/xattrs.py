@@ -16,6 +16,8 @@ _CREATE: Final = 1
 _REPLACE: Final = 2
 _TRUSTED: Final = b"trusted."
 """Who has no CAP_SYS_ADMIN does not see these (xattr(7)); in a list the kernel leaves that to the file system."""
+_IMMUTABLE: Final = b"trusted.dfs.immutable"
+"""In no list: `cp -a` and `rsync -X` would give it to a copy that they have not finished."""
 
 
 class Xattrs:
@@ -39,10 +41,11 @@ class Xattrs:
     async def list(self, caller: Caller, ino: InodeId) -> list[bytes]:
         answer = await self._call(caller, ino, wire.ListXattrs(ino))
         assert isinstance(answer, wire.Names)
-        trusted = [name for name in answer.names if name.startswith(_TRUSTED)]
+        names = [name for name in answer.names if name != _IMMUTABLE]
+        trusted = [name for name in names if name.startswith(_TRUSTED)]
         if not trusted or has_capability(caller, Capability.SYS_ADMIN):
-            return answer.names
-        return [name for name in answer.names if name not in trusted]
+            return names
+        return [name for name in names if name not in trusted]
 
     async def remove(self, caller: Caller, ino: InodeId, name: bytes) -> None:
         _check_change(caller, name)

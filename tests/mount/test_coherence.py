@@ -6,6 +6,7 @@ import os
 import random
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -238,3 +239,72 @@ def test_names_are_exchanged(folder: Path, there: Path) -> None:
         folder,
     )
     assert run("cat a b", there) == "b\na\n"
+
+
+APPEND_RECORDS = """
+import os, sys
+path, letter = sys.argv[1:]
+fd = os.open(path, os.O_WRONLY | os.O_APPEND)
+for _ in range(30_000):
+    os.write(fd, letter.encode() * 999 + b"\\n")
+os.close(fd)
+"""
+
+
+def test_quick_appends_of_two_hosts_are_not_torn_where_pages_end(folder: Path, there: Path) -> None:
+    (folder / "log").touch()
+    writers = [
+        subprocess.Popen([sys.executable, "-c", APPEND_RECORDS, str(place / "log"), letter])
+        for place, letter in ((folder, "a"), (there, "b"))
+    ]
+    assert [writer.wait(DEADLINE_S) for writer in writers] == [0, 0]
+    assert Counter((folder / "log").read_bytes().splitlines()) == {b"a" * 999: 30_000, b"b" * 999: 30_000}
+
+
+RACE_FOR_NAMES = """
+import os, sys
+here, there = sys.argv[1:]
+(begin, go), (ended, end) = os.pipe(), os.pipe()
+if not os.fork():
+    os.chdir(there); os.setgroups([]); os.setgid(1000); os.setuid(1000)
+    for number in range(100):
+        os.read(begin, 1)
+        try:
+            print(os.fstat(os.open(str(number), os.O_RDWR | os.O_CREAT)).st_uid, flush=True)
+        except OSError as error:
+            print(error.strerror, flush=True)
+        os.write(end, b"x")
+    os._exit(0)
+for number in range(100):
+    os.write(go, b"x")
+    try:
+        os.close(os.open(f"{here}/{number}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+    except FileExistsError:
+        pass
+    os.read(ended, 1)
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be two users")
+def test_who_makes_a_file_gets_none_that_another_user_has_just_made_elsewhere(folder: Path, there: Path) -> None:
+    folder.chmod(0o777)
+    told = run([sys.executable, "-c", RACE_FOR_NAMES, str(folder), str(there)]).splitlines()
+    assert set(told) <= {"1000", "Permission denied"}
+
+
+SET_TIMES_WHILE_NAMES_CHANGE = """
+import os, sys, threading
+there = sys.argv[1]
+fd = os.open("x", os.O_RDWR | os.O_CREAT)
+def rename(): os.rename("x", "y"); os.rename("y", "x")
+def change_names(): os.mkdir(there + "/o"); os.rmdir(there + "/o")
+def repeat(work):
+    for _ in range(100): work()
+threads = [threading.Thread(target=repeat, args=[work]) for work in (lambda: os.utime(fd), rename, change_names)]
+for thread in threads: thread.start()
+for thread in threads: thread.join()
+"""
+
+
+def test_a_time_is_set_while_the_file_is_renamed_and_others_change_its_directory(folder: Path, there: Path) -> None:
+    run([sys.executable, "-c", SET_TIMES_WHILE_NAMES_CHANGE, str(there)], folder)

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import (
     AccessDenied,
+    Exists,
     InputOutput,
     InvalidArgument,
     NoAttribute,
@@ -28,6 +29,7 @@ from dfslib.errors import (
     Stale,
 )
 from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
+from dfslib.mount.capabilities import may_surely_open
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.locks import ExporterLocks
@@ -364,9 +366,16 @@ class ExportedFiles:
     ) -> tuple[Attr, Opened]:
         operation = wire.Create(
             parent.beneath(name), FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
-            exclusive=bool(flags & os.O_EXCL), within=parent.meant,
+            exclusive=True, within=parent.meant,
         )  # fmt: skip
-        found = await self._change(parent, operation, wire.Found)
+        try:
+            found = await self._change(parent, operation, wire.Found)
+        except Exists:
+            if flags & os.O_EXCL:
+                raise
+            found = await self._change(parent, replace(operation, exclusive=False), wire.Found)
+            if not may_surely_open(caller, found.attr, flags):
+                raise Stale from None  # the kernel looks the name up again, and checks
         attr = self._enter(parent, name, found.attr)
         place = self._places.get(attr.ino)
         if flags & os.O_TRUNC and attr.size:

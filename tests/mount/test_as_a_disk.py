@@ -1,0 +1,45 @@
+"""What programs rely on where the kernel tells a mount little."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.mount.real_mount import MakeSharedMount, Mount, run, run_python
+
+
+def test_what_is_stored_in_mapped_memory_is_no_hole(folder: Path) -> None:
+    code = (
+        "import mmap, os\n"
+        "fd = os.open('f', os.O_RDWR | os.O_CREAT)\nos.ftruncate(fd, 1 << 20)\n"
+        "memory = mmap.mmap(fd, 0)\nmemory[1 << 19] = 1\n"
+        "print(os.lseek(fd, 0, os.SEEK_DATA) <= 1 << 19 < os.lseek(fd, 1 << 19, os.SEEK_HOLE))\n"
+    )
+    assert run_python(code, folder) == "True\n"
+
+
+def test_a_fifo_that_is_open_stays_without_its_name(make_shared_mount: MakeSharedMount) -> None:
+    code = "import os\nos.mkfifo('p')\nfd = os.open('p', os.O_RDWR)\nos.unlink('p')\nprint(os.fstat(fd).st_nlink)"
+    assert run_python(code, make_shared_mount("-o", "meta=sync").path) == "0\n"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root makes files immutable")
+def test_the_copy_of_an_immutable_file_is_an_ordinary_one(folder: Path) -> None:
+    run_python("import os\nopen('f', 'w').write('x')\nos.setxattr('f', 'trusted.dfs.immutable', b'')", folder)
+    run("cp -a f copy && rm copy", folder)
+
+
+def test_reading_sets_no_time_for_who_asks_so(folder: Path, mount: Mount, make_shared_mount: MakeSharedMount) -> None:
+    def accessed(place: Path, flags: str) -> int:
+        code = (
+            "import os\nopen('f', 'w').write('x')\nos.utime('f', (1, 2))\n"
+            f"fd = os.open('f', {flags})\nos.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)\nos.read(fd, 1)\n"
+            "os.chmod('f', 0o600)\nprint(int(os.stat('f').st_atime))\n"
+        )
+        return int(run_python(code, place))
+
+    assert accessed(folder, "os.O_RDONLY") > 1
+    assert accessed(folder, "os.O_NOATIME") == 1
+    assert accessed(make_shared_mount("-o", "noatime").path / folder.relative_to(mount.path), "os.O_RDONLY") == 1
