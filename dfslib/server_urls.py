@@ -17,6 +17,14 @@ _PLAIN: Final = re.compile(r"[!-~]+", re.ASCII)
 _IPV6: Final = re.compile(r"\[?[0-9A-Fa-f.]*(:[0-9A-Fa-f.]*){2,}\]?", re.ASCII)
 _PLACE: Final = re.compile(r"(\[[^]/]*\]|[^][:/]+):[0-9]+/*")
 
+Place = tuple[str | None, int | None]
+"""The host and the port that a request goes to."""
+
+
+def place_of(url: str) -> Place:
+    parts = urlsplit(url)
+    return parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
+
 
 def server_url(host: str, port: int | str, scheme: str = "http") -> str:
     """Of a host's name or address, with or without the brackets of IPv6 (RFC 3986, 3.2.2)."""

@@ -59,7 +59,7 @@ class HttpDataNode:
         """The header that says that we may. Raises OSError where the volume's key cannot be read."""
         if self._volume is None:
             return {}
-        keys = decode_keys((Path(self._volume) / NAME).read_bytes())
+        keys = decode_keys((Path(self._volume) / NAME).read_bytes()).keys
         return {routes.HEADER_PASS: make_pass(keys[-1].bytes, EVERYTHING, time.time())} if keys else {}
 
     def ping_alive(self) -> bool:

@@ -91,6 +91,7 @@ class NamenodeClient:
         answer, signed = await self._ask_with_key(routes.CLUSTER_JOIN, JoinAnswer, request)
         self._trust.joined(answer, signed)
         self._joined = "" if signed is None else signed.signature.to
+        await self._close_to_others()
         return answer
 
     async def offer(self, request: ExporterRequest) -> ExporterAnswer:
@@ -98,8 +99,16 @@ class NamenodeClient:
         answer, signed = await self._ask_with_key(routes.CLUSTER_EXPORT, ExporterAnswer, request)
         self._trust.is_time(answer.time_s)
         self._trust.is_root(answer.root)
+        await self._close_to_others()
         await self._take_key(answer.key, signed)
         return answer
+
+    async def _close_to_others(self) -> None:
+        if self._trust.must_close:
+            try:
+                await asyncio.to_thread(self._trust.close)
+            except OSError as error:
+                log.warning(event("that the namenode has the secret cannot be noted", reason=error))
 
     async def _ask_with_key(
         self, path: str, kind: type[T], request: JoinRequest | ExporterRequest
@@ -111,6 +120,8 @@ class NamenodeClient:
         except Unproven:
             if not self._trust.lacks_key:
                 raise
+            if self._trust.is_stranger:
+                raise Unproven(f"the namenode {self.url} lacks the secret of this server (DFS_SECRET_FILE)") from None
             refusal = await self._enrol(request.node_id)
             try:
                 return await self._ask("POST", path, kind, request)

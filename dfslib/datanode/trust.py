@@ -62,6 +62,8 @@ class Trust:
         """Keys that the namenode itself has refused."""
         self._retired: list[tuple[RootKey, float]] = []
         """Root keys that the operator has taken away, each with the end of the passes that come from it."""
+        self._replaced: dict[str, float] = {}
+        """Until when a key that it was given counts, by its root, where the namenode has given another one for it."""
         self._monotonic = monotonic
         self._life: Final = chance.randbytes(LIFE_BYTES).hex()
         self._numbers = count(1)
@@ -97,6 +99,25 @@ class Trust:
     def lacks_key(self) -> bool:
         """Whether the namenode is known, and no key for it."""
         return self._namenode is not None and self._key() is None
+
+    @property
+    def is_stranger(self) -> bool:
+        """Whether the namenode lacks the secret that this datanode has, and that an earlier one had."""
+        if self._secret is None or self._namenode is None or not self._ring.is_closed:
+            return False
+        return self._secret.named(self._namenode[1]) is None
+
+    @property
+    def must_close(self) -> bool:
+        """Whether a namenode that has answered is the first one with this datanode's secret."""
+        if self._secret is None or self._namenode is None or self._ring.is_closed:
+            return False
+        return self._secret.named(self._namenode[1]) is not None
+
+    def close(self) -> None:
+        """Believe no other namenode from now on. Waits for the disk; raises OSError."""
+        assert self._secret is not None
+        self._ring.close_to_others({root.name for root in self._secret.keys})
 
     def _key(self) -> Key | None:
         if self._namenode is None:
@@ -168,6 +189,7 @@ class Trust:
         """Sign with this one from now on. Waits for the disk; raises OSError."""
         assert self._namenode is not None
         key = hidden(bytes.fromhex(body.key), signed.key, f"{signed.signature.mac} own".encode())
+        self._replaced[self._namenode[1]] = self._monotonic() + passes.LONGEST_S
         self._ring.add(Key(body.root, body.salt, key.hex()))
         self._namenode = self._namenode[0], body.root
 
@@ -201,8 +223,15 @@ class Trust:
             for root in self._secret.keys:
                 yield root.of_datanode(self._volume.node_id, OF_SECRET)
         for key in reversed(self._ring.keys):
-            if salt in ("", key.salt):
+            if salt in ("", key.salt) and self._counts(key):
                 yield key.bytes
+
+    def _counts(self, key: Key) -> bool:
+        """The others are kept for a namenode that comes back with their root. That may have been replaced because it
+        has leaked."""
+        if key == self._ring.keys[-1] or (self._namenode is not None and key.root == self._namenode[1]):
+            return True
+        return self._monotonic() < self._replaced.get(key.root, float("-inf"))
 
     def _retired_keys(self) -> Iterator[bytes]:
         now_s = self._monotonic()

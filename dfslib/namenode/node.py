@@ -201,7 +201,8 @@ async def _open(given: Given, store: Store, peers: Peers, copies: Copies, blocks
         else:  # what it commits waits for the log, which works in this loop
             stack.push_async_callback(asyncio.to_thread, store.engine.close)
             stack.push_async_callback(shared.resign)
-        for part in (peers.session, peers.lines, keeper, shipper, blocks.writer, blocks.unsynced, tasks):
+        connections = peers.session, peers.to_exporters, peers.lines
+        for part in (*connections, keeper, shipper, blocks.writer, blocks.unsynced, tasks):
             stack.push_async_callback(part.close)
         try:
             await keeper.load()

@@ -1,11 +1,11 @@
 """`keys.json` on a datanode's volume: the keys that it was given. Who can read it may do everything with that datanode.
 
-{keys: [{root, salt, key}]}   one for each root key from which it got one, the latest last
+{keys: [{root, salt, key}],   one for each root key from which it got one, the latest last
+ closed}                      it has met a namenode that has its secret, and takes no key from one that has not
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Annotated, Final
 
 import msgspec
@@ -28,14 +28,15 @@ class Key(msgspec.Struct, frozen=True):
         return f"Key({self.root}, {self.salt})"
 
 
-class _File(msgspec.Struct, frozen=True):
+class KeyFile(msgspec.Struct, frozen=True):
     keys: list[Key] = []
+    closed: bool = False
 
 
-def encode_keys(keys: Sequence[Key]) -> bytes:
-    return msgspec.json.encode(_File(list(keys))) + b"\n"
+def encode_keys(file: KeyFile) -> bytes:
+    return msgspec.json.encode(file) + b"\n"
 
 
-def decode_keys(data: bytes) -> list[Key]:
+def decode_keys(data: bytes) -> KeyFile:
     """Raises ValueError where these are none."""
-    return msgspec.json.decode(data, type=_File).keys
+    return msgspec.json.decode(data, type=KeyFile)

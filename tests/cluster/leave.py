@@ -26,7 +26,7 @@ def leaves(datanode: Server) -> dict[str, str]:
 
 
 def key_of(datanode: Server) -> bytes:
-    return decode_keys((Path(datanode.env["DFS_FS_ROOT"]) / NAME).read_bytes())[-1].bytes
+    return decode_keys((Path(datanode.env["DFS_FS_ROOT"]) / NAME).read_bytes()).keys[-1].bytes
 
 
 def reading_key(cluster: Cluster) -> bytes:

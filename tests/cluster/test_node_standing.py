@@ -16,12 +16,15 @@ from typing import Any
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from dfslib.errors import AccessDenied
+from dfslib.errors import AccessDenied, UnknownNode
 from dfslib.security import passes
+from dfslib.security.key_file import NAME, decode_keys
+from dfslib.security.keys import ROOT_FILE
 from dfslib.wire import routes
 from tests.cluster.leave import key_of, reading_key
 from tests.cluster.plain_http import address_of, call, read_file
 from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, MakeCluster, Server, wait_until
+from tests.cluster.stranger import Stranger
 from tests.cluster.test_restore import wait_copied
 
 
@@ -205,3 +208,97 @@ def test_who_has_the_secret_is_revoked_as_others_are(make_cluster: MakeCluster, 
         server.stop()
         server.start()
         cluster.wait_alive(2)
+
+
+SECRET = "correct horse battery staple\n"
+ENTRIES = f"{routes.CLUSTER_ENTRIES}?path=/"
+
+
+def with_approved(make_cluster: MakeCluster, datanodes: int) -> Cluster:
+    """A cluster without a secret, in which new datanodes wait."""
+    cluster = make_cluster(0, DFS_JOIN="approve")
+    del cluster.namenode.env["DFS_NEW_CLUSTER"]
+    cluster.datanodes = Cluster(cluster.folder, datanodes).datanodes
+    for server in cluster.datanodes:
+        server.env["DFS_NAMENODE_URL"] = cluster.url
+        server.start()
+        wait_until(partial(waits, cluster, server), "it asks")
+        node(cluster, "approve", id_of(server))
+    cluster.wait_alive(datanodes)
+    return cluster
+
+
+def opens(server: Server, key: bytes) -> bool:
+    """Whether the copies of the metadata there are given to who has this key."""
+    shown = passes.make_pass(key, passes.EVERYTHING, time.time())
+    return call(server.url, "GET", routes.METADATA, X_DFS_Pass=shown).status == 200
+
+
+def test_nobody_new_gets_a_key_while_the_namenode_waits_for_its_datanodes(make_cluster: MakeCluster) -> None:
+    cluster = with_approved(make_cluster, 1)
+    for server in cluster.servers:
+        server.stop()
+    cluster.namenode.start()
+    wait_until(lambda: "serving" in cluster.namenode.log.read_text().rpartition("datanode joined")[2], "it listens")
+    assert Stranger(cluster.url, "f" * 32).enrol().error == "EUNPROVEN"
+
+
+def test_a_key_alone_is_told_nothing(make_cluster: MakeCluster) -> None:
+    """Who has not joined is in no list, and cannot be revoked."""
+    stranger = Stranger(make_cluster(1).url, "f" * 32)
+    assert stranger.enrol().status == 200
+    assert stranger.ask("GET", ENTRIES).error == UnknownNode.code
+
+
+def test_a_revoked_key_stays_so_where_its_datanode_is_let_in_and_forgotten(make_cluster: MakeCluster) -> None:
+    cluster = with_approved(make_cluster, 1)
+    (server,) = cluster.datanodes
+    (key,) = decode_keys((Path(server.env["DFS_FS_ROOT"]) / NAME).read_bytes()).keys
+    thief = Stranger(cluster.url, id_of(server), key.bytes, key.salt)
+    assert thief.ask("GET", ENTRIES).status == 200
+    node(cluster, "revoke", id_of(server), "--force")
+    wait_until(lambda: waits(cluster, server), "it asks again")
+    node(cluster, "approve", id_of(server))
+    cluster.wait_alive(1)
+    server.kill()
+    wait_until(
+        lambda: call(cluster.url, "POST", f"{routes.CLUSTER_FORGET}?node={thief.node}").status == 200, "forgotten"
+    )
+    assert thief.ask("GET", ENTRIES).error == "EUNPROVEN"
+    server.start()
+    wait_until(lambda: waits(cluster, server), "it is new")
+    node(cluster, "approve", id_of(server))
+    cluster.wait_alive(1)
+
+
+def test_a_key_that_was_replaced_opens_no_datanode(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    (server,) = cluster.datanodes
+    old = key_of(server)
+    assert opens(server, old)
+    cluster.namenode.stop()
+    (cluster.folder / "namenode" / ROOT_FILE).unlink()
+    cluster.namenode.start()
+    cluster.wait_alive(1)
+    assert (opens(server, old), opens(server, key_of(server))) == (False, True)
+
+
+def test_datanodes_that_get_a_secret_follow_no_namenode_without_it_any_more(make_cluster: MakeCluster) -> None:
+    cluster = with_approved(make_cluster, 1)
+    (server,), namenode, secret = cluster.datanodes, cluster.namenode, cluster.folder / "secret"
+    old = key_of(server)
+    secret.write_text(SECRET)
+    for one in (server, namenode):
+        one.stop()
+        one.env["DFS_SECRET_FILE"] = str(secret)
+        one.start()
+        cluster.wait_alive(1)
+    assert not opens(server, old)
+    for one in (server, namenode):
+        one.stop()
+    del namenode.env["DFS_SECRET_FILE"]
+    namenode.env["DFS_DB_PATH"] = str(cluster.folder / "impostor")
+    for one in (namenode, server):
+        one.start()
+    wait_until(lambda: "lacks the secret" in server.log.read_text(), "it refuses")
+    assert "is given a key" not in namenode.log.read_text().rpartition("datanode joined")[2]

@@ -7,12 +7,13 @@ that came from there. A file of its own: a release that knows nothing of it leav
 from __future__ import annotations
 
 import logging
+from collections.abc import Container
 from pathlib import Path
 from typing import Final
 
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
-from dfslib.security.key_file import NAME, Key, decode_keys, encode_keys
+from dfslib.security.key_file import NAME, Key, KeyFile, decode_keys, encode_keys
 
 log = logging.getLogger("dfs.volume")
 
@@ -26,7 +27,16 @@ class KeyRing:
         """`root` is the volume's folder. Raises OSError."""
         self._disk = disk
         self._path = root / NAME
-        self.keys = _read(self._path)
+        self._file = _read(self._path)
+
+    @property
+    def keys(self) -> list[Key]:
+        """The latest last."""
+        return self._file.keys
+
+    @property
+    def is_closed(self) -> bool:
+        return self._file.closed
 
     def of(self, root: str) -> Key | None:
         """The one that comes from this root key."""
@@ -35,16 +45,23 @@ class KeyRing:
     def add(self, key: Key) -> None:
         """Durable when it returns: the namenode refuses whoever has lost a key that it has seen. Raises OSError."""
         keys = [*(one for one in self.keys if one.root != key.root), key][-_KEYS_MAX:]
-        self._disk.replace_file(self._path, encode_keys(keys), private=True)
-        self.keys = keys
+        self._write(KeyFile(keys, self.is_closed))
+
+    def close_to_others(self, roots: Container[str]) -> None:
+        """A namenode has shown that it has the secret, of which these are the root keys. Raises OSError."""
+        self._write(KeyFile([key for key in self.keys if key.root in roots], closed=True))
+
+    def _write(self, file: KeyFile) -> None:
+        self._disk.replace_file(self._path, encode_keys(file), private=True)
+        self._file = file
 
 
-def _read(path: Path) -> list[Key]:
+def _read(path: Path) -> KeyFile:
     try:
         return decode_keys(path.read_bytes())
     except FileNotFoundError:
-        return []
+        return KeyFile()
     except ValueError as error:
         # The namenode says what is to be done, if it does not take this for the datanode any more.
         log.warning(event("keys of the volume cannot be read", path=path, reason=error))
-        return []
+        return KeyFile()

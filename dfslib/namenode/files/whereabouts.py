@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, IsADirectory, NotFound, Stale
+from dfslib.errors import InvalidArgument, IsADirectory, NotFound, Stale, UnknownNode
 from dfslib.model import FILE_SIZE_MAX, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.permissions import READ, require
@@ -37,6 +37,7 @@ from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import LIMITS, Steps
 from dfslib.namenode.upgrade.level import Level
 from dfslib.transfer.answers import answer_json
+from dfslib.transfer.http_errors import Handler
 from dfslib.wire import messages, routes
 from dfslib.wire.attributes import attr_body
 from dfslib.wire.paths import encode_path
@@ -78,14 +79,23 @@ class WhereaboutsRoutes:
         self._monotonic = monotonic
 
     def routes(self) -> list[web.RouteDef]:
-        trust, level = self._trust, self._level
         return [
-            web.get(routes.CLUSTER_ENTRIES, hear(trust, level, self.entries)),
-            web.post(routes.CLUSTER_LAYOUTS, hear(trust, level, self.layouts)),
-            web.get(routes.CLUSTER_LAYOUT + "/{ino}", hear(trust, level, self.layout)),
+            web.get(routes.CLUSTER_ENTRIES, self._for_datanodes(self.entries)),
+            web.post(routes.CLUSTER_LAYOUTS, self._for_datanodes(self.layouts)),
+            web.get(routes.CLUSTER_LAYOUT + "/{ino}", self._for_datanodes(self.layout)),
             web.get(routes.CLUSTER_COPIES + "/{ino}", self.copies),
-            web.get(routes.CLUSTER_LOCATE + "/{block}", hear(trust, level, self.locate)),
+            web.get(routes.CLUSTER_LOCATE + "/{block}", self._for_datanodes(self.locate)),
         ]
+
+    def _for_datanodes(self, handler: Callable[[Said], Awaitable[web.Response]]) -> Handler:
+        """For those that have joined: who has only asked for a key is in no list, and cannot be revoked."""
+
+        async def checked(said: Said) -> web.Response:
+            if said.by is not None and self._registry.get(said.by.node) is None:
+                raise UnknownNode(f"datanode {said.by.node} has not joined")
+            return await handler(said)
+
+        return hear(self._trust, self._level, checked)
 
     async def entries(self, said: Said) -> web.Response:
         """Of a directory, as much as who asks the datanode may see."""

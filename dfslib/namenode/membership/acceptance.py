@@ -31,7 +31,6 @@ from dfslib.namenode.namespace.standing import (
     GenerationRecord,
     Standing,
     StandingRecord,
-    delete_standing,
     end_generation,
     put_standing,
 )
@@ -77,8 +76,8 @@ class Acceptance:
 
     @property
     def _is_closed(self) -> bool:
-        """Whether new datanodes have to wait. Nobody is new before it is known who is not."""
-        is_asked = self._is_asked and self._cluster.state is State.OPEN and self._cluster.level.has(STANDING)
+        """Whether new datanodes have to wait. Nobody is new before metadata tells who is not."""
+        is_asked = self._is_asked and bool(self._cluster.id) and self._cluster.level.has(STANDING)
         return self._trust.has_secret or is_asked
 
     async def enrol(self, node: NodeId, address: str) -> EnrolAnswer:
@@ -137,6 +136,7 @@ class Acceptance:
         if known is not None and known.record.root != by.root:
             record = replace(known.record, root=by.root, keyed_ns=self._now_ns())
             self._registry.remember(record)
+            self._trust.met(known.url, by)  # it does not take the old key for long
             await self._engine.transact(partial(_remember, record))
 
     async def approve(self, wanted: str) -> None:
@@ -192,10 +192,13 @@ class Acceptance:
         log.warning(event("datanode revoked", node=node, url=url))
 
     async def forget(self, node: NodeId) -> None:
-        """Strike a datanode. One that comes back is new, also to whoever lets datanodes in."""
-        self._standings.forget(node)
+        """Strike a datanode. One that comes back is new, also to whoever lets datanodes in. Where an operator has
+        decided about it, none of the keys counts that it was given: one of them may have been revoked."""
+        ended = None
+        if self._standings.get(node) is not None:
+            self._standings.put(ended := StandingRecord(node, Standing.MEMBER, self._now_ns()))
         self._strike(node)  # first: what joins from now on is entered after the deletion
-        await self._engine.transact(partial(_forget, node))
+        await self._engine.transact(partial(_forget, node, ended))
 
     def _strike(self, node: NodeId) -> None:
         self._registry.forget(node)
@@ -259,9 +262,10 @@ def _remember(record: records.AdmittedRecord, txn: Txn) -> None:
     records.put_admitted(txn, record)
 
 
-def _forget(node: NodeId, txn: Txn) -> None:
+def _forget(node: NodeId, standing: StandingRecord | None, txn: Txn) -> None:
     holders.delete_node(txn, node)
-    delete_standing(txn, node)
+    if standing is not None:
+        put_standing(txn, standing)
 
 
 def _revoke(txn: Txn, record: StandingRecord) -> GenerationRecord:

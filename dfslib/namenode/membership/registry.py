@@ -14,6 +14,7 @@ from dfslib.model import NodeId, is_exporter
 from dfslib.namenode.membership.incarnations import GONE_S, Admitted, Presence
 from dfslib.namenode.membership.standings import Standings
 from dfslib.namenode.namespace.records import AdmittedRecord, NodeRecord
+from dfslib.server_urls import place_of
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 _SLOW_MIN_S: Final = 10.0
@@ -331,9 +332,10 @@ class Registry:
         return NodeState.DRAINING if node.leaving or node.drained else NodeState.ALIVE
 
     def require_free(self, url: str, node_id: str, now_s: float) -> None:
-        """Raises Unavailable where another datanode than this one is at an address."""
+        """Raises Unavailable where another datanode than this one is at the host and port of an address."""
+        place = place_of(url)
         for node in self.all():
-            is_there = node.id != node_id and node.url.rstrip("/") == url.rstrip("/")
+            is_there = node.id != node_id and place_of(node.url) == place
             if is_there and self.state(node, now_s) is NodeState.ALIVE:
                 raise Unavailable(f"datanode {node.id} is at {url}")
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from dfslib.model import NodeId
 from dfslib.namenode.namespace.standing import Standing, StandingRecord
+from dfslib.security.keys import OF_SECRET
 
 WAITING_MAX: Final = 1000
 OF_ADDRESS_MAX: Final = 16
@@ -28,9 +29,6 @@ class Standings:
         """To be called in the step that has it written down."""
         self._records[record.node_id] = record
 
-    def forget(self, node: NodeId) -> None:
-        self._records.pop(node, None)
-
     def get(self, node: NodeId) -> StandingRecord | None:
         return self._records.get(node)
 
@@ -38,9 +36,12 @@ class Standings:
         return list(self._records.values())
 
     def accepts(self, node: NodeId, salt: str) -> bool:
-        """Whether a datanode's key with this salt is worth anything."""
+        """Whether a datanode's key with this salt is worth anything. One that was let in may get the secret
+        later."""
         record = self._records.get(node)
-        return record is None or (record.standing is not Standing.REVOKED and record.salt == salt != "")
+        if record is None or (record.standing is Standing.MEMBER and salt == OF_SECRET):
+            return True
+        return record.standing is not Standing.REVOKED and record.salt == salt != ""
 
 
 class Waiting(NamedTuple):

@@ -10,10 +10,9 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import count
 from random import Random
 from typing import Final, NamedTuple
-from urllib.parse import urlsplit
 
 from dfslib.errors import AccessDenied, Unproven
-from dfslib.model import BlockId, InodeId, NodeId
+from dfslib.model import BlockId, InodeId, NodeId, is_exporter
 from dfslib.namenode.membership.reading_keys import ReadingKeys
 from dfslib.runtime.clocks import Clock
 from dfslib.security import passes
@@ -28,6 +27,7 @@ from dfslib.security.signatures import (
     parse_signature,
     sign,
 )
+from dfslib.server_urls import Place, place_of
 from dfslib.transfer.fan_out import Recipient
 from dfslib.wire import routes
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
@@ -80,8 +80,9 @@ class Trust:
         self._numbers = count(1)
         self._latest: dict[NodeId, _Process] = {}
         """Of datanodes that have come."""
-        self._at: dict[tuple[str | None, int | None], _Process] = {}
-        """Whom a request reaches. Copies of a volume have the same id, and are other processes."""
+        self._at: dict[tuple[bool, Place], _Process] = {}
+        """Whom a request reaches that is for an exporter, or not. Copies of a volume have the same id, and are
+        other processes."""
 
     @property
     def now_s(self) -> float:
@@ -140,10 +141,8 @@ class Trust:
 
     def met(self, url: str, by: Signed) -> None:
         """This datanode can be asked at `url`."""
-        parts = urlsplit(url)
-        place = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
         process = _Process(by.node, by.signature.salt, by.signature.by, by.key)
-        self._latest[by.node] = self._at[place] = self._renewed(process)
+        self._latest[by.node] = self._at[is_exporter(by.node), place_of(url)] = self._renewed(process)
 
     def forget(self, node: NodeId) -> None:
         """It is asked for nothing any more, and gets nothing."""
@@ -188,12 +187,18 @@ class Trust:
         self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
     ) -> dict[str, str]:
         """What is to be shown with a request to a datanode that has the headers `given`."""
-        if routes.HEADER_PASS in given:
-            return {}
-        if target.startswith(routes.BLOCKS) and method in ("GET", "HEAD"):
+        if routes.HEADER_PASS not in given and target.startswith(routes.BLOCKS) and method in ("GET", "HEAD"):
             return {routes.HEADER_PASS: self.reading()}
-        process = self._at.get((host, port))
-        if process is None:
+        return self._signed(self._at.get((False, (host, port))), method, target, given)
+
+    def headers_for_exporter(
+        self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
+    ) -> dict[str, str]:
+        """As `headers`. An exporter names its address itself: whatever that is, it is shown nothing of datanodes."""
+        return self._signed(self._at.get((True, (host, port))), method, target, given)
+
+    def _signed(self, process: _Process | None, method: str, target: str, given: Mapping[str, str]) -> dict[str, str]:
+        if process is None or routes.HEADER_PASS in given:
             return {}
         unsigned = Signature(process.node, process.salt, self._life, process.life, next(self._numbers), "")
         about = routes.signed_headers(given)

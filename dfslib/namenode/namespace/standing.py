@@ -23,7 +23,7 @@ class Standing(enum.StrEnum):
     APPROVED = "approved"
     """It is given a key when it asks from the address that it was approved at."""
     MEMBER = "member"
-    """It was approved, and has joined."""
+    """It was approved, and has joined; without a salt: and was forgotten since."""
     REVOKED = "revoked"
 
 
@@ -51,11 +51,6 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 def put_standing(txn: Txn, record: StandingRecord) -> None:
     txn.put(keys.standing(record.node_id), _encode(record))
-
-
-def delete_standing(txn: Txn, node: NodeId) -> None:
-    if txn.get(keys.standing(node)) is not None:
-        txn.delete(keys.standing(node))
 
 
 def scan_standings(txn: ReadTxn) -> Iterator[StandingRecord]:

@@ -72,7 +72,7 @@ class Files:
             lambda: copies.keeper.safe_mode.held,
         )
         service = self.service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves)
-        exported = ExportedFiles(engine, peers.session, peers.lines.session, peers.exporters, trust, monotonic_s)
+        exported = ExportedFiles(engine, peers.to_exporters, peers.lines.session, peers.exporters, trust, monotonic_s)
         packer, asking, entries = (
             Packer(writer, given.tasks),
             Asking(self.sessions.locks.check),

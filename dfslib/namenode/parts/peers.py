@@ -25,6 +25,7 @@ class Peers:
         self.trust: Final = Trust(self.root, clock, chance, self.registry.standings.accepts, has_secret=self.has_secret)
         self.tls: Final = credentials.tls
         self.session: Final = open_peer_session(self.trust.headers, self.tls)
+        self.to_exporters: Final = open_peer_session(self.trust.headers_for_exporter, self.tls)
         self.lines: Final = Lines(
-            self.trust.headers, chance, lambda node: self.exporters.is_there(node, clock.monotonic_s())
+            self.trust.headers_for_exporter, chance, lambda node: self.exporters.is_there(node, clock.monotonic_s())
         )

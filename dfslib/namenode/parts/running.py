@@ -95,7 +95,7 @@ class Running:
             registry,
             peers.exporters,
             peers.lines,
-            partial(why_unreached, peers.session),
+            partial(why_unreached, peers.to_exporters),
             monotonic_s,
             files.service,
             files.sessions.delegations,
