@@ -51,7 +51,7 @@ class OpenFiles:
 
     def __init__(
         self, session: SessionClient, reader: Reader, parts: Parts, invalidations: Invalidations, tree: KnownTree,
-        leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock, *, notes_accesses: bool,
+        leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock, *, notes_accesses: bool = True,
     ) -> None:  # fmt: skip
         self._notes_accesses = notes_accesses
         self._session = session
