@@ -30,6 +30,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
                 continue
             if flushed is Flushed.LOST:
                 invocation.complain(f"{mountpoint}: some changes are lost: the mount's log tells which")
+            if flushed is Flushed.DIED:
+                invocation.complain(f"{mountpoint}: the mount's process has ended before all was written")
             unmount(mountpoint.absolute(), lazy=args.lazy)
         except DfsError as error:
             invocation.complain(str(error))

@@ -31,13 +31,13 @@ from dfslib.wire.messages import (
     BatchBody,
     EnrolAnswer,
     EnrolRequest,
+    EntriesBody,
     HeartbeatAnswer,
     HeartbeatRequest,
     JoinAnswer,
     JoinRequest,
     LayoutBody,
     LayoutsBody,
-    ListingBody,
     LocateBody,
     ReportAnswer,
     ReportRequest,
@@ -169,14 +169,14 @@ class NamenodeClient:
         """URLs of the datanodes that hold a block; none where it is not known."""
         return (await self._read("GET", routes.locate(block), LocateBody)).urls
 
-    async def list_directory(self, path: bytes, after: bytes, within: bytes) -> ListingBody:
+    async def list_directory(self, path: bytes, after: bytes, within: bytes) -> EntriesBody:
         """Some entries behind the name `after`, for who is bound to the directory `within`, if that is given. Raises
         NotFound, NotADirectory, AccessDenied."""
         query = f"?limit={_LISTED}" + (f"&after={encode_name(after)}" if after else "")
         try:
-            return await self._read("GET", f"{routes.entries(path, within)}&{query[1:]}", ListingBody)
+            return await self._read("GET", f"{routes.entries(path, within)}&{query[1:]}", EntriesBody)
         except NoSuchAddress:  # a namenode of before, which binds nobody
-            return await self._read("GET", routes.fs(path) + "/" + query, ListingBody)
+            return await self._read("GET", routes.fs(path) + "/" + query, EntriesBody)
 
     async def layouts(self, batch: BatchBody, within: bytes) -> list[LayoutBody]:
         """Of files, by their paths; `within` as above. Raises what keeps one of them from being read, with its path."""

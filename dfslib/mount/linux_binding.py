@@ -27,6 +27,7 @@ from dfslib.mount.fuse_notify import KernelBackings, KernelNotifier
 from dfslib.mount.fuse_protocol import Init, Op
 from dfslib.mount.fuse_requests import KernelAnswer, KernelRequest, Malformed, Owners, Requests
 from dfslib.mount.guard import Guard, open_abort
+from dfslib.mount.mounted import device_at
 from dfslib.runtime.eager_tasks import EagerTasks
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
@@ -72,6 +73,8 @@ class LinuxBinding:
         self._requests = Requests(filesystem, owners)
         self._tasks = EagerTasks()
         self._device = -1
+        self._own: str | None = None
+        """`Mounted.device` of this mount."""
         self._minor = 0
         self._references: dict[InodeId, int] = {}
         """How often the kernel was given each inode, less what it forgot."""
@@ -100,6 +103,7 @@ class LinuxBinding:
         # mount(2) returns before the kernel asks anything; fusermount3 may look at the mount point
         self._device = await attach(self._mountpoint, self._options)
         os.set_blocking(self._device, False)
+        self._own = await asyncio.to_thread(device_at, self._mountpoint)
         abort = await asyncio.to_thread(open_abort, self._mountpoint)
         guard = None if abort is None else Guard(abort)
         loop.add_reader(self._device, self._read_requests)
@@ -114,6 +118,9 @@ class LinuxBinding:
     async def stop(self) -> None:
         """Take the mount off; although it is in use, if it has to be. `serve` returns then."""
         loop = asyncio.get_running_loop()
+        if self._own is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own:
+            self._ended.set()  # it was taken off while in use, and another one may be in its place
+            return
         try:
             await loop.run_in_executor(None, unmount, self._mountpoint)
         except DfsError as error:

@@ -51,6 +51,8 @@ class Flushed(enum.Enum):
     ALL = enum.auto()
     NOT_YET = enum.auto()
     LOST = enum.auto()
+    DIED = enum.auto()
+    """Its process has ended meanwhile."""
 
 
 class Mounted(NamedTuple):
@@ -72,12 +74,13 @@ class Mounted(NamedTuple):
             return Life.DEAD
         return Life.FAILS if code else Life.ANSWERS
 
-    def flush(self) -> Flushed:
-        """Blocks for up to 90 s. Of one that is dead, or of an older version, nothing more is to be had."""
-        code = self._ask(f"os.getxattr({self.path()!r}, {FLUSH_XATTR!r})", _FLUSH_S)
+    def flush(self, answer_s: float = _FLUSH_S) -> Flushed:
+        """Blocks for up to `answer_s` seconds. Of one that is dead, or of an older version, nothing more is to be
+        had."""
+        code = self._ask(f"os.getxattr({self.path()!r}, {FLUSH_XATTR!r})", answer_s)
         if code in (_SILENT, errno.ETXTBSY):
             return Flushed.NOT_YET
-        return Flushed.LOST if code == errno.EIO else Flushed.ALL
+        return {errno.EIO: Flushed.LOST, errno.ECONNABORTED: Flushed.DIED}.get(code, Flushed.ALL)
 
     def _ask(self, call: str, answer_s: float) -> int:
         """The errno of a call in Python, 0, or _SILENT.
@@ -122,6 +125,12 @@ def life_of(mountpoint: Path) -> Life | None:
     """Of the mount that is there, None without one. Blocks for up to 10 s."""
     with mounted(mountpoint) as found:
         return None if found is None else found.life()
+
+
+def device_at(mountpoint: Path) -> str | None:
+    """Of the mount that is there, None without one. No other one has it for as long as this one's process serves."""
+    with mounted(mountpoint) as found:
+        return None if found is None else found.device
 
 
 def mount_id(descriptor: int) -> int:

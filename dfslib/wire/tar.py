@@ -27,6 +27,16 @@ _FILE: Final = tarfile.REGTYPE[0]
 _MAGIC: Final = b"ustar"
 
 
+def _unfinished() -> bytes:
+    about = tarfile.TarInfo("broken-off")
+    about.type, about.size = tarfile.XHDTYPE, BLOCK
+    return about.tobuf(tarfile.USTAR_FORMAT)
+
+
+UNFINISHED: Final = _unfinished()
+"""A header of PAX records, for an archive that ends without them: tar fails there, and makes no file of it."""
+
+
 def file_header(name: bytes, size: int, mtime_s: int) -> bytes:
     """Of a file that anybody may read. As `tarfile` makes it, with PAX records before it where they are needed."""
     numbers = b"%011o\0%011o\0" % (size, mtime_s)

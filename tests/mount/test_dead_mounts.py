@@ -162,3 +162,30 @@ def test_what_a_killed_mount_had_locked_is_free_when_it_is_mounted_again(
     holder.communicate(b"\n", timeout=DEADLINE_S)
     mount.start()
     run("flock --nonblock locked true", mount.path)
+
+
+def test_a_mount_that_was_taken_off_does_not_take_its_successor_with_it(
+    cluster: Cluster, make_mount: MakeMount
+) -> None:
+    mount = make_mount(cluster.url)
+    old, held = mount.process, os.open(mount.path, os.O_RDONLY)
+    assert old is not None
+    try:
+        run(["umount", "-l", str(mount.path)])
+        mount.start()
+        old.terminate()
+        assert old.wait(DEADLINE_S) == 0
+        assert mount.mounted
+    finally:
+        os.close(held)
+
+
+def test_umount_tells_of_a_mount_that_dies_while_it_waits(cluster: Cluster, make_mount: MakeMount) -> None:
+    mount = make_mount(cluster.url)
+    waiting = Path(f"/sys/fs/fuse/connections/{os.minor(mount.path.stat().st_dev)}/waiting")
+    mount.pause()
+    with subprocess.Popen([sys.executable, str(ROOT / "dfs.py"), "umount", str(mount.path)]) as umount:
+        wait_until(lambda: int(waiting.read_text()) > 0, "it has asked the mount")
+        os.kill(mount.pid, signal.SIGKILL)
+        assert umount.wait(DEADLINE_S) == 1
+    assert not mount.mounted

@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.admin_token import administering
+from tests.cluster.plain_http import read_file
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.cluster.tls_cluster import TlsCluster, running
 from tests.deadline import DEADLINE_S
@@ -314,3 +316,32 @@ def test_a_link_that_comes_and_goes_leads_nowhere_either(
 def mounts_below(folder: Path) -> list[str]:
     places = [line.split(" ")[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
     return [place for place in places if place.startswith(f"{folder}/")]
+
+
+def test_what_the_last_container_wrote_outlasts_an_outage(
+    make_cluster: MakeCluster, make_plugin: Callable[[str], Plugin]
+) -> None:
+    cluster = make_cluster(1)
+    plugin = make_plugin(cluster.url)
+    plugin.driver("Create", Name="job", Opts=None)
+    place = plugin.driver("Mount", Name="job", ID="one")["Mountpoint"]
+    with Path(place, "out").open("wb", buffering=0) as file, suppress(OSError):
+        cluster.namenode.pause()
+        file.write(b"result")
+        file.close()
+    plugin.driver("Unmount", Name="job", ID="one")
+    assert plugin.mounted
+    cluster.namenode.resume()
+    wait_until(lambda: read_file(cluster.url, "/fs/volumes/job/out").body == b"result", "it is written")
+
+
+def test_no_volume_is_in_use_when_the_host_has_started_anew(
+    cluster: Cluster, make_plugin: Callable[[str], Plugin]
+) -> None:
+    plugin = make_plugin(cluster.url)
+    plugin.driver("Create", Name="left", Opts=None)
+    place = plugin.driver("Mount", Name="left", ID="one")["Mountpoint"]
+    plugin.end(signal.SIGKILL)
+    run(["umount", place, str(plugin.mountpoint)])
+    plugin.start()
+    plugin.driver("Remove", Name="left")

@@ -6,9 +6,11 @@ import asyncio
 import io
 import json
 import tarfile
+from contextlib import suppress
 from urllib.parse import quote, urlsplit
 
 import aiohttp
+import pytest
 
 from tests.cluster.plain_http import Answer
 from tests.simulation.cluster import PORT, STOP_S
@@ -121,3 +123,20 @@ async def test_a_reader_who_takes_nothing_holds_a_datanode_for_the_time_to_stop_
     await scene.stop(datanode)
     assert STOP_S <= scene.world.loop.time() - began_s < 1.5 * STOP_S
     answer.close()
+
+
+@scenario(1)
+async def test_an_archive_of_a_folder_that_is_moved_away_is_not_taken_for_whole(scene: Scene) -> None:
+    for name in ("a", "b"):
+        await scene.write(f"/top/{name}", OLD * 100)
+    http = aiohttp.ClientSession()
+    scene.world.users.append(http)
+    async with http.get(f"http://{scene.namenode.process.ip}:{PORT}/fs/top/?archive=tar") as answer:
+        got = await answer.content.readexactly(tarfile.BLOCKSIZE)
+        await move(scene, "/top", "/elsewhere")
+        await asyncio.sleep(5)
+        with suppress(aiohttp.ClientPayloadError):
+            async for piece in answer.content.iter_any():
+                got += piece
+    with pytest.raises(tarfile.ReadError), tarfile.open(fileobj=io.BytesIO(got)) as archive:
+        archive.getmembers()

@@ -6,6 +6,7 @@ Short files are read together: a turn of a thread costs more than one of them.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -43,6 +44,7 @@ class Archive:
         self._response = response
         self._waiting: list[Member] = []
         self._waiting_bytes = 0
+        self._is_within_member = False
 
     async def add(self, member: Member) -> None:
         """Raises NotFound, InputOutput where bytes cannot be had: of this one, or of one that was added before."""
@@ -56,6 +58,12 @@ class Archive:
         await self._send([tar.END])
         await self._response.write_eof()
 
+    async def break_off(self) -> None:
+        """Before the connection is cut: tar takes an archive for whole that ends between two members."""
+        if not self._is_within_member:
+            with suppress(ConnectionError):  # nobody reads it
+                await self._response.write(tar.UNFINISHED)
+
     async def _send_waiting(self) -> None:
         members, self._waiting, self._waiting_bytes = self._waiting, [], 0
         ranges = [_short_range(member) for member in members]
@@ -68,10 +76,12 @@ class Archive:
             if data is not None:
                 parts.append(data)
             elif member.layout is not None:
+                left = member.end - member.start
                 async for data in self._contents(member.layout, member.start, member.end):
                     parts.append(data)
+                    left -= len(data)
                     if len(data) == _STEP:
-                        await self._send(parts)
+                        await self._send(parts, is_within_member=left > 0)
                         parts = []
             parts.append(_FILLING[: (member.start - member.end) % tar.BLOCK])
         await self._send(parts)
@@ -95,8 +105,9 @@ class Archive:
             yield data
             at += len(data)
 
-    async def _send(self, parts: list[bytes]) -> None:
+    async def _send(self, parts: list[bytes], *, is_within_member: bool = False) -> None:
         data = b"".join(parts)
+        self._is_within_member = is_within_member
         self._services.metrics.sent_bytes.inc(len(data))
         await self._response.write(data)
 

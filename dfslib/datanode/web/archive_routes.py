@@ -63,6 +63,7 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
                 await archive.add(member)
         await archive.end()
     except Exception as error:
+        await archive.break_off()
         raise ConnectionAbortedError(f"the archive of {path!r} was cut off") from error
     return response
 
@@ -85,6 +86,7 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
             await archive.add(Member(header, layout, start, end))
         await archive.end()
     except Exception as error:
+        await archive.break_off()
         raise ConnectionAbortedError("the batch was cut off") from error
     return response
 

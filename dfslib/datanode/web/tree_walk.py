@@ -18,7 +18,7 @@ from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import DfsError, NameTooLong, NotADirectory, NotFound, Stale, Unavailable
 from dfslib.model import InodeId
 from dfslib.wire.attributes import name_of_body
-from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, LayoutBody, ListingBody
+from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, EntriesBody, LayoutBody
 from dfslib.wire.paths import encode_path
 
 _FRESH_S: Final = 2.0
@@ -41,13 +41,14 @@ class TreeWalk:
         self._root = root
         self._within = within
 
-    async def first_page(self) -> ListingBody:
+    async def first_page(self) -> EntriesBody:
         """Raises NotFound, NotADirectory, AccessDenied, Unavailable."""
         return await self._namenode.list_directory(self._root, b"", self._within)
 
-    async def below(self, first: ListingBody) -> AsyncIterator[tuple[bytes, Found]]:
+    async def below(self, first: EntriesBody) -> AsyncIterator[tuple[bytes, Found]]:
         """Each entry with its path below the root, a directory before what is in it. Raises AccessDenied at the first
-        that may not be read, Stale, Unavailable."""
+        that may not be read, Stale, Unavailable; in the end NotFound or Stale where the root has gone: all that was
+        left then has been taken for removed."""
         root = self._root.rstrip(b"/")
         waiting = [root]
         while waiting:
@@ -58,9 +59,11 @@ class TreeWalk:
                     yield path[len(root) + 1 :], found
                     if found.entry.type == "directory":
                         waiting.append(path)
+        if (await self.first_page()).ino != first.ino:
+            raise Stale("the directory was moved")
 
     async def _pages(
-        self, directory: bytes, after: bytes, first: ListingBody | None = None
+        self, directory: bytes, after: bytes, first: EntriesBody | None = None
     ) -> AsyncIterator[tuple[bytes, list[AttrBody]]]:
         """Each with the name behind which it begins."""
         with suppress(NotFound, NotADirectory):  # removed or replaced meanwhile

@@ -9,6 +9,7 @@ symbolic link in the tree.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from hashlib import sha256
 from pathlib import Path
@@ -16,10 +17,13 @@ from typing import Final, NamedTuple
 
 from dfslib.errors import Exists, InvalidArgument, NotFound, Unavailable
 from dfslib.mount.fuse_mounting import unmount
-from dfslib.mount.mounted import Life, is_mounted, life_of
+from dfslib.mount.mounted import Flushed, Life, is_mounted, life_of, mounted
 from dfslib.mount.volumes.binding import bind, current, release
 from dfslib.mount.volumes.state import DockerVolume, State
 from dfslib.runtime.clocks import Clock, format_utc
+from dfslib.runtime.logs import event
+
+log = logging.getLogger("dfs.volumes")
 
 _NAME_MAX: Final = 255
 """Bytes: of a directory's name."""
@@ -50,6 +54,9 @@ class Driver:
         self._place = place
         self._clock = clock
         self._turn = asyncio.Lock()
+        for volume in self.all():
+            if not is_mounted(self.path(volume)):  # the host was started anew, and Docker may never name these again
+                volume.users.clear()
 
     async def create(self, name: str, options: dict[str, str]) -> None:
         """Raises InvalidArgument; Exists where the volume is there with another directory, or another token. The
@@ -114,7 +121,8 @@ class Driver:
                 raise
 
     async def unmount(self, name: str, user: str) -> None:
-        """One container less. The tree's mount goes with the last one of all volumes that share it."""
+        """One container less. The tree's mount goes with the last one of all volumes that share it, unless
+        the cluster lacks something of it."""
         async with self._turn:
             volume = self.get(name)
             if user in volume.users:
@@ -126,9 +134,7 @@ class Driver:
             if not any(one.users for one in sharing):
                 for one in sharing:  # of a mount that came too late for who asked
                     await asyncio.to_thread(release, self._places(one))
-                tree = self._place.tree(volume.token_file)
-                if is_mounted(tree):
-                    await asyncio.to_thread(unmount, tree, lazy=True)
+                await asyncio.to_thread(_take_off, self._place.tree(volume.token_file))
 
     async def _ready(self, token_file: str) -> Path:
         """Have the tree mounted with this token, anew where its process has died; where it is."""
@@ -140,6 +146,18 @@ class Driver:
             raise Unavailable("the cluster does not answer")
         await self._place.attach(tree, token_file)
         return tree
+
+
+def _take_off(tree: Path) -> None:
+    """A mount that is taken off gives up after its time limit; one that stays writes when the cluster is back."""
+    with mounted(tree) as found:
+        if found is None:
+            return
+        flushed = found.flush(_ANSWER_S / 2)
+    if flushed is Flushed.NOT_YET:
+        log.warning(event("not all is written yet", mountpoint=tree, action="it stays mounted"))
+    else:
+        unmount(tree, lazy=True)
 
 
 def _subdir(name: str, options: dict[str, str]) -> str:

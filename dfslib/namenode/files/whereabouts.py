@@ -108,7 +108,7 @@ class WhereaboutsRoutes:
             async for page in self._entries.of(directory, who, params.entry_name("after"), limit + 1):
                 found += page
         listed = [attr_body(entry.attr, name=entry.name) for entry in found[:limit]]
-        return answer_json(messages.ListingBody(listed, len(found) > limit))
+        return answer_json(messages.EntriesBody(listed, len(found) > limit, directory.ino))
 
     async def layout(self, said: Said) -> web.Response:
         params = Params(said.request.rel_url.raw_query_string, {"path", "version"})
