@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import bisect
 from collections import OrderedDict
+from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import accumulate, takewhile
 from typing import Final
 
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import InputOutput
-from dfslib.model import BLOCK_SIZE, BlockId, InodeId
+from dfslib.model import BLOCK_SIZE, SHORT_EXTENT_BYTES, TAIL_BYTES, BlockId, InodeId
 from dfslib.wire.messages import LayoutBody
 
 _EXTENTS_MAX: Final = 500_000
@@ -31,6 +33,13 @@ class BodyPiece:
 
     def __len__(self) -> int:
         return self.end - self.start
+
+
+def short_at_end(pieces: Sequence[BodyPiece]) -> int:
+    """How many of the last ones are to be read first by who takes long: the namenode merges them as their file grows,
+    and where they lie then is told of the next version only."""
+    lengths = takewhile(lambda length: length < SHORT_EXTENT_BYTES, map(len, reversed(pieces)))
+    return sum(1 for _ in takewhile(lambda total: total <= TAIL_BYTES, accumulate(lengths)))
 
 
 class VersionLayout:

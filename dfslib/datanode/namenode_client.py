@@ -91,7 +91,7 @@ class NamenodeClient:
         answer, signed = await self._ask_with_key(routes.CLUSTER_JOIN, JoinAnswer, request)
         self._trust.joined(answer, signed)
         self._joined = "" if signed is None else signed.signature.to
-        await self._close_to_others()
+        await self._note_secret()
         return answer
 
     async def offer(self, request: ExporterRequest) -> ExporterAnswer:
@@ -99,14 +99,14 @@ class NamenodeClient:
         answer, signed = await self._ask_with_key(routes.CLUSTER_EXPORT, ExporterAnswer, request)
         self._trust.is_time(answer.time_s)
         self._trust.is_root(answer.root)
-        await self._close_to_others()
+        await self._note_secret()
         await self._take_key(answer.key, signed)
         return answer
 
-    async def _close_to_others(self) -> None:
-        if self._trust.must_close:
+    async def _note_secret(self) -> None:
+        if self._trust.meets_secret_first:
             try:
-                await asyncio.to_thread(self._trust.close)
+                await asyncio.to_thread(self._trust.note_secret)
             except OSError as error:
                 log.warning(event("that the namenode has the secret cannot be noted", reason=error))
 

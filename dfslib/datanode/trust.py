@@ -6,6 +6,7 @@ its keys.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, count
 from random import Random
@@ -37,10 +38,11 @@ from dfslib.wire.messages import EnrolAnswer, HeartbeatAnswer, JoinAnswer
 
 
 class Signed(NamedTuple):
-    """A request to the namenode, and the key with which its answer is checked."""
+    """A request to the namenode, and the key with which its answer is checked, which comes from `root`."""
 
     signature: Signature
     key: bytes
+    root: str
 
 
 class _Shown(NamedTuple):
@@ -103,21 +105,21 @@ class Trust:
     @property
     def is_stranger(self) -> bool:
         """Whether the namenode lacks the secret that this datanode has, and that an earlier one had."""
-        if self._secret is None or self._namenode is None or not self._ring.is_closed:
-            return False
-        return self._secret.named(self._namenode[1]) is None
+        return self._namenode is not None and not self._is_believed(self._namenode[1])
+
+    def _is_believed(self, root: str) -> bool:
+        return self._secret is None or not self._ring.has_met_secret or self._secret.named(root) is not None
 
     @property
-    def must_close(self) -> bool:
+    def meets_secret_first(self) -> bool:
         """Whether a namenode that has answered is the first one with this datanode's secret."""
-        if self._secret is None or self._namenode is None or self._ring.is_closed:
+        if self._secret is None or self._namenode is None or self._ring.has_met_secret:
             return False
         return self._secret.named(self._namenode[1]) is not None
 
-    def close(self) -> None:
-        """Believe no other namenode from now on. Waits for the disk; raises OSError."""
-        assert self._secret is not None
-        self._ring.close_to_others({root.name for root in self._secret.keys})
+    def note_secret(self) -> None:
+        """Believe no namenode without it from now on. Waits for the disk; raises OSError."""
+        self._ring.note_secret()
 
     def _key(self) -> Key | None:
         if self._namenode is None:
@@ -126,7 +128,7 @@ class Trust:
 
     def _key_of(self, root: str) -> Key | None:
         """One that it was given goes first: where an operator has let it in, no other one counts."""
-        keys = [self._ring.of(root)]
+        keys = [self._ring.of(root) if self._is_believed(root) else None]
         if self._secret is not None and (secret := self._secret.named(root)) is not None:
             keys.append(Key(root, OF_SECRET, secret.of_datanode(self._volume.node_id, OF_SECRET).hex()))
         return next((key for key in keys if key is not None and key.bytes not in self._worthless), None)
@@ -142,7 +144,7 @@ class Trust:
         if key is None or self._namenode is None:
             return None
         unsigned = Signature(self._volume.node_id, key.salt, self._life, self._namenode[0], next(self._numbers), "")
-        return Signed(sign(key.bytes, unsigned, message), key.bytes)
+        return Signed(sign(key.bytes, unsigned, message), key.bytes, key.root)
 
     def require_answer(self, signed: Signed | None, body: bytes, text: str | None) -> None:
         """Raises Unavailable where a good answer is not from who has our key."""
@@ -189,7 +191,7 @@ class Trust:
         """Sign with this one from now on. Waits for the disk; raises OSError."""
         assert self._namenode is not None
         key = hidden(bytes.fromhex(body.key), signed.key, f"{signed.signature.mac} own".encode())
-        self._replaced[self._namenode[1]] = self._monotonic() + passes.LONGEST_S
+        self._replaced[signed.root] = self._monotonic() + passes.LONGEST_S
         self._ring.add(Key(body.root, body.salt, key.hex()))
         self._namenode = self._namenode[0], body.root
 
@@ -229,9 +231,8 @@ class Trust:
     def _counts(self, key: Key) -> bool:
         """The others are kept for a namenode that comes back with their root. That may have been replaced because it
         has leaked."""
-        if key == self._ring.keys[-1] or (self._namenode is not None and key.root == self._namenode[1]):
-            return True
-        return self._monotonic() < self._replaced.get(key.root, float("-inf"))
+        is_used = key == self._ring.keys[-1] or (self._namenode is not None and key.root == self._namenode[1])
+        return (is_used and self._is_believed(key.root)) or self._monotonic() < self._replaced.get(key.root, -math.inf)
 
     def _retired_keys(self) -> Iterator[bytes]:
         now_s = self._monotonic()

@@ -44,7 +44,7 @@ class Batch:
         self.kill_privileges = False
         self.sync = False
         """Somebody waits for it to be on the datanodes' disks."""
-        self.cut_s: float | None = None
+        self.first_part_s: float | None = None
         """When its last piece came, where that may be the beginning of an append of which the rest is to come."""
         self.attempts = Attempts()
         self.outcome: asyncio.Future[DfsError | None] = asyncio.get_running_loop().create_future()

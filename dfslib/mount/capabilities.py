@@ -12,6 +12,7 @@ from dfslib.security.modes import READ, WRITE
 
 
 class Capability(enum.IntEnum):
+    DAC_OVERRIDE = 1
     FSETID = 4
     SYS_ADMIN = 21
 
@@ -29,14 +30,28 @@ def has_capability(caller: Caller, capability: Capability) -> bool:
     return bool(int(effective, 16) >> capability & 1)
 
 
-def may_surely_open(caller: Caller, attr: Attr, flags: int) -> bool:
-    """Whether the mode allows it, whatever further groups the caller has. The kernel checks nothing of a file that it
-    has asked to be made, also where another host has made it first."""
+def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
+    """Whether the mode allows it: the kernel checks nothing of a file that it has asked to be made, also where another
+    host has made it first. Of a thread that cannot be seen from here: whatever further groups it has."""
     access = flags & os.O_ACCMODE
     wanted = (READ if access != os.O_WRONLY else 0) | (WRITE if access != os.O_RDONLY or flags & os.O_TRUNC else 0)
-    owner, group, others = attr.mode >> 6, attr.mode >> 3, attr.mode
-    allowed = owner if caller.uid == attr.uid else group if caller.gid == attr.gid else group & others
-    return caller.uid == 0 or allowed & wanted == wanted
+    if caller.uid == attr.uid:
+        allowed = attr.mode >> 6
+    elif caller.gid == attr.gid:
+        allowed = attr.mode >> 3
+    elif (groups := _groups(caller)) is None:
+        allowed = attr.mode >> 3 & attr.mode
+    else:
+        allowed = attr.mode >> 3 if attr.gid in groups else attr.mode
+    return allowed & wanted == wanted or has_capability(caller, Capability.DAC_OVERRIDE)
+
+
+def _groups(caller: Caller) -> list[int] | None:
+    try:
+        lines = Path(f"/proc/{caller.pid}/status").read_bytes().splitlines()
+    except OSError:
+        return None
+    return next(([int(word) for word in line.split()[1:]] for line in lines if line.startswith(b"Groups:")), None)
 
 
 def _same_user_namespace(pid: int) -> bool:

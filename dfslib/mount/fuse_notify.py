@@ -30,8 +30,8 @@ log = logging.getLogger("dfs.fuse")
 _GONE = (errno.ENOENT, errno.ENODEV, errno.ENOTCONN, errno.EBADF)
 """The kernel does not know the inode or name (any more), or the mount is no more: nothing is left to drop."""
 
-_Notifications = tuple[list[bytes], asyncio.Future[None]]
-"""What is to be written, and what is done then."""
+_Queue = queue.SimpleQueue[tuple[list[bytes], asyncio.Future[None]] | None]
+"""What is to be written, and what is done then; None ends the thread."""
 
 
 class KernelBackings:
@@ -77,31 +77,31 @@ class KernelNotifier:
         self._minor = minor
         self._known = known
         self._loop = asyncio.get_running_loop()
-        self._of_inodes: queue.SimpleQueue[_Notifications | None] = executor.queue()
-        self._others: queue.SimpleQueue[_Notifications | None] = executor.queue()
-        for waiting in (self._of_inodes, self._others):
+        self._of_inodes: _Queue = executor.queue()
+        self._of_names: _Queue = executor.queue()
+        for waiting in (self._of_inodes, self._of_names):
             executor.thread(partial(self._run, waiting), "fuse-notify", daemon=True).start()
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
-        return self._put([_inode(ino, attributes_only)], of_inode=True)
+        return self._put(self._of_inodes, [_inode(ino, attributes_only)])
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
-        return self._put([_entry(parent, name, 0)])
+        return self._put(self._of_names, [_entry(parent, name, 0)])
 
     def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> asyncio.Future[None]:
         expired = [_entry(*name, fuse.EXPIRE_ONLY) for name in names] if self.can_expire else []
-        return self._put([*expired, *(_inode(ino, attributes_only=True) for ino in inodes)])
+        return self._put(self._of_names, [*expired, *(_inode(ino, attributes_only=True) for ino in inodes)])
 
     def invalidate_all(self) -> asyncio.Future[None]:
         messages = [_inode(ino, attributes_only=False) for ino in (ROOT, *self._known)]  # which it was never given
         if self._minor >= fuse.EPOCH_SINCE:
             messages.insert(0, _message(fuse.NOTIFY_INC_EPOCH, b""))
-        return self._put(messages)
+        return self._put(self._of_names, messages)
 
     async def drop_names(self) -> bool:
         if self._minor < fuse.EPOCH_SINCE:
             return False
-        await self._put([_message(fuse.NOTIFY_INC_EPOCH, b"")])
+        await self._put(self._of_names, [_message(fuse.NOTIFY_INC_EPOCH, b"")])
         return True
 
     def knows(self, ino: InodeId) -> bool:
@@ -112,14 +112,14 @@ class KernelNotifier:
         if self.backings is not None:
             self.backings.close()
         self._of_inodes.put(None)
-        self._others.put(None)
+        self._of_names.put(None)
 
-    def _put(self, messages: list[bytes], *, of_inode: bool = False) -> asyncio.Future[None]:
+    def _put(self, waiting: _Queue, messages: list[bytes]) -> asyncio.Future[None]:
         done: asyncio.Future[None] = self._loop.create_future()
-        (self._of_inodes if of_inode else self._others).put((messages, done))
+        waiting.put((messages, done))
         return done
 
-    def _run(self, waiting: queue.SimpleQueue[_Notifications | None]) -> None:
+    def _run(self, waiting: _Queue) -> None:
         while (entry := waiting.get()) is not None:
             messages, done = entry
             for message in messages:

@@ -231,10 +231,10 @@ class Lookups:
                 return replace(attr, nlink=0)  # it was there when the caller came by
             if (attr := await self._find_again(ino)) is not None:
                 return attr
-            if self.is_stale(caller, ino):
-                raise Stale from None
             if (attr := self._specials.get(ino)) is not None:
                 return replace(attr, nlink=0)  # removed, and still open
+            if self.is_stale(caller, ino):
+                raise Stale from None
             raise
 
     async def call(self, ino: InodeId, operation: wire.Operation) -> wire.Result:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.accesses import Accesses
-from dfslib.mount.capabilities import may_surely_open
+from dfslib.mount.capabilities import may_open
 from dfslib.mount.completing import Completing
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import KERNEL_PID, Buffer, Caller, Handle, ReadDone
@@ -86,7 +86,7 @@ class OpenFiles:
         name, and the kernel is to look at what they have made."""
         answer, mark = await self._ask_for_open(operation)
         is_file = answer.attr.type is FileType.FILE
-        if not answer.created and not (is_file and may_surely_open(caller, answer.attr, flags)):
+        if not answer.created and not (is_file and may_open(caller, answer.attr, flags)):
             await self._close(answer.attr.ino)
             raise Stale
         file, _, number = self._opened(answer, mark, flags)
@@ -308,6 +308,7 @@ class OpenFiles:
             attr,
             mode=attr.unprivileged_mode if writer.kills_privileges else attr.mode,
             size=max(attr.size, writer.size),
+            allocated=min(max(attr.size, writer.size), attr.allocated + writer.pending_bytes),  # tar -S believes a 0
             mtime_ns=max(attr.mtime_ns, mtime_ns),
             ctime_ns=max(attr.ctime_ns, mtime_ns),
         )

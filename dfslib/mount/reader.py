@@ -128,9 +128,20 @@ class Reader:
                 if attempt == _ATTEMPTS - 1:
                     raise InputOutput("a block of this file is on no datanode") from None
                 continue
+            except InputOutput:
+                # A datanode that does not answer may have been the only one not to say that the block went.
+                if attempt or not self._session.connected or not await self._has_moved(file, start, wanted):
+                    raise
+                continue
             self._prefetch(file, stop, min(file.attr.size, stop + window))
             return [data for _, data in sorted([*written, *found], key=lambda part: part[0])]
         raise AssertionError("unreachable")
+
+    async def _has_moved(self, file: File, start: int, wanted: Sequence[tuple[tuple[int, int], list[Extent]]]) -> bool:
+        """Whether these bytes lie elsewhere by now."""
+        file.layouts.forget()
+        layout, _ = await self._layout(file, start)
+        return any(list(layout.find(*gap)) != extents for gap, extents in wanted)
 
     def fetch_small(self, file: File) -> None:
         """Have all of a small file on its way."""

@@ -78,7 +78,7 @@ async def _run(settings: MountSettings, ready: Callable[[], None]) -> bool:
     name = f"{socket.gethostname()}:{settings.mountpoint}"
     options = Options(
         settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
-        settings.unchanging, settings.completes, not flags_of(settings.kernel_options) & MS_NOATIME,
+        settings.unchanging, settings.completes, notes_accesses=not flags_of(settings.kernel_options) & MS_NOATIME,
     )  # fmt: skip
     vfs = VFS(settings.url, name, options, SYSTEM)
     await vfs.start()

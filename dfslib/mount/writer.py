@@ -97,6 +97,11 @@ class Writer:
         return max([self.file.attr.size, *(batch.overlay.end for batch in self._batches())])
 
     @property
+    def pending_bytes(self) -> int:
+        """Written here, and not committed."""
+        return sum(batch.size_bytes for batch in self._batches())
+
+    @property
     def mtime_ns(self) -> int:
         """When the last byte was written that is not committed; 0 without any."""
         return max((batch.mtime_ns for batch in self._batches()), default=0)
@@ -159,7 +164,7 @@ class Writer:
         losses = self.file.losses
         for start in range(0, len(view), _SLICE):
             part = view[start : start + _SLICE] if len(view) > _SLICE else data
-            await self._out.budget.take(len(part), at_once=self._is_cut)
+            await self._out.budget.take(len(part), at_once=self._awaits_rest)
             try:
                 if self.file.losses != losses and (loss := self.file.last_loss) is not None:
                     if handle is not None:
@@ -187,19 +192,20 @@ class Writer:
         self._out.budget.give(len(data) - (batch.size_bytes - before))  # written over: counted once
         batch.mtime_ns = now_ns
         batch.kill_privileges |= kill_privileges
-        may_be_cut = append and offset % mmap.PAGESIZE != 0 and (offset + len(data)) % mmap.PAGESIZE == 0
-        batch.cut_s = self._out.clock.monotonic_s() if may_be_cut and batch.cut_s is None else None
+        ends_page = offset % mmap.PAGESIZE != 0 and (offset + len(data)) % mmap.PAGESIZE == 0
+        is_first_part = append and ends_page and batch.first_part_s is None  # never two in a row: the batch is to go
+        batch.first_part_s = self._out.clock.monotonic_s() if is_first_part else None
         self._send_if_full()
 
     @property
-    def _is_cut(self) -> bool:
+    def _awaits_rest(self) -> bool:
         """Whether the rest of an append may be on its way here."""
-        cut_s = None if self._current is None else self._current.cut_s
-        return cut_s is not None and self._out.clock.monotonic_s() - cut_s < _REST_S
+        first_part_s = None if self._current is None else self._current.first_part_s
+        return first_part_s is not None and self._out.clock.monotonic_s() - first_part_s < _REST_S
 
     def _send_if_full(self) -> None:
         batch = self._current
-        if batch is None or self._is_cut:
+        if batch is None or self._awaits_rest:
             return
         full = batch.size_bytes >= _BATCH_MAX or len(batch.overlay) >= _PIECES_MAX
         if full or (batch.size_bytes >= _SEND_FROM and len(self._queue) < _AHEAD):
@@ -235,7 +241,7 @@ class Writer:
         return True
 
     def seal_if_older(self, born_before_s: float) -> None:
-        if self._current is not None and self._current.born_s < born_before_s and not self._is_cut:
+        if self._current is not None and self._current.born_s < born_before_s and not self._awaits_rest:
             self.seal()
 
     async def flush(self, *, sync: bool = False) -> DfsError | None:

@@ -1,7 +1,7 @@
 """`keys.json` on a datanode's volume: the keys that it was given. Who can read it may do everything with that datanode.
 
 {keys: [{root, salt, key}],   one for each root key from which it got one, the latest last
- closed}                      it has met a namenode that has its secret, and takes no key from one that has not
+ has_met_secret}              in a namenode: it believes none without, for as long as it has one itself
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Key(msgspec.Struct, frozen=True):
 
 class KeyFile(msgspec.Struct, frozen=True):
     keys: list[Key] = []
-    closed: bool = False
+    has_met_secret: bool = False
 
 
 def encode_keys(file: KeyFile) -> bytes:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from dfslib.errors import AccessDenied, UnknownNode
+from dfslib.errors import AccessDenied, Unavailable
 from dfslib.security import passes
 from dfslib.security.key_file import NAME, decode_keys
 from dfslib.security.keys import ROOT_FILE
@@ -247,7 +247,7 @@ def test_a_key_alone_is_told_nothing(make_cluster: MakeCluster) -> None:
     """Who has not joined is in no list, and cannot be revoked."""
     stranger = Stranger(make_cluster(1).url, "f" * 32)
     assert stranger.enrol().status == 200
-    assert stranger.ask("GET", ENTRIES).error == UnknownNode.code
+    assert stranger.ask("GET", ENTRIES).error == Unavailable.code
 
 
 def test_a_revoked_key_stays_so_where_its_datanode_is_let_in_and_forgotten(make_cluster: MakeCluster) -> None:

@@ -153,3 +153,9 @@ def attempt(
 def run_python(code: str, cwd: Path, timeout_s: float = PROGRAM_S) -> str:
     """What a Python program prints, which must succeed."""
     return run([sys.executable, "-c", code], cwd, timeout_s)
+
+
+def waits_for_mount(pid: int) -> bool:
+    """Whether the process sleeps in the kernel until a mount answers."""
+    where = Path(f"/proc/{pid}/wchan").read_text()
+    return "fuse" in where or "request_wait" in where

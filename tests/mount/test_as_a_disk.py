@@ -43,3 +43,9 @@ def test_reading_sets_no_time_for_who_asks_so(folder: Path, mount: Mount, make_s
     assert accessed(folder, "os.O_RDONLY") > 1
     assert accessed(folder, "os.O_NOATIME") == 1
     assert accessed(make_shared_mount("-o", "noatime").path / folder.relative_to(mount.path), "os.O_RDONLY") == 1
+
+
+def test_a_file_that_has_just_been_written_has_blocks(folder: Path) -> None:
+    """Of one that has none, `tar -S` reads nothing."""
+    code = "import os\nfd = os.open('f', os.O_WRONLY | os.O_CREAT)\nos.write(fd, b'x' * 100_000)\n"
+    assert int(run_python(code + "print(os.fstat(fd).st_blocks)", folder)) * 512 >= 100_000

@@ -308,3 +308,19 @@ for thread in threads: thread.join()
 
 def test_a_time_is_set_while_the_file_is_renamed_and_others_change_its_directory(folder: Path, there: Path) -> None:
     run([sys.executable, "-c", SET_TIMES_WHILE_NAMES_CHANGE, str(there)], folder)
+
+
+READ_UNDER_A_LOCK = """
+import fcntl, os, sys
+open("f", "w").write("old")
+here, there = os.open("f", os.O_RDWR), os.open(sys.argv[1] + "/f", os.O_RDWR)
+for content in (b"new", b"end"):
+    os.fstat(here); os.pread(here, 3, 0)
+    os.fchmod(there, 0o600)
+    fcntl.lockf(there, fcntl.LOCK_EX); os.pwrite(there, content, 0); fcntl.lockf(there, fcntl.LOCK_UN)
+    fcntl.lockf(here, fcntl.LOCK_EX); print(os.pread(here, 3, 0).decode()); fcntl.lockf(here, fcntl.LOCK_UN)
+"""
+
+
+def test_what_was_written_under_a_lock_is_read_also_behind_a_change_of_attributes(folder: Path, there: Path) -> None:
+    assert run([sys.executable, "-c", READ_UNDER_A_LOCK, str(there)], folder).split() == ["new", "end"]

@@ -12,7 +12,7 @@ from pathlib import Path
 from dfslib.mount.guard import open_abort
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import MakeMount, Mount, attempt, run
+from tests.mount.real_mount import MakeMount, Mount, attempt, run, waits_for_mount
 from tests.mount.test_volume_plugin import Plugin, make_plugin
 
 __all__ = ["make_plugin"]
@@ -182,10 +182,10 @@ def test_a_mount_that_was_taken_off_does_not_take_its_successor_with_it(
 
 def test_umount_tells_of_a_mount_that_dies_while_it_waits(cluster: Cluster, make_mount: MakeMount) -> None:
     mount = make_mount(cluster.url)
-    waiting = Path(f"/sys/fs/fuse/connections/{os.minor(mount.path.stat().st_dev)}/waiting")
     mount.pause()
-    with subprocess.Popen([sys.executable, str(ROOT / "dfs.py"), "umount", str(mount.path)]) as umount:
-        wait_until(lambda: int(waiting.read_text()) > 0, "it has asked the mount")
+    with subprocess.Popen([*DFS, "umount", str(mount.path)]) as umount:
+        children = Path(f"/proc/{umount.pid}/task/{umount.pid}/children")
+        wait_until(lambda: any(waits_for_mount(int(one)) for one in children.read_text().split()), "it has asked")
         os.kill(mount.pid, signal.SIGKILL)
         assert umount.wait(DEADLINE_S) == 1
     assert not mount.mounted

@@ -13,7 +13,7 @@ import requests
 
 from tests.cluster.real_cluster import MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import MakeMount, attempt, run
+from tests.mount.real_mount import MakeMount, attempt, run, waits_for_mount
 
 WORK = """
 import os, select, sys
@@ -236,7 +236,7 @@ def test_a_program_that_waits_can_be_killed_and_signals_that_do_not_kill_are_no_
     path = str(mount.path / "f")
     alarmed = subprocess.Popen([sys.executable, "-c", code, path], stdout=subprocess.PIPE, text=True)
     doomed = subprocess.Popen(["cat", path], stdout=subprocess.DEVNULL)
-    wait_until(lambda: all(_waits(process.pid) for process in (alarmed, doomed)), "both wait for the namenode")
+    wait_until(lambda: all(waits_for_mount(process.pid) for process in (alarmed, doomed)), "both wait for the namenode")
     doomed.terminate()
     assert doomed.wait(DEADLINE_S) == -signal.SIGTERM
     cluster.namenode.start()
@@ -258,15 +258,11 @@ def test_a_program_that_waits_for_a_page_of_a_datanode_can_be_killed(
     assert run([*page, "8192000"]) == "b'xxxx'\n"
     cluster.datanodes[0].pause()
     doomed = subprocess.Popen([*page, "16384000"])
-    wait_until(lambda: _waits(doomed.pid), "it waits for the datanode")
+    wait_until(lambda: waits_for_mount(doomed.pid), "it waits for the datanode")
     doomed.terminate()
     assert doomed.wait(DEADLINE_S) == -signal.SIGTERM
     cluster.datanodes[0].resume()
     assert run([*page, "16384000"]) == "b'xxxx'\n"
-
-
-def _waits(pid: int) -> bool:
-    return "fuse" in Path(f"/proc/{pid}/wchan").read_text() or "request_wait" in Path(f"/proc/{pid}/wchan").read_text()
 
 
 def test_names_are_made_right_after_the_namenode_was_started_again(

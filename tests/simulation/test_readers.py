@@ -6,7 +6,6 @@ import asyncio
 import io
 import json
 import tarfile
-from contextlib import suppress
 from urllib.parse import quote, urlsplit
 
 import aiohttp
@@ -129,14 +128,12 @@ async def test_a_reader_who_takes_nothing_holds_a_datanode_for_the_time_to_stop_
 async def test_an_archive_of_a_folder_that_is_moved_away_is_not_taken_for_whole(scene: Scene) -> None:
     for name in ("a", "b"):
         await scene.write(f"/top/{name}", OLD * 100)
-    http = aiohttp.ClientSession()
+    http = aiohttp.ClientSession(version=aiohttp.HttpVersion10)  # which itself tells nothing of a body that breaks off
     scene.world.users.append(http)
     async with http.get(f"http://{scene.namenode.process.ip}:{PORT}/fs/top/?archive=tar") as answer:
         got = await answer.content.readexactly(tarfile.BLOCKSIZE)
         await move(scene, "/top", "/elsewhere")
         await asyncio.sleep(5)
-        with suppress(aiohttp.ClientPayloadError):
-            async for piece in answer.content.iter_any():
-                got += piece
+        got += await answer.read()
     with pytest.raises(tarfile.ReadError), tarfile.open(fileobj=io.BytesIO(got)) as archive:
         archive.getmembers()

@@ -7,7 +7,6 @@ that came from there. A file of its own: a release that knows nothing of it leav
 from __future__ import annotations
 
 import logging
-from collections.abc import Container
 from pathlib import Path
 from typing import Final
 
@@ -35,8 +34,8 @@ class KeyRing:
         return self._file.keys
 
     @property
-    def is_closed(self) -> bool:
-        return self._file.closed
+    def has_met_secret(self) -> bool:
+        return self._file.has_met_secret
 
     def of(self, root: str) -> Key | None:
         """The one that comes from this root key."""
@@ -45,11 +44,11 @@ class KeyRing:
     def add(self, key: Key) -> None:
         """Durable when it returns: the namenode refuses whoever has lost a key that it has seen. Raises OSError."""
         keys = [*(one for one in self.keys if one.root != key.root), key][-_KEYS_MAX:]
-        self._write(KeyFile(keys, self.is_closed))
+        self._write(KeyFile(keys, self.has_met_secret))
 
-    def close_to_others(self, roots: Container[str]) -> None:
-        """A namenode has shown that it has the secret, of which these are the root keys. Raises OSError."""
-        self._write(KeyFile([key for key in self.keys if key.root in roots], closed=True))
+    def note_secret(self) -> None:
+        """A namenode has shown that it has the datanode's secret. Raises OSError."""
+        self._write(KeyFile(self.keys, has_met_secret=True))
 
     def _write(self, file: KeyFile) -> None:
         self._disk.replace_file(self._path, encode_keys(file), private=True)

@@ -5,6 +5,7 @@ Short files are read together: a turn of a thread costs more than one of them.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -13,15 +14,18 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, VersionLayout
+from dfslib.datanode.layouts import BodyPiece, VersionLayout, short_at_end
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.reads import read_together
 from dfslib.datanode.web.sending import SMALL_BYTES, Sender
 from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import InputOutput, NotFound
 from dfslib.model import InodeId
+from dfslib.runtime.logs import event
 from dfslib.wire import tar
 from dfslib.wire.reads import BlockRange
+
+log = logging.getLogger("dfs.sending")
 
 _STEP: Final = 1 << 20
 """Bytes read at a time, and written."""
@@ -58,11 +62,15 @@ class Archive:
         await self._send([tar.END])
         await self._response.write_eof()
 
-    async def break_off(self) -> None:
-        """Before the connection is cut: tar takes an archive for whole that ends between two members."""
+    async def break_off(self, request: web.Request, reason: Exception) -> None:
+        """End the connection behind what was sent, and not between two members: tar takes that for the end."""
+        level = logging.DEBUG if isinstance(reason, ConnectionError) else logging.WARNING
+        log.log(level, event("archive cut off", path=request.path, reason=repr(reason)))
         if not self._is_within_member:
             with suppress(ConnectionError):  # nobody reads it
                 await self._response.write(tar.UNFINISHED)
+        if request.transport is not None:
+            request.transport.close()
 
     async def _send_waiting(self) -> None:
         members, self._waiting, self._waiting_bytes = self._waiting, [], 0
@@ -77,7 +85,7 @@ class Archive:
                 parts.append(data)
             elif member.layout is not None:
                 left = member.end - member.start
-                async for data in self._contents(member.layout, member.start, member.end):
+                async for data in self._with_end_first(member.layout, member.start, member.end):
                     parts.append(data)
                     left -= len(data)
                     if len(data) == _STEP:
@@ -88,6 +96,16 @@ class Archive:
 
     async def _read(self, wanted: list[BlockRange]) -> list[bytes | None]:
         return await in_thread(self._services.pool, partial(read_together, self._services.store, wanted))
+
+    async def _with_end_first(self, layout: VersionLayout, start: int, end: int) -> AsyncIterator[bytes]:
+        """As `_contents`; the short pieces at the end of a long file are read before the others."""
+        pieces = layout.pieces(start, end) if end - start > _STEP else []
+        middle = end - sum(map(len, pieces[len(pieces) - short_at_end(pieces) :]))
+        last = [data async for data in self._contents(layout, middle, end)]
+        async for data in self._contents(layout, start, middle):
+            yield data
+        for data in last:
+            yield data
 
     async def _contents(self, layout: VersionLayout, at: int, end: int) -> AsyncIterator[bytes]:
         """In steps, from wherever they can be had."""

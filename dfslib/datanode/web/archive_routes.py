@@ -62,9 +62,8 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
             if member := _member(top + below, found):
                 await archive.add(member)
         await archive.end()
-    except Exception as error:
-        await archive.break_off()
-        raise ConnectionAbortedError(f"the archive of {path!r} was cut off") from error
+    except Exception as error:  # noqa: BLE001 - the head is sent: this is the one way left to tell
+        await archive.break_off(request, error)
     return response
 
 
@@ -85,9 +84,8 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
             header = tar.file_header(name, end - start, layout.body.mtime_ns // 10**9)
             await archive.add(Member(header, layout, start, end))
         await archive.end()
-    except Exception as error:
-        await archive.break_off()
-        raise ConnectionAbortedError("the batch was cut off") from error
+    except Exception as error:  # noqa: BLE001 - the head is sent: this is the one way left to tell
+        await archive.break_off(request, error)
     return response
 
 

@@ -19,7 +19,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece
+from dfslib.datanode.layouts import BodyPiece, short_at_end
 from dfslib.datanode.services import Services
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, format_block
@@ -106,7 +106,7 @@ class Sender:
         # All of them at once: the last block must be there still when the first gigabytes have been sent.
         with self._store.pinned({piece.block for piece in pieces if piece.block is not None}):
             try:
-                await stream.send(pieces)
+                await stream.send(await self._with_end_here(pieces))
             except (DfsError, TimeoutError) as error:
                 if not response.prepared:
                     raise
@@ -114,6 +114,14 @@ class Sender:
             finally:
                 self._services.metrics.sent_bytes.inc(stream.sent)
         await response.write_eof()
+
+    async def _with_end_here(self, pieces: list[BodyPiece]) -> list[BodyPiece]:
+        """The same, with the bytes of the short ones at the end that other datanodes have: those are not pinned."""
+        found = list(pieces)
+        for at in range(len(pieces) - short_at_end(pieces), len(pieces)):
+            if (block := pieces[at].block) is not None and block not in self._store:
+                found[at] = BodyPiece(None, 0, len(pieces[at]), await self._read_piece(pieces[at]))
+        return found
 
     async def _resume(self, stream: _Stream, error: Exception, replan: Replan | None) -> None:
         try:

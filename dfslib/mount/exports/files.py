@@ -29,7 +29,7 @@ from dfslib.errors import (
     Stale,
 )
 from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
-from dfslib.mount.capabilities import may_surely_open
+from dfslib.mount.capabilities import may_open
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.locks import ExporterLocks
@@ -374,7 +374,7 @@ class ExportedFiles:
             if flags & os.O_EXCL:
                 raise
             found = await self._change(parent, replace(operation, exclusive=False), wire.Found)
-            if not may_surely_open(caller, found.attr, flags):
+            if not may_open(caller, found.attr, flags):
                 raise Stale from None  # the kernel looks the name up again, and checks
         attr = self._enter(parent, name, found.attr)
         place = self._places.get(attr.ino)
@@ -521,7 +521,8 @@ class ExportedFiles:
             await self._renew(place)
         contents = place.contents
         if self._uses_pages and (is_first or place.cached != contents) and self._notifier is not None:
-            await self._notifier.invalidate_inode(place.ino)  # behind what it is told of the names
+            await self._notifier.expire([], [])  # behind what it is told of the names
+            await self._notifier.invalidate_inode(place.ino)
             place.cached = max(place.cached, contents)
 
     async def _renew(self, place: ExportedInode) -> None:

@@ -27,6 +27,8 @@ _BATCH_BYTES: Final = BLOCK_SIZE // 2
 """Live bytes in one new block; a sparse block has fewer. Also what a round holds in memory."""
 _GAP_BYTES: Final = 64 << 10
 """Between two pieces of a block: to read so many in vain costs less than another request."""
+_PASSES: Final = 8
+"""Over one file in a round: it may have more pieces than fit into a block."""
 
 
 class _Batch(NamedTuple):
@@ -66,8 +68,15 @@ class Compaction:
         """Rewrite the ends of the files that were written to since the last call, where that is worth it."""
         async with self._turn:
             chunks = self._tails.take()
-            while chunks:
-                await self._rewrite(await asyncio.to_thread(self._engine.read, partial(self._choose_tails, chunks)))
+            for _ in range(_PASSES):
+                moved: set[bytes] = set()
+                while chunks:
+                    batch = await asyncio.to_thread(self._engine.read, partial(self._choose_tails, chunks))
+                    away = {piece.ino for piece in batch.pieces if not self._urls(batch.nodes[piece.block])}
+                    pieces = [piece for piece in batch.pieces if piece.ino not in away]
+                    if await self._rewrite(batch._replace(pieces=pieces)):
+                        moved.update(keys.chunk(piece.ino, keys.chunk_of(piece.offset)) for piece in pieces)
+                chunks = sorted(moved)
 
     def _choose_sparse(self, txn: ReadTxn) -> _Batch:
         """Sparse blocks that are to have the same number of copies, as many as fit."""
@@ -110,15 +119,17 @@ class Compaction:
             chunks.pop()
         return _Batch(chosen, {piece.block: records.used_block(txn, piece.block).nodes for piece in chosen}, copies)
 
-    async def _rewrite(self, batch: _Batch) -> None:
+    async def _rewrite(self, batch: _Batch) -> bool:
+        """Whether there was something, and it is done."""
         if not batch.pieces:
-            return
+            return False
         try:
             ref = await self._mover.move(batch.pieces, await self._read(batch), batch.copies)
         except DfsError as error:
             log.warning(event("compaction put off", error=error))
-            return
+            return False
         log.info(event("blocks compacted", old=len(batch.nodes), new=f"{ref.block:x}", bytes=ref.size))
+        return True
 
     async def _read(self, batch: _Batch) -> bytes:
         found: dict[UsedPiece, bytearray] = {}

@@ -6,20 +6,21 @@ line a second would cost megabytes of metadata a second after a day.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from dfslib.model import BLOCK_SIZE, Extent, InodeId
+from dfslib.model import SHORT_EXTENT_BYTES, TAIL_BYTES, Extent, InodeId
 from dfslib.namenode.blocks.moving import MOVING, PIECES_MAX, UsedPiece
 from dfslib.namenode.metadata.engine import ReadTxn, Writes
 from dfslib.namenode.namespace import keys, records
 
-_SMALL_BYTES: Final = 256 << 10
-"""A longer extent stays as it is."""
 _PIECES_MIN: Final = 16
+_BACKLOG_MIN: Final = 256
+"""Further from the end: what a database writes over here and there is not to be moved again and again."""
+_SKIPPED_MAX: Final = 32
+"""Extents that were merged before, and have a backlog before them."""
 _GROWTH: Final = 4
 """A byte is moved only into an extent that is so many times as long as its own: a handful of times in all."""
-_TAIL_BYTES: Final = BLOCK_SIZE // 8
 _EXTENT_BYTES: Final = 5
 """No extent has fewer in a chunk's record."""
 
@@ -44,30 +45,43 @@ class Tails:
 
 
 def tail_of(txn: ReadTxn, chunk_key: bytes) -> list[UsedPiece]:
-    """The pieces at the end of a file's last chunk that are worth being made one, in the file's order; or none."""
+    """The last pieces of a file's last chunk that are worth being made one, in the file's order; or none."""
     ino, index = InodeId(keys.owner(chunk_key)), keys.chunk_index(chunk_key)
     attr = records.find_attr(txn, ino)
     if attr is None or not attr.nlink or index != keys.chunk_of(attr.size - 1):
         return []
+    least = _PIECES_MIN
+    for run in _runs(txn, records.get_chunk(txn, ino, index)):
+        if chosen := run[_worth_moving([extent.length for extent in run], least)]:
+            return [
+                UsedPiece(one.block, one.block_offset, one.block_offset + one.length, ino, one.offset)
+                for one in reversed(chosen)
+            ]
+        least = _BACKLOG_MIN
+    return []
+
+
+def _runs(txn: ReadTxn, extents: Sequence[Extent]) -> Iterator[list[Extent]]:
+    """Short extents that follow one another in the file, and that datanodes have. All from the end backwards."""
     run: list[Extent] = []
-    for extent in reversed(records.get_chunk(txn, ino, index)[-PIECES_MAX:]):
-        record = records.used_block(txn, extent.block)
-        if record.deferred and not run:
-            continue
-        if not record.nodes or extent.length >= _SMALL_BYTES or (run and extent.end != run[-1].offset):
-            break
-        run.append(extent)
-    return [
-        UsedPiece(one.block, one.block_offset, one.block_offset + one.length, ino, one.offset)
-        for one in reversed(run[: _worth_moving([extent.length for extent in run])])
-    ]
+    for extent in reversed(extents):
+        may_move = extent.length < SHORT_EXTENT_BYTES and records.used_block(txn, extent.block).nodes
+        if run and (not may_move or extent.end != run[-1].offset or len(run) == PIECES_MAX + _SKIPPED_MAX):
+            yield run
+            run = []
+        if may_move:
+            run.append(extent)
+    yield run
 
 
-def _worth_moving(lengths: Sequence[int]) -> int:
-    """How many of the first of these."""
-    worth = total = longest = 0
-    for count, length in enumerate(lengths, 1):
-        total, longest = total + length, max(longest, length)
-        if count >= _PIECES_MIN and longest * _GROWTH <= total <= _TAIL_BYTES:
-            worth = count
-    return worth
+def _worth_moving(lengths: Sequence[int], least: int) -> slice:
+    """Which of these, `least` of them or more: as many as can be, from as early as can be."""
+    for first in range(_SKIPPED_MAX):
+        worth = total = longest = 0
+        for count, length in enumerate(lengths[first : first + PIECES_MAX], 1):
+            total, longest = total + length, max(longest, length)
+            if count >= least and longest * _GROWTH <= total <= TAIL_BYTES:
+                worth = count
+        if worth:
+            return slice(first, first + worth)
+    return slice(0)

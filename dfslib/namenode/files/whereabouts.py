@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, IsADirectory, NotFound, Stale, UnknownNode
+from dfslib.errors import InvalidArgument, IsADirectory, NotFound, Stale, Unavailable
 from dfslib.model import FILE_SIZE_MAX, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.permissions import READ, require
@@ -92,7 +92,7 @@ class WhereaboutsRoutes:
 
         async def checked(said: Said) -> web.Response:
             if said.by is not None and self._registry.get(said.by.node) is None:
-                raise UnknownNode(f"datanode {said.by.node} has not joined")
+                raise Unavailable(f"datanode {said.by.node} has not joined")
             return await handler(said)
 
         return hear(self._trust, self._level, checked)

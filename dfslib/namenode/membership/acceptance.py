@@ -136,7 +136,8 @@ class Acceptance:
         if known is not None and known.record.root != by.root:
             record = replace(known.record, root=by.root, keyed_ns=self._now_ns())
             self._registry.remember(record)
-            self._trust.met(known.url, by)  # it does not take the old key for long
+            if known.url:
+                self._trust.met(known.url, by)  # it does not take the old key for long
             await self._engine.transact(partial(_remember, record))
 
     async def approve(self, wanted: str) -> None:
@@ -145,7 +146,7 @@ class Acceptance:
         self._require_level()
         waiting = self._waiting.all(self._monotonic())
         found = [one for one in waiting if one.node.startswith(wanted) or one.address == wanted]
-        let_in = [one.node_id for one in self._standings.all() if one.standing is not Standing.REVOKED]
+        let_in = [one.node_id for one in self._standings.all() if one.standing is Standing.APPROVED or one.salt]
         if not found and len(wanted) >= LETTERS_MIN and any(node.startswith(wanted) for node in let_in):
             return  # the answer to this was lost
         if not found:

@@ -218,7 +218,7 @@ class SessionRoutes:
             return
         session.forget_answers(request.done_below)
         if session.recovering:
-            self._sessions.delegations.is_telling(session)
+            self._sessions.delegations.heard_telling(session)
             if not _recovers(request):
                 self._sessions.came_back(session)
         seq = request.seq

@@ -92,7 +92,7 @@ class Delegations:
         session = self._sessions.get(session_id)
         return now_s + WAITED_S if session is not None and session.following else self._unsure[session_id]
 
-    def is_telling(self, session: Session) -> None:
+    def heard_telling(self, session: Session) -> None:
         """It tells what it has open or locked, or has done. One from before this process is waited for meanwhile."""
         now_s = self._monotonic()
         if session.id in self._unsure and now_s < self._waited_until_s(session.id, now_s):
@@ -106,7 +106,7 @@ class Delegations:
         try:
             yield
         finally:
-            self.is_telling(session)
+            self.heard_telling(session)
             session.following.remove(done)
             done.set_result(None)
 

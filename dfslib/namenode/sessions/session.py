@@ -319,7 +319,9 @@ class Session:
                 names.append((parent, keys.name_of(key)))
         told = list(heard_by(self.who, names, self.asked)) if names else []
         if attributes or contents or told:
-            self.inodes.difference_update(attributes, contents)
+            # The kernel keeps the pages of an open file behind a change of attributes, and asks nobody for them.
+            closed = [ino for ino in attributes if ino not in self.opens and ino not in self.files]
+            self.inodes.difference_update(closed, contents)
             self.files.difference_update(attributes, contents)
             self.send(Invalidate([ino for ino in attributes if ino not in contents], contents, told))
 
