@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import logging
 import os
 from collections.abc import Callable
@@ -24,6 +23,7 @@ from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.leaves import Leaves
 from dfslib.mount.parts import Parts
 from dfslib.mount.reader import Reader
+from dfslib.mount.receipts import renew_some
 from dfslib.mount.session import Call, SessionClient
 from dfslib.mount.untold_opens import UntoldOpens
 from dfslib.mount.writer import Outlets, Writer
@@ -40,10 +40,6 @@ _NO_ATIME: Final = getattr(os, "O_NOATIME", 0)
 """Linux alone has it."""
 _ON_DISK_MAX: Final = 1 << 16
 """Some 100 bytes each."""
-_RECEIPT_S: Final = 24 * 3600.0
-"""Receipts are good for a week: so the namenode may be away for days, and what is open here stays open."""
-_RECEIPTS_AT_ONCE: Final = 64
-"""Whoever asks has other things to do, too."""
 
 
 class OpenFiles:
@@ -282,18 +278,7 @@ class OpenFiles:
             log.warning(event("close failed", inode=ino, reason=str(error)))
 
     async def renew_receipts(self) -> None:
-        """Those of some files that are open for long."""
-        old_s = self._clock.monotonic_s() - _RECEIPT_S
-        old = (file for file in self._files.values() if file.receipt and file.receipt_s < old_s)
-        for file in list(itertools.islice(old, _RECEIPTS_AT_ONCE)):
-            file.receipt_s = self._clock.monotonic_s()  # where it fails, it is tried again as late
-            try:
-                answer = await self._session.call(wire.GetAttr(file.ino))
-            except DfsError as error:
-                log.info(event("no new receipt", inode=file.ino, reason=error))
-                continue
-            assert isinstance(answer, wire.Attributes)
-            file.keep_receipt(answer.receipt, self._clock.monotonic_s())
+        await renew_some(self._session, self._files.values(), self._clock.monotonic_s)
 
     # -------------------------------------------------------------------------------------------- attributes
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from dfslib.errors import DfsError, InputOutput, NotFound, Unavailable
+from dfslib.errors import DfsError, InputOutput, InUse, NotFound, Unavailable
 from dfslib.model import InodeId
 from dfslib.mount.completing import Completing
 from dfslib.mount.open_files import OpenFiles
@@ -39,6 +39,15 @@ class Syncing:
         self._lost: DfsError | None = None
         """Why something did not come to the datanodes' disks, until a program is told."""
         self._losses_told = 0
+
+    async def flush(self) -> bytes:
+        """See mounted.FLUSH_XATTR."""
+        failed = await self._files.flush_all()
+        if self._files.are_being_written or not await self._completing.flush(self._timeout_s):
+            raise InUse("not all is written yet")
+        if failed or self._completing.lost:
+            raise InputOutput("something is lost")
+        return b""
 
     def committed(self, ino: InodeId) -> None:
         """A file has got bytes that may be in the datanodes' memory only."""

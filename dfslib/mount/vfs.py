@@ -12,7 +12,7 @@ import stat
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dfslib.errors import DfsError, InputOutput, InUse, InvalidArgument, LockLost, NameTooLong, Stale, Unavailable
+from dfslib.errors import DfsError, InvalidArgument, LockLost, NameTooLong, Stale, Unavailable
 from dfslib.model import NAME_MAX, TYPE_BITS, Attr, FileType, InodeId
 from dfslib.mount.ahead import Ahead
 from dfslib.mount.allocation import Allocation
@@ -552,16 +552,7 @@ class VFS:
     # --------------------------------------------------------------------------- extended attributes, locks
 
     async def getxattr(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:
-        return await (self._flush_all() if name == FLUSH_XATTR else self._xattrs.get(caller, ino, name))
-
-    async def _flush_all(self) -> bytes:
-        """See FLUSH_XATTR."""
-        failed = await self._files.flush_all()
-        if self._files.are_being_written or not await self._completing.flush(self._options.timeout_s):
-            raise InUse("not all is written yet")
-        if failed or self._completing.lost:
-            raise InputOutput("something is lost")
-        return b""
+        return await (self._syncing.flush() if name == FLUSH_XATTR else self._xattrs.get(caller, ino, name))
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         try:

@@ -23,7 +23,7 @@ from dfslib.cli.root_key import shown_by_secret
 from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId
-from dfslib.mount import open_files
+from dfslib.mount import receipts
 from dfslib.mount.filesystem import LockKind
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
@@ -400,7 +400,7 @@ def test_who_may_only_write_a_file_is_told_none_of_its_bytes(make_cluster: MakeC
 def test_what_is_open_outlives_the_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, starts_anew: bool) -> None:
     """Where each step of its replacement starts the namenode anew, as in a swarm, and where the mount has got new
     receipts in its own time."""
-    monkeypatch.setattr(open_files, "_RECEIPT_S", 0.0)
+    monkeypatch.setattr(receipts, "_RECEIPT_S", 0.0)
     old, new = b"the secret of yesterday", b"the secret of tomorrow"
     cluster = Cluster(tmp_path, 1)
     for server in cluster.servers:
