@@ -29,7 +29,7 @@ BLOCK_SIZE: Final = 64 << 20
 """The largest block, and the length of a chunk: the part of a file whose extents share one key."""
 SHORT_EXTENT_BYTES: Final = 256 << 10
 TAIL_BYTES: Final = 8 << 20
-"""Of extents at a file's end that are shorter than that, so many bytes may move to another block while it grows."""
+"""Of extents at a file's end that are shorter than that, so many bytes are merged at a time while it grows."""
 NAME_MAX: Final = 255
 """Bytes in a name, as on ext4 and XFS."""
 PATH_MAX: Final = 4096

@@ -24,6 +24,7 @@ from dfslib.runtime.logs import event
 from dfslib.security.signatures import Message
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire import messages, routes
+from dfslib.wire.entries import EntriesBody
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
 from dfslib.wire.features import Role
 from dfslib.wire.given_keys import OwnKeyBody
@@ -31,7 +32,6 @@ from dfslib.wire.messages import (
     BatchBody,
     EnrolAnswer,
     EnrolRequest,
-    EntriesBody,
     HeartbeatAnswer,
     HeartbeatRequest,
     JoinAnswer,

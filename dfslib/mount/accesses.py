@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -22,6 +23,8 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.open_files")
 
 _RELATIME_NS: Final = 24 * 3600 * 10**9
+_NO_ATIME: Final = getattr(os, "O_NOATIME", 0)
+"""Linux alone has it."""
 _AT_ONCE: Final = 512
 """With more the namenode would keep others waiting."""
 
@@ -42,6 +45,12 @@ class Accesses:
         self._times: dict[InodeId, int] = {}
         """Of which the namenode has not heard."""
         self._telling = asyncio.Lock()
+        self.are_noted = True
+        """False: as mount(8) has noatime."""
+
+    def are_noted_for(self, flags: int) -> bool:
+        """Of a file that is opened with these."""
+        return self.are_noted and not flags & _NO_ATIME
 
     def note(self, handle: OpenFile) -> None:
         """It is read. As mount(8) has relatime: once a day, or once after each change."""

@@ -124,6 +124,11 @@ class Notifier(Protocol):
         """Drop an inode's attributes and pages; done when the kernel has. Unknown inodes are fine."""
         ...
 
+    def show_end(self, ino: InodeId, offset: int, last: bytes) -> Awaitable[None]:
+        """A file is longer than the kernel has it, and ends with these bytes; done when the kernel knows. Dropped
+        attributes are not enough: appends, mappings and sendfile(2) go by the size that it has, without asking."""
+        ...
+
     def invalidate_entry(self, parent: InodeId, name: bytes) -> Awaitable[None]:
         """Drop a name; done when the kernel has. Unknown names are fine."""
         ...

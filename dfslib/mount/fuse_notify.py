@@ -85,6 +85,10 @@ class KernelNotifier:
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
         return self._put(self._of_inodes, [_inode(ino, attributes_only)])
 
+    def show_end(self, ino: InodeId, offset: int, last: bytes) -> asyncio.Future[None]:
+        stored = fuse.STORE.pack(ino, offset, len(last), 0) + last
+        return self._put(self._of_inodes, [_message(fuse.NOTIFY_STORE, stored)])
+
     def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
         return self._put(self._of_names, [_entry(parent, name, 0)])
 

@@ -154,6 +154,7 @@ BACKING_CLOSE: Final = 0x4004E502
 """Of ioctl(2), with a BACKING_MAP and with the number that this gave."""
 INVAL_INODE: Final = Struct("=Qqq")
 INVAL_ENTRY: Final = Struct("=QII")
+STORE: Final = Struct("=QQII")
 EXPIRE_ONLY: Final = 1
 _ATTR: Final = Struct("=QQQqqqIIIIIIIIII")
 _TIMEOUT: Final = Struct("=QII")
@@ -163,6 +164,7 @@ _STATFS: Final = Struct("=QQQQQIIII6I")
 
 NOTIFY_INVAL_INODE: Final = 2
 NOTIFY_INVAL_ENTRY: Final = 3
+NOTIFY_STORE: Final = 4
 NOTIFY_INC_EPOCH: Final = 8
 EPOCH_SINCE: Final = 44
 """The minor version from which all names can be dropped at once."""

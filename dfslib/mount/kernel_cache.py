@@ -97,6 +97,11 @@ class KernelCache:
         if self._notifier is not None:
             self._tell(ino, self._notifier.invalidate_inode(ino))
 
+    def show_end(self, ino: InodeId, offset: int, last: bytes) -> None:
+        """As `Notifier.show_end`."""
+        if self._notifier is not None:
+            self._tell(ino, self._notifier.show_end(ino, offset, last))
+
     def drop_all(self) -> None:
         """From here on nobody tells of changes. Names, where they cannot be dropped, are suspect until the kernel
         asks for them again by itself."""

@@ -119,7 +119,8 @@ class LinuxBinding:
         """Take the mount off; although it is in use, if it has to be. `serve` returns then."""
         loop = asyncio.get_running_loop()
         if self._own is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own:
-            self._ended.set()  # it was taken off while in use, and another one may be in its place
+            log.warning(event("not taken off", mountpoint=self._mountpoint, reason="it is gone from there, or covered"))
+            self._ended.set()
             return
         try:
             await loop.run_in_executor(None, unmount, self._mountpoint)

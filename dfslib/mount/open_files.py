@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -36,8 +37,8 @@ log = logging.getLogger("dfs.open_files")
 
 _FETCH_AT_OPEN: Final = 128 << 10
 """Who opens a file this small is going to read all of it."""
-_NO_ATIME: Final = getattr(os, "O_NOATIME", 0)
-"""Linux alone has it."""
+_GROWTH_S: Final = 3.0
+"""For the last byte of a file that others have made longer."""
 _ON_DISK_MAX: Final = 1 << 16
 """Some 100 bytes each."""
 
@@ -47,9 +48,8 @@ class OpenFiles:
 
     def __init__(
         self, session: SessionClient, reader: Reader, parts: Parts, invalidations: Invalidations, tree: KnownTree,
-        leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock, *, notes_accesses: bool = True,
+        leaves: Leaves, kernel: KernelCache, tasks: Tasks, clock: Clock,
     ) -> None:  # fmt: skip
-        self._notes_accesses = notes_accesses
         self._session = session
         self._reader = reader
         self._parts = parts
@@ -190,7 +190,7 @@ class OpenFiles:
             file.layouts.learn_whole(self._parts.layout(answer))
         file.opens += is_told
         handle = OpenFile(file, may_map=(flags & os.O_ACCMODE) == os.O_RDWR, is_told=is_told)
-        handle.notes_access = self._notes_accesses and not flags & _NO_ATIME
+        handle.notes_access = self.accesses.are_noted_for(flags)
         file.handles.add(handle)
         number = Handle(self._next_handle)
         self._next_handle += 1
@@ -285,6 +285,8 @@ class OpenFiles:
     def present(self, attr: Attr) -> Attr:
         """The namenode's attributes with what was written here and is not committed."""
         attr = self.accesses.present(attr)
+        if (file := self._files.get(attr.ino)) is not None and file.fresh:
+            file.shown_size = None
         writer = self._writers.get(attr.ino)
         if writer is None or writer.idle:
             return attr
@@ -353,8 +355,17 @@ class OpenFiles:
         """By others: nor is what is known of the content."""
         self.attributes_changed(ino)
         if (file := self._files.get(ino)) is not None:
-            file.layouts.forget()
-            file.committed_unsynced()
+            self._doubt_content(file)
+
+    def _doubt_content(self, file: File) -> None:
+        file.layouts.forget()
+        file.committed_unsynced()
+        if file.shown_size is None:
+            file.shown_size = self._size(file)
+
+    def _size(self, file: File) -> int:
+        writer = self._writers.get(file.ino)
+        return file.attr.size if writer is None else writer.size
 
     def names_changed_here(self) -> None:
         """Link counts may be others."""
@@ -365,8 +376,7 @@ class OpenFiles:
         self._on_disk.clear()
         for file in self._files.values():
             file.fresh = False
-            file.layouts.forget()
-            file.committed_unsynced()
+            self._doubt_content(file)
 
     async def refresh(self, file: File) -> None:
         if not file.fresh:
@@ -465,7 +475,20 @@ class OpenFiles:
 
     async def seen(self, ino: InodeId) -> bool:
         """What others have changed of it up to now is what programs here see. False where that takes too long."""
+        if (file := self._files.get(ino)) is not None and file.shown_size is not None:
+            with suppress(DfsError, TimeoutError):  # who has a lock keeps it, and hears of that when he reads
+                async with asyncio.timeout(_GROWTH_S):
+                    await self._show_growth(file)
         return await self._kernel.has_been_told(ino)
+
+    async def _show_growth(self, file: File) -> None:
+        await self.refresh(file)
+        if file.shown_size is not None and (size := self._size(file)) > file.shown_size:
+            last = b"".join(await self._reader.read(OpenFile(file), self._writers.get(file.ino), size - 1, 1))
+            if last and file.fresh and file.shown_size is not None and size == self._size(file):
+                self._kernel.show_end(file.ino, size - 1, last)
+        if file.fresh:
+            file.shown_size = None
 
     async def before_renaming(self, parent: InodeId, name: bytes) -> None:
         """A file has all that was written of it before it takes another name: what is replaced by that is gone. Raises

@@ -258,10 +258,10 @@ def _tell(piece: CachedPiece, start: int, end: int, file: File, done: ReadDone) 
             found = piece.part(start, end)
         except InputOutput as short:
             found = short
-    elif isinstance(piece.error, DfsError) and not isinstance(piece.error, NotFound):
+    elif isinstance(piece.error, DfsError) and not isinstance(piece.error, NotFound | InputOutput):
         found = piece.error
     else:
-        file.layouts.forget()  # the block went, because somebody has written over it: the layout is an old one
+        file.layouts.forget()  # the block may have gone, since it was written over or has moved: see `_read_part`
     done(found)
 
 

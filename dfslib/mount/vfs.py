@@ -114,8 +114,9 @@ class VFS:
         reader = Reader(self._session, parts, self._invalidations, self._cache, self._local, half)
         self._files = OpenFiles(
             self._session, reader, parts, self._invalidations, self._tree, self._leaves, self._kernel, self._tasks,
-            clock, notes_accesses=options.notes_accesses,
+            clock,
         )  # fmt: skip
+        self._files.accesses.are_noted = options.notes_accesses
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
         budget = Budget(half, options.timeout_s, self._files.seal, self._leave_to_reads)
         self._reserve = Reserve(self._session, self._files, budget)

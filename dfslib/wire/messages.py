@@ -85,12 +85,6 @@ class ListingBody(msgspec.Struct, frozen=True):
     more: bool
 
 
-class EntriesBody(ListingBody, frozen=True):
-    """The same for a datanode. `ino`: of the directory; 0 from a namenode that does not tell."""
-
-    ino: int = 0
-
-
 class LocationBody(msgspec.Struct, frozen=True):
     """Where a file's content is to be had."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -49,3 +50,27 @@ def test_a_file_that_has_just_been_written_has_blocks(folder: Path) -> None:
     """Of one that has none, `tar -S` reads nothing."""
     code = "import os\nfd = os.open('f', os.O_WRONLY | os.O_CREAT)\nos.write(fd, b'x' * 100_000)\n"
     assert int(run_python(code + "print(os.fstat(fd).st_blocks)", folder)) * 512 >= 100_000
+
+
+GROWN_UNDER_A_LOCK = """
+import fcntl, os, sys
+here = os.open("f", os.O_RDWR | os.O_CREAT)
+os.write(here, b"0" * 4096); os.fsync(here)
+there = os.open(sys.argv[1] + "/f", os.O_RDWR)
+for turn in range(5):
+    fcntl.flock(there, fcntl.LOCK_EX)
+    os.pwrite(there, b"B" * 4096, 4096 * (2 * turn + 1))
+    fcntl.flock(there, fcntl.LOCK_UN)
+    fcntl.flock(here, fcntl.LOCK_EX)
+    os.pwritev(here, [b"A" * 4096], 0, os.RWF_APPEND)
+    print(os.pread(here, 100_000, 0)[::4096].decode())
+    fcntl.flock(here, fcntl.LOCK_UN)
+"""
+
+
+def test_who_gets_a_lock_finds_the_end_where_another_host_has_left_it(
+    folder: Path, mount: Mount, other_mount: Mount
+) -> None:
+    there = other_mount.path / folder.relative_to(mount.path)
+    seen = run([sys.executable, "-c", GROWN_UNDER_A_LOCK, str(there)], folder).split()
+    assert seen == ["0" + "BA" * turns for turns in range(1, 6)]

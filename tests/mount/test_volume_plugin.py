@@ -333,6 +333,8 @@ def test_what_the_last_container_wrote_outlasts_an_outage(
     assert plugin.mounted
     cluster.namenode.resume()
     wait_until(lambda: read_file(cluster.url, "/fs/volumes/job/out").body == b"result", "it is written")
+    plugin.driver("Remove", Name="job")
+    assert not plugin.mounted
 
 
 def test_no_volume_is_in_use_when_the_host_has_started_anew(

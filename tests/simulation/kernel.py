@@ -51,6 +51,9 @@ class Kernel:
         if not attributes_only:
             self.written(ino)
 
+    async def show_end(self, ino: InodeId, offset: int, last: bytes) -> None:
+        """It asks for the size at each read."""
+
     async def invalidate_entry(self, parent: InodeId, name: bytes) -> None:
         self._dropped[parent, name] += 1
         self._names.pop((parent, name), None)

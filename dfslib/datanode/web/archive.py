@@ -64,8 +64,9 @@ class Archive:
 
     async def break_off(self, request: web.Request, reason: Exception) -> None:
         """End the connection behind what was sent, and not between two members: tar takes that for the end."""
-        level = logging.DEBUG if isinstance(reason, ConnectionError) else logging.WARNING
-        log.log(level, event("archive cut off", path=request.path, reason=repr(reason)))
+        if not isinstance(reason, ConnectionError):
+            log.warning(event("archive cut off", path=request.path, reason=repr(reason)))
+            self._services.metrics.aborted_answers.inc()
         if not self._is_within_member:
             with suppress(ConnectionError):  # nobody reads it
                 await self._response.write(tar.UNFINISHED)

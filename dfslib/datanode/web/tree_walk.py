@@ -18,7 +18,8 @@ from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import DfsError, NameTooLong, NotADirectory, NotFound, Stale, Unavailable
 from dfslib.model import InodeId
 from dfslib.wire.attributes import name_of_body
-from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, EntriesBody, LayoutBody
+from dfslib.wire.entries import EntriesBody
+from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, LayoutBody
 from dfslib.wire.paths import encode_path
 
 _FRESH_S: Final = 2.0

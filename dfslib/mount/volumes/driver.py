@@ -80,6 +80,7 @@ class Driver:
             volume = self.get(name)
             if volume.users:
                 raise InvalidArgument(f"the volume {name} is in use")
+            await self._take_off_unused(volume.token_file)  # where that was put off
             del self._state.volumes[name]
             self._state.save()
 
@@ -130,11 +131,14 @@ class Driver:
                 self._state.save()
             if not volume.users:
                 await asyncio.to_thread(release, self._places(volume))
-            sharing = [one for one in self.all() if one.token_file == volume.token_file]
-            if not any(one.users for one in sharing):
-                for one in sharing:  # of a mount that came too late for who asked
-                    await asyncio.to_thread(release, self._places(one))
-                await asyncio.to_thread(_take_off, self._place.tree(volume.token_file))
+            await self._take_off_unused(volume.token_file)
+
+    async def _take_off_unused(self, token_file: str) -> None:
+        sharing = [one for one in self.all() if one.token_file == token_file]
+        if not any(one.users for one in sharing):
+            for one in sharing:  # of a mount that came too late for who asked
+                await asyncio.to_thread(release, self._places(one))
+            await asyncio.to_thread(_take_off, self._place.tree(token_file))
 
     async def _ready(self, token_file: str) -> Path:
         """Have the tree mounted with this token, anew where its process has died; where it is."""
@@ -156,8 +160,10 @@ def _take_off(tree: Path) -> None:
         flushed = found.flush(_ANSWER_S / 2)
     if flushed is Flushed.NOT_YET:
         log.warning(event("not all is written yet", mountpoint=tree, action="it stays mounted"))
-    else:
-        unmount(tree, lazy=True)
+        return
+    if flushed is not Flushed.ALL:
+        log.error(event("some changes are lost", mountpoint=tree, action="the mount's log tells which"))
+    unmount(tree, lazy=True)
 
 
 def _subdir(name: str, options: dict[str, str]) -> str:

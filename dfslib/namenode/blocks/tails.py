@@ -7,6 +7,7 @@ line a second would cost megabytes of metadata a second after a day.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import dropwhile
 from typing import Final
 
 from dfslib.model import SHORT_EXTENT_BYTES, TAIL_BYTES, Extent, InodeId
@@ -16,7 +17,7 @@ from dfslib.namenode.namespace import keys, records
 
 _PIECES_MIN: Final = 16
 _BACKLOG_MIN: Final = 256
-"""Further from the end: what a database writes over here and there is not to be moved again and again."""
+"""Elsewhere than at the end. Slow downloads may break off at these, and a database's pages are to move rarely."""
 _SKIPPED_MAX: Final = 32
 """Extents that were merged before, and have a backlog before them."""
 _GROWTH: Final = 4
@@ -62,11 +63,12 @@ def tail_of(txn: ReadTxn, chunk_key: bytes) -> list[UsedPiece]:
 
 
 def _runs(txn: ReadTxn, extents: Sequence[Extent]) -> Iterator[list[Extent]]:
-    """Short extents that follow one another in the file, and that datanodes have. All from the end backwards."""
+    """Short extents that follow one another in the file, and that datanodes have. All from the end backwards: the
+    first run is the one at the end, but for what is deferred, and may be empty."""
     run: list[Extent] = []
-    for extent in reversed(extents):
+    for extent in dropwhile(lambda one: records.used_block(txn, one.block).deferred, reversed(extents)):
         may_move = extent.length < SHORT_EXTENT_BYTES and records.used_block(txn, extent.block).nodes
-        if run and (not may_move or extent.end != run[-1].offset or len(run) == PIECES_MAX + _SKIPPED_MAX):
+        if not may_move or (run and extent.end != run[-1].offset) or len(run) == PIECES_MAX + _SKIPPED_MAX:
             yield run
             run = []
         if may_move:
@@ -76,7 +78,7 @@ def _runs(txn: ReadTxn, extents: Sequence[Extent]) -> Iterator[list[Extent]]:
 
 def _worth_moving(lengths: Sequence[int], least: int) -> slice:
     """Which of these, `least` of them or more: as many as can be, from as early as can be."""
-    for first in range(_SKIPPED_MAX):
+    for first in range(min(_SKIPPED_MAX, len(lengths))):
         worth = total = longest = 0
         for count, length in enumerate(lengths[first : first + PIECES_MAX], 1):
             total, longest = total + length, max(longest, length)

@@ -40,6 +40,7 @@ from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import messages, routes
 from dfslib.wire.attributes import attr_body
+from dfslib.wire.entries import EntriesBody
 from dfslib.wire.paths import encode_path
 
 _BATCH_STEP: Final = 32
@@ -108,7 +109,7 @@ class WhereaboutsRoutes:
             async for page in self._entries.of(directory, who, params.entry_name("after"), limit + 1):
                 found += page
         listed = [attr_body(entry.attr, name=entry.name) for entry in found[:limit]]
-        return answer_json(messages.EntriesBody(listed, len(found) > limit, directory.ino))
+        return answer_json(EntriesBody(listed, len(found) > limit, directory.ino))
 
     async def layout(self, said: Said) -> web.Response:
         params = Params(said.request.rel_url.raw_query_string, {"path", "version"})

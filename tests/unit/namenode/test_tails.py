@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
-from dfslib.model import SHORT_EXTENT_BYTES
-from dfslib.namenode.blocks.tails import _PIECES_MIN, _worth_moving
+from dfslib.model import ROOT, SHORT_EXTENT_BYTES, BlockId, BlockRef, Extent, FileType, NodeId
+from dfslib.namenode.blocks.tails import _PIECES_MIN, _worth_moving, tail_of
+from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.namenode.namespace import content, extents, keys
+from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.runtime.system import EXECUTOR
 
 
 def merge(short: list[int]) -> tuple[list[int], int]:
@@ -36,3 +43,20 @@ def test_a_backlog_is_worked_off() -> None:
     for _ in range(25):
         short, _ = merge(short)
     assert len(short) < 40
+
+
+@pytest.mark.parametrize(
+    ("lengths", "moved"),
+    [([10] * 15, 0), ([10] * 16, 16), ([10] * 100 + [SHORT_EXTENT_BYTES], 0), ([10] * 300 + [SHORT_EXTENT_BYTES], 300)],
+    ids=["too few", "enough", "not at the end", "a backlog"],
+)
+def test_few_pieces_are_merged_only_at_the_end_where_readers_expect_it(lengths: list[int], moved: int) -> None:
+    def append_all(txn: Txn) -> int:
+        make_root(txn, 1)
+        ino = create(txn, ROOT, b"log", NewInode(type=FileType.FILE, mode=0o644), 1).ino
+        for number, length in enumerate(lengths, 1):
+            extents.add_block(txn, BlockRef(BlockId(number), length, 0, (NodeId("n"),)))
+            content.append_content(txn, ino, [Extent(0, length, BlockId(number))], 2)
+        return len(tail_of(txn, keys.chunk(ino, 0)))
+
+    assert asyncio.run(MemoryEngine(EXECUTOR).transact(append_all)) == moved
