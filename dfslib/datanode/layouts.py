@@ -21,6 +21,9 @@ from dfslib.wire.messages import LayoutBody
 _EXTENTS_MAX: Final = 500_000
 """Extents remembered, about 100 MB: a hundred thousand small files, or 30 TiB in whole blocks."""
 
+_SHORT_MAX: Final = 1000
+"""Pieces that are read before the first byte is sent: each may take a request."""
+
 
 @dataclass(frozen=True)
 class BodyPiece:
@@ -38,7 +41,7 @@ class BodyPiece:
 def short_at_end(pieces: Sequence[BodyPiece]) -> int:
     """How many of the last ones are to be read first by who takes long: the namenode merges them as their file grows,
     and where they lie then is told of the next version only."""
-    lengths = takewhile(lambda length: length < SHORT_EXTENT_BYTES, map(len, reversed(pieces)))
+    lengths = takewhile(lambda length: length < SHORT_EXTENT_BYTES, map(len, reversed(pieces[-_SHORT_MAX:])))
     return sum(1 for _ in takewhile(lambda total: total <= TAIL_BYTES, accumulate(lengths)))
 
 
