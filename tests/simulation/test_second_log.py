@@ -186,11 +186,28 @@ async def test_a_part_of_what_has_filled_a_store_is_not_restored(scene: Scene) -
 
 
 @scenario()
-async def test_nobody_follows_behind_a_commit_within_which_the_namenode_was_killed(scene: Scene) -> None:
+async def test_nobody_follows_behind_a_commit_that_is_neither_kept_nor_logged(scene: Scene) -> None:
     await sleep(16)
+    with patch.object(Recent, "make_good"):
+        await kill_within_a_commit(scene)
+        await require_kept_once_followed(scene)
+
+
+@scenario(DFS_CHECKPOINT_EVERY="30")
+async def test_nothing_is_lost_with_the_folder_right_after_a_kill_within_a_commit(scene: Scene) -> None:
+    """Seed 3272121444 of the soak."""
+    await sleep(70)
+    await make(scene, "before")
+    await kill_within_a_commit(scene)
+    await sleep(0.3)
+    await scene.until(scene.all_alive, "the namenode is back", every_s=0.1)
+    await make(scene, "after")
+    await require_restored(scene, "before", "after")
+
+
+async def kill_within_a_commit(scene: Scene) -> None:
     with patch.object(Recent, "append", lambda *_: scene.namenode.kill()), contextlib.suppress(aiohttp.ClientError):
         await make(scene, "unanswered")
-    await require_kept_once_followed(scene)
 
 
 @scenario()

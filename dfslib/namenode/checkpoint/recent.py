@@ -141,6 +141,21 @@ class Recent:
             self._last = history.head.number
             return bool(self._done)
 
+    def make_good(self, last: Commit) -> None:
+        """Behind `begin`, of the store's last commit: a process that is killed while that is synced has not appended
+        it, and no datanode could follow for that gap. Raises OSError."""
+        with self._lock:
+            if self._about is None or self._file is not None or (self._about.epoch, last[0]) <= self._copied:
+                return
+            if self._done and (newest := self._done[-1]).epoch == self._about.epoch:
+                commits = _read(Written(newest.path, newest.size))[1]
+                if commits and commits[-1][0] >= last[0]:
+                    return
+                if _named(newest.path)[1] == last[0]:  # begun for this very commit
+                    self._done.pop().path.unlink()
+            self._keep(self._about, last)
+            self._end_file()
+
     def follow(self, mirror: Mirror) -> Followed | None:
         """Tell `mirror` alone from now on. Files that a datanode has may be gone when they are read. None while
         commits are not appended: nobody is told then."""

@@ -25,7 +25,7 @@ import msgspec
 
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.history import Lineage
-from dfslib.namenode.metadata.lineage import LINEAGE, lineage_of
+from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage, lineage_of
 from dfslib.namenode.metadata.memtable import EMPTY, Memtable
 from dfslib.runtime.disk import NO_ROOM, Disk
 from dfslib.wire.frames import frame, read_frames
@@ -117,9 +117,7 @@ def read_log(folder: Path, store: ReadTxn) -> Memtable:
         data = (folder / LOG).read_bytes()
     except FileNotFoundError:
         return EMPTY
-    head = next(read_frames(BytesIO(data), _PAGE), b"")
-    salt = head[:_SALT_BYTES]
-    if head[_SALT_BYTES:] != len(data).to_bytes(_SIZE_BYTES):
+    if (salt := _salt_of(data)) is None:
         raise DamagedMetadata(f"{LOG} is cut off, or its beginning is not what was written")
     stored = last = store.number
     writes: dict[bytes, bytes | None] = {}
@@ -136,6 +134,18 @@ def read_log(folder: Path, store: ReadTxn) -> Memtable:
     return Memtable(store.get(LINEAGE), stored + 1, last, writes, sorted(writes), size) if writes else EMPTY
 
 
+def find_logged(folder: Path, head: Lineage) -> Writes | None:
+    """What this commit has written, if the log has it. Raises OSError, InputOutput as `decode_lineage`."""
+    try:
+        data = (folder / LOG).read_bytes()
+    except FileNotFoundError:
+        return None
+    for entry in () if (salt := _salt_of(data)) is None else _entries(data, salt):
+        if entry.number == head.number and decode_lineage(entry.writes.get(LINEAGE) or b"") == head:
+            return entry.writes
+    return None
+
+
 def sync_log(folder: Path, disk: Disk) -> None:
     """Before anybody is told what `read_log` has found: its process may have ended before the sync. Raises OSError."""
     with (folder / LOG).open("rb") as file:
@@ -147,6 +157,12 @@ def remove_log(folder: Path, disk: Disk) -> None:
     if (folder / LOG).exists():
         (folder / LOG).unlink()
         disk.sync_directory(folder)
+
+
+def _salt_of(data: bytes) -> bytes | None:
+    """None where this is no whole log."""
+    head = next(read_frames(BytesIO(data), _PAGE), b"")
+    return head[:_SALT_BYTES] if head[_SALT_BYTES:] == len(data).to_bytes(_SIZE_BYTES) else None
 
 
 def _entries(data: bytes, salt: bytes) -> Iterator[_Entry]:

@@ -7,6 +7,7 @@ from typing import Final
 
 from dfslib.namenode.backup.files import FOLDER as BACKUPS
 from dfslib.namenode.backup.files import BackupFiles
+from dfslib.namenode.checkpoint.format import commit_of
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
@@ -16,6 +17,7 @@ from dfslib.namenode.checkpoint.second_log import SecondLog
 from dfslib.namenode.checkpoint.shipper import Shipper
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.events.feed import Feed
+from dfslib.namenode.metadata.local_log import find_logged
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import get_generation
 from dfslib.namenode.operations.once import last_stamp
@@ -44,6 +46,8 @@ class Copies:
             record = engine.read(records.get_cluster)
             assert record is not None
             journal.keep(record.cluster_id, record.epoch, record.level, engine.history)
+            if (writes := find_logged(folder, engine.history.head)) is not None:
+                recent.make_good(commit_of(engine.history.head.number, writes))
             peers.trust.readings.opened(engine.read(get_generation))
             self.feed.opened()
             on_open()
