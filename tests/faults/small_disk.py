@@ -9,6 +9,7 @@ import struct
 import subprocess
 from pathlib import Path
 
+from dfslib.runtime.system import DISK
 from tests.cluster.real_cluster import Server, wait_until
 
 AVAILABLE = os.geteuid() == 0 and shutil.which("mkfs.ext4") is not None
@@ -40,7 +41,9 @@ class SmallDisk:
             os.posix_fallocate(file.fileno(), 0, max(1, disk.f_bavail * disk.f_frsize - left_bytes))
 
     def free(self) -> None:
+        """For good: else a power cut brings the ballast back."""
         self._ballast.unlink(missing_ok=True)
+        DISK.sync_directory(self._mount)
 
     def fail(self) -> None:
         """From now on all that is asked of it fails with EIO, and what was not synced is lost."""
