@@ -12,7 +12,7 @@ import pytest
 
 from tests.cluster.real_cluster import MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import MakeMount, Mount, run
+from tests.mount.real_mount import MakeMount, Mount, run, waits_for_mount
 
 HOLDER = """
 import fcntl, os, sys
@@ -109,15 +109,11 @@ def test_a_waiter_that_is_killed_leaves_nothing(folder: Path, there: Path, hold:
     first = hold(folder / "f")
     assert first.said() == "locked"
     waiter = hold(there / "f", wait=True)
-    wait_until(lambda: _blocked(waiter.process.pid), "the waiter waits")
+    wait_until(lambda: waits_for_mount(waiter.process.pid), "the waiter waits")
     waiter.kill()
     first.go()
     last = hold(folder / "f", wait=True)
     assert last.said() == "locked"
-
-
-def _blocked(pid: int) -> bool:
-    return "fuse" in Path(f"/proc/{pid}/wchan").read_text() or "wait" in Path(f"/proc/{pid}/wchan").read_text()
 
 
 DEADLOCK = """
