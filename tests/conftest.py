@@ -3,7 +3,7 @@ test that fails by chance is repeated."""
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +33,15 @@ def pytest_unconfigure() -> None:
     if Server.zygote is not None:
         Server.zygote.close()
         Server.zygote = None
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _own_home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """No test finds the user's profiles, or the keys that exporters of an earlier run have left."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
+        yield
 
 
 @pytest.hookimpl(tryfirst=True)

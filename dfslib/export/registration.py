@@ -34,7 +34,7 @@ from dfslib.wire.paths import encode_path
 
 log = logging.getLogger("dfs.export")
 
-_FINAL: Final = (Exists, ForeignVolume, InvalidArgument, NameTooLong, NotADirectory, NotEmpty)
+_FINAL: Final = (Exists, InvalidArgument, NameTooLong, NotADirectory, NotEmpty)
 """They say at the start that a folder cannot be where it is wanted. Later somebody may make room again."""
 _PAUSE_FIRST_S: Final = 0.1
 _PAUSE_MAX_S: Final = 2.0
@@ -82,6 +82,11 @@ class Registration:
             try:
                 is_wanted = await self._offer()
             except DfsError as error:
+                if isinstance(error, ForeignVolume) and not self.offered.is_set():
+                    raise ForeignVolume(
+                        f"{error}. To export here, remove {self._identity.root}, which has its key, or name another "
+                        "folder with --data-dir or DFS_EXPORT_STATE"
+                    ) from error
                 if isinstance(error, _FINAL) and not self.offered.is_set():
                     raise
                 await self._wait(str(error))

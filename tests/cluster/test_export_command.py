@@ -45,7 +45,7 @@ def said(cluster: Cluster, *arguments: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def exported(cluster: Cluster, folder: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def exported(cluster: Cluster, folder: Path) -> Iterator[Cluster]:
     (port,) = free_ports(1)
     process = subprocess.Popen(
         [
@@ -57,7 +57,6 @@ def exported(cluster: Cluster, folder: Path, tmp_path_factory: pytest.TempPathFa
             str(cluster.namenode.port),
             f"--port={port}",
         ],
-        env={**os.environ, "XDG_STATE_HOME": str(tmp_path_factory.mktemp("state"))},
         text=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -251,6 +250,15 @@ def test_neither_the_whole_machine_nor_the_key_is_exported(cluster: Cluster, tmp
     for folder, reason in (("/", "name a folder"), (tmp_path, "holds this exporter's key")):
         refused = run(cluster, "export", f"{folder}=/x", "--data-dir", str(tmp_path / "state"), cluster.url)
         assert (refused.returncode != 0, reason in refused.stderr) == (True, True), refused
+
+
+def test_an_exporter_of_another_cluster_says_where_its_key_is(cluster: Cluster, make_cluster: MakeCluster) -> None:
+    before = Exporter(make_cluster(1), "/before")
+    before.start()
+    before.stop()
+    state = before.env["DFS_EXPORT_STATE"]
+    refused = run(cluster, "export", f"{before.root}=/before", "--data-dir", state, cluster.url)
+    assert (refused.returncode, f"remove {state}" in refused.stderr) == (1, True), refused
 
 
 def test_no_folder_is_exported_by_a_link_that_others_may_have_made(cluster: Cluster, tmp_path: Path) -> None:

@@ -185,9 +185,7 @@ def test_one_process_mounts_and_exports(cluster: Cluster, mount: Mount, make_mou
         refused = attempt(["./dfs.py", str(made.path), cluster.url, "--export", f"{folder}=/machines/loop"], ROOT)
         assert refused.returncode == 2, refused
         assert "cannot be exported" in refused.stderr
-    refused = attempt(
-        ["./dfs.py", "export", f"{mount.path}/machines=/loop", cluster.url], ROOT, XDG_STATE_HOME=str(tmp_path)
-    )
+    refused = attempt(["./dfs.py", "export", f"{mount.path}/machines=/loop", cluster.url], ROOT)
     assert "lies in a mount of DFS" in refused.stderr
     made.stop()
     wait_until(lambda: attempt(f"cat {mount.path}/machines/bob/f").returncode, "it is away")
