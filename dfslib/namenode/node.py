@@ -39,6 +39,7 @@ from dfslib.namenode.group.leading import forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.group.port import Members, SharedLog
+from dfslib.namenode.group.room import Room
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.parts.blocks import Blocks
@@ -73,12 +74,15 @@ class NameNode:
         ports: Ports = SYSTEM,
         shared: SharedLog | None = None,
         members: Members | None = None,
+        room: Room | None = None,
     ) -> None:
-        """`shared`: the log of a group that this one leads, and its `members`; None where there is one namenode."""
+        """`shared`: the log of a group that this one leads, its `members`, and who watches the `room` here; None where
+        there is one namenode."""
         self._settings = settings
         self._credentials = credentials
         self._ports = ports
         self._shared = shared
+        self._room = room
         self._namenodes = NamenodeRoutes(members)
         self._keeper: Keeper
         self._trust: Trust
@@ -111,6 +115,7 @@ class NameNode:
         """Nobody is answered before."""
         store = Store(
             given,
+            self._room,
             cannot_commit=lambda reason: copies.keeper.ending.cannot_commit(reason),
             may_read=lambda: not is_serving or came_within_lease() or given.may_answer(),
             when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),

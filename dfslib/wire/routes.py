@@ -160,6 +160,8 @@ HEADER_ERROR: Final = "X-DFS-Error"
 """An error's code, where the answer may have no body (HEAD)."""
 HEADER_RELAYED: Final = "X-DFS-Relayed"
 """On what a namenode passes on to the one that leads: who asks, and by whose word."""
+HEADER_ROOM: Final = "X-DFS-Room"
+"""Of `/healthz` at a namenode that follows: its disk has at least so many bytes free."""
 HEADER_LEADER: Final = "X-DFS-Leader"
 """On what a namenode that does not lead has passed on: where the one is that does; empty where nobody leads."""
 

@@ -21,7 +21,7 @@ _CUT_OFF_S: Final = (4.0, 8.0)
 _CUT_OFF_BY_S: Final = 6.0
 """After the beginning."""
 _LEADER: Final = 0.7
-"""So often the namenode that is cut off is the one that leads, and not just any."""
+"""So often the namenode that is harmed is the one that leads, and not just any."""
 _OUTAGE: Final = 0.4
 """In so many seeds, all lose their power together."""
 
@@ -41,7 +41,7 @@ class Faults:
         mount = self._chance.choice(self._cluster.mounts)
         self._world.later(self._chance.random() * _CUT_OFF_BY_S, partial(self._cut_off, mount))
         if self._cluster.is_group:
-            self._world.later(self._chance.random() * _CUT_OFF_BY_S, self._cut_off_namenode)
+            self._world.later(self._chance.random() * _CUT_OFF_BY_S, lambda: self._cut_off(self._namenode()))
         kinds = [self._kill, self._kill, self._stop, self._cut, self._reset, self._kill_mount, self._jump, self._crawl]
         kinds += [
             self._rot,
@@ -52,6 +52,8 @@ class Faults:
             self._fill_disk,
             self._slow_disk,
         ]
+        if self._cluster.is_group:
+            kinds.append(self._fill_disk_of_namenode)
         while self._world.loop.time() < until_s:
             await asyncio.sleep(self._chance.expovariate(1 / _EVERY_S))
             self._chance.choice(kinds)()
@@ -94,6 +96,13 @@ class Faults:
         disk.is_full = not disk.is_full
         self._world.tell(f"the disk of {self.victim.name} {'is full' if disk.is_full else 'has room'}")
 
+    def _fill_disk_of_namenode(self) -> None:
+        """Of one at a time."""
+        full = self._namenode()
+        self._world.tell(f"the disk of {full.name} is full, and the other namenodes have room")
+        for one in self._cluster.namenodes:
+            one.disk.is_full = one is full
+
     def _rot(self) -> None:
         """Bits of blocks."""
         self._world.tell(f"bits of {self.victim.disk.rot()} blocks change on the disk of {self.victim.name}")
@@ -127,10 +136,10 @@ class Faults:
         self._cluster.cut_off(one)
         self._world.loop.call_later(self._chance.choice(_CUT_OFF_S), self._mend_cuts)
 
-    def _cut_off_namenode(self) -> None:
+    def _namenode(self) -> Server:
         namenodes = self._cluster.namenodes
         leaders = [one for one in namenodes if one.leads] if self._chance.random() < _LEADER else []
-        self._cut_off(self._chance.choice(leaders or namenodes))
+        return self._chance.choice(leaders or namenodes)
 
     def _mend_cuts(self) -> None:
         if self._is_over:  # what is cut now is another part's of the trial

@@ -28,8 +28,11 @@ _BY_ITSELF: Final = (
 class DatabaseMembers:
     """See `Members` (port.py). Whoever has the database's address stands by, and says so there."""
 
-    def __init__(self, log: DatabaseLog) -> None:
+    quorum = 1
+
+    def __init__(self, log: DatabaseLog, handover: Handover) -> None:
         self._log = log
+        self._handover = handover
 
     def standing(self) -> GroupBody:
         url, lag = self._log.leader_url, 0 if self._log.may_answer else None
@@ -50,6 +53,10 @@ class DatabaseMembers:
 
     async def transfer(self, id: int) -> None:
         raise InvalidArgument(_BY_ITSELF)
+
+    async def give_way(self, successor: NamenodeBody) -> None:
+        async with self._handover.leaving():
+            await self._log.resign()
 
     async def in_the_way_of(self, level: int) -> list[str]:
         """Nobody has a vote: who stands by with a build of before can lead no more, and the others go on."""
@@ -97,7 +104,7 @@ class ByDatabase:
             accept_unsafe=self._settings["DFS_LOG_UNSAFE"],
             begin_anew=self._settings["DFS_LOG_BEGIN_ANEW"],
         )
-        self.members = DatabaseMembers(log)
+        self.members = DatabaseMembers(log, handover)
         return log
 
     async def run(self) -> None:

@@ -35,6 +35,7 @@ class Handover:
         """Each is cancelled when it is waited for no more."""
         self._body_max: float = math.inf
         self._is_over = asyncio.Event()
+        self._is_hurried = False
         self._turn = asyncio.Lock()
         self.is_leaving = False
         """Whatever comes is for the next leader."""
@@ -58,9 +59,14 @@ class Handover:
             answered.cancel()
 
     def hurry(self) -> None:
-        """Nothing can be committed any more: so no change is waited for."""
+        """Nothing can be committed: so no change is waited for, until `take_time`."""
+        self._is_hurried = True
         for change in self._changes:
             change.cancel()
+
+    def take_time(self) -> None:
+        """Commits go on after all."""
+        self._is_hurried = False
 
     @contextlib.asynccontextmanager
     async def leaving(self) -> AsyncIterator[None]:
@@ -86,7 +92,7 @@ class Handover:
 
     async def _until_answered(self, timeout_s: float) -> None:
         """The changes that are under way now. Those that take longer are waited for no more."""
-        if self._changes and timeout_s > 0:
+        if self._changes and timeout_s > 0 and not self._is_hurried:
             _, late = await asyncio.wait(self._changes, timeout=timeout_s)
             if late:
                 log.warning(event("changes are broken off", count=len(late), action="another namenode is to lead"))

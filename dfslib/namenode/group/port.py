@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from dfslib.wire.group import GroupBody
+from dfslib.wire.group import GroupBody, NamenodeBody
 from dfslib.wire.namenodes import PeerBody
 
 
@@ -65,6 +65,11 @@ class Members(Protocol):
 
     def standing(self) -> GroupBody: ...
 
+    @property
+    def quorum(self) -> int:
+        """So many namenodes have to be there for a change."""
+        ...
+
     async def add(self, peer: PeerBody) -> None:
         """Take in one that runs with an empty directory; nothing changes where it is a member. Raises InvalidArgument,
         Unavailable."""
@@ -76,6 +81,10 @@ class Members(Protocol):
 
     async def transfer(self, id: int) -> None:
         """Have it lead. Raises InvalidArgument, Unavailable where it is not ready to."""
+        ...
+
+    async def give_way(self, successor: NamenodeBody) -> None:
+        """Have another one lead: this follower, where the log lets one be chosen. Raises as `transfer`."""
         ...
 
     async def in_the_way_of(self, level: int) -> list[str]:

@@ -48,6 +48,10 @@ class RaftMembers:
         namenodes = [NamenodeBody(one.id, one.url, one.role, one.term, one.index, one.lag) for one in found]
         return GroupBody(namenodes, _warnings(found))
 
+    @property
+    def quorum(self) -> int:
+        return len(self._log.voters) // 2 + 1
+
     async def add(self, peer: PeerBody) -> None:
         await self._add(await self._asked(PeerBody(peer.id, with_scheme(peer.url, self._scheme))))
 
@@ -81,6 +85,10 @@ class RaftMembers:
     async def transfer(self, id: int) -> None:
         async with self._leaving_if(id, "follower"):
             await self._log.transfer(id)
+
+    async def give_way(self, successor: NamenodeBody) -> None:
+        assert successor.id is not None
+        await self.transfer(successor.id)
 
     def _leaving_if(self, id: int, role: str) -> contextlib.AbstractAsyncContextManager[None]:
         """Around what has another one lead where this member has that role."""
@@ -129,7 +137,7 @@ class RaftMembers:
             raise InvalidArgument("this namenode lacks a part of the metadata, which it was to get from the others")
         lost, electors = await self._away(), self._log.voters
         there = [name for name in electors if name not in {one.folder for one in lost}]
-        if len(there) > len(electors) // 2:
+        if len(there) >= self.quorum:
             raise InvalidArgument(
                 f"{len(there)} of {len(electors)} namenodes answer, which are enough to elect one of them: stop the "
                 "others if this one is to go on alone"

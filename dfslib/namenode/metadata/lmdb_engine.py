@@ -98,6 +98,7 @@ class LmdbEngine:
         agree: Callable[[int, Writes], None] | None = None,
         on_fixed: Callable[[int], object] | None = None,
         may_read: Callable[[], bool] | None = None,
+        give_way: Callable[[], Exception | None] | None = None,
         when_copied: Callable[[int, Callable[[], object]], object] = lambda _, answer: answer(),
         may_lag: Callable[[ReadTxn], bool] = lambda _: True,
     ) -> None:
@@ -113,7 +114,9 @@ class LmdbEngine:
         it raises, the commit may be theirs or not, and this engine makes no other. It waits in the thread that commits,
         for which `close` waits. `on_fixed` is given where a log in this folder has the commits, too: it is told of the
         last one that it need not keep for this store, and a power cut takes back those behind it.
-        `may_read` tells whether what is here is the newest: else nobody is given any of it."""
+        `may_read` tells whether what is here is the newest: else nobody is given any of it. `give_way` is called
+        where a commit finds no room, and waits as `agree` does. Where another namenode goes on instead, it returns what
+        this engine ends with: so those who wait ask that one, and none overtakes another."""
         self._path = path
         self._ports = ports
         self._on_damage = on_damage
@@ -122,6 +125,7 @@ class LmdbEngine:
         self._on_fixed = on_fixed
         self._fixed: FixedCommit | None = None
         self._may_read = may_read
+        self._give_way = give_way
         self._when_copied = when_copied
         self._may_lag = may_lag
         self._has_log = agree is None or on_fixed is not None
@@ -287,6 +291,9 @@ class LmdbEngine:
         may_be_agreed = self._has_asked and self._agree is not None
         failure = self._judged(error, logging.WARNING if may_be_agreed else logging.CRITICAL)
         is_for_room = isinstance(failure, NoSpace)
+        if is_for_room and self._give_way is not None and (ending := self._give_way()) is not None:
+            self._fail(ending, logging.WARNING)
+            return self._unavailable()
         if is_for_room and not self._full:
             log.error(event("metadata cannot be written", reason=failure, action="reading goes on"))
         elif not is_for_room and not may_be_agreed:  # else it has been told

@@ -1,0 +1,64 @@
+"""A group in which the disks of namenodes are full."""
+
+from __future__ import annotations
+
+from asyncio import sleep, timeout
+from functools import partial
+
+from dfslib.model import ROOT
+from tests.simulation.clients import again_where_stale
+from tests.simulation.cluster import Mount, Server
+from tests.simulation.kernel import caller
+from tests.simulation.own_directories import Program
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+from tests.simulation.test_group import change, members
+
+
+async def status_of_a_change(scene: Scene, server: Server) -> int:
+    return (await scene.call("POST", f"/fs/{scene.world.loop.time()}?op=mkdir", server=server)).status
+
+
+@scenario(namenodes=3)
+async def test_mounts_notice_nothing_of_a_leader_whose_disk_is_full(scene: Scene) -> None:
+    for number, completes in enumerate((False, True)):
+        leader, other, _ = await members(scene)
+        mount = Mount(scene.world, number, completes=completes)
+        await mount.start()
+        directory = await scene.world.run(mount.process, mount.vfs.mkdir(caller(), ROOT, b"%d" % number, 0o777))
+        program = Program(scene.world, mount, directory.ino)
+        async with timeout(10):
+            for name in range(20):
+                leader.disk.is_full = name >= 5
+                await again_where_stale(partial(program.make, b"%d" % name, 1))
+                await sleep(0.1)
+        for name in range(20):
+            assert (await scene.call("HEAD", f"/fs/{number}/{name}", server=other)).status == 200
+        leader.disk.is_full = False
+        await sleep(5)
+
+
+@scenario(namenodes=5)
+async def test_who_is_elected_with_a_full_disk_gives_way_to_one_that_has_room(scene: Scene) -> None:
+    leader, full, also_full, other, _ = await members(scene)
+    full.disk.is_full = also_full.disk.is_full = True
+    process = also_full.process
+    assert await change(scene, leader, "transfer", full) == 204
+    await sleep(10)
+    assert await status_of_a_change(scene, other) == 201
+    assert process.is_alive
+    assert await scene.all_alive()
+
+
+@scenario(namenodes=3)
+async def test_a_full_leader_serves_readers_until_the_others_can_do_without_it(scene: Scene) -> None:
+    leader, full, _ = await members(scene)
+    await scene.write("/file", b"content")
+    process = leader.process
+    leader.disk.is_full = full.disk.is_full = True
+    assert await status_of_a_change(scene, leader) == 507
+    await sleep(10)
+    assert (await scene.read("/file"), process.is_alive) == (b"content", True)
+    full.disk.is_full = False
+    await sleep(4)
+    assert await status_of_a_change(scene, full) == 201
