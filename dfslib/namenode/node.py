@@ -35,11 +35,11 @@ from dfslib.namenode.group.arrivals import came_within_lease
 from dfslib.namenode.group.by_database import ByDatabase
 from dfslib.namenode.group.by_raft import ByRaft
 from dfslib.namenode.group.directory import remove_id
+from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.leading import forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.group.port import Members, SharedLog
-from dfslib.namenode.group.room import Room
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.parts.blocks import Blocks
@@ -74,15 +74,15 @@ class NameNode:
         ports: Ports = SYSTEM,
         shared: SharedLog | None = None,
         members: Members | None = None,
-        room: Room | None = None,
+        disk_watch: DiskWatch | None = None,
     ) -> None:
-        """`shared`: the log of a group that this one leads, its `members`, and who watches the `room` here; None where
+        """`shared`: the log of a group that this one leads, its `members`, and its `disk_watch`; None where
         there is one namenode."""
         self._settings = settings
         self._credentials = credentials
         self._ports = ports
         self._shared = shared
-        self._room = room
+        self._disk_watch = disk_watch
         self._namenodes = NamenodeRoutes(members)
         self._keeper: Keeper
         self._trust: Trust
@@ -115,7 +115,7 @@ class NameNode:
         """Nobody is answered before."""
         store = Store(
             given,
-            self._room,
+            self._disk_watch,
             cannot_commit=lambda reason: copies.keeper.ending.cannot_commit(reason),
             may_read=lambda: not is_serving or came_within_lease() or given.may_answer(),
             when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),

@@ -11,7 +11,7 @@ import contextlib
 import logging
 import math
 from collections.abc import AsyncIterator, Iterator
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -35,7 +35,7 @@ class Handover:
         """Each is cancelled when it is waited for no more."""
         self._body_max: float = math.inf
         self._is_over = asyncio.Event()
-        self._is_hurried = False
+        self._is_hurried = asyncio.Event()
         self._turn = asyncio.Lock()
         self.is_leaving = False
         """Whatever comes is for the next leader."""
@@ -60,13 +60,11 @@ class Handover:
 
     def hurry(self) -> None:
         """Nothing can be committed: so no change is waited for, until `take_time`."""
-        self._is_hurried = True
-        for change in self._changes:
-            change.cancel()
+        self._is_hurried.set()
 
     def take_time(self) -> None:
         """Commits go on after all."""
-        self._is_hurried = False
+        self._is_hurried.clear()
 
     @contextlib.asynccontextmanager
     async def leaving(self) -> AsyncIterator[None]:
@@ -92,9 +90,16 @@ class Handover:
 
     async def _until_answered(self, timeout_s: float) -> None:
         """The changes that are under way now. Those that take longer are waited for no more."""
-        if self._changes and timeout_s > 0 and not self._is_hurried:
-            _, late = await asyncio.wait(self._changes, timeout=timeout_s)
-            if late:
-                log.warning(event("changes are broken off", count=len(late), action="another namenode is to lead"))
+        if not self._changes or timeout_s <= 0:
+            return
+        changes, hurried = list(self._changes), asyncio.create_task(self._is_hurried.wait())
+        either: list[asyncio.Future[Any]] = [asyncio.gather(*changes, return_exceptions=True), hurried]
+        try:
+            done, _ = await asyncio.wait(either, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            hurried.cancel()
+        if not done:
+            late = [change for change in changes if not change.done()]
+            log.warning(event("changes are broken off", count=len(late), action="another namenode is to lead"))
             for change in late:
                 change.cancel()

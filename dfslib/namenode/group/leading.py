@@ -11,8 +11,8 @@ from queue import SimpleQueue
 from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.group.commits import encode_writes
+from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.port import Commit, Deposed, SharedLog
-from dfslib.namenode.group.room import Room
 from dfslib.namenode.metadata.engine import Writes
 from dfslib.runtime.executor import Executor
 
@@ -37,14 +37,14 @@ def agreeing(shared: SharedLog, executor: Executor) -> Callable[[int, Writes], N
     return agree
 
 
-def giving_way(room: Room, executor: Executor) -> Callable[[], Deposed | None]:
+def giving_way(disk_watch: DiskWatch, executor: Executor) -> Callable[[], Deposed | None]:
     """For LmdbEngine's `give_way`. To be called as `agreeing`."""
     loop = asyncio.get_running_loop()
     answers: SimpleQueue[bool] = executor.queue()
 
     def give_way() -> Deposed | None:
-        loop.call_soon_threadsafe(room.decide, answers.put)
-        return Deposed("the disk is full, and another namenode leads the group") if answers.get() else None
+        loop.call_soon_threadsafe(disk_watch.decide, answers.put)
+        return Deposed("the disk is full, and this namenode leads no more") if answers.get() else None
 
     return give_way
 

@@ -26,12 +26,12 @@ from dfslib.namenode.access.admission import name_of
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.arrivals import within_lease
+from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.metrics import text_of_follower
 from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.group.room import Room
 from dfslib.namenode.group.unled import Unled, answer_waiting, is_asked_from_here
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.root_key import open_root
@@ -126,7 +126,7 @@ class GroupMember:
         settings: Mapping[str, Any],
         credentials: Credentials,
         group: Group,
-        lead: Callable[[SharedLog, Members, Room], Leader],
+        lead: Callable[[SharedLog, Members, DiskWatch], Leader],
         ports: Ports,
     ) -> None:
         """`lead` makes the namenode that runs while this one leads."""
@@ -149,7 +149,7 @@ class GroupMember:
         self._in_front = telling_refusals(ports.clock.monotonic_s, name_of), errors_as_json, guard(names, Origins(()))
         """Of what is for members, and for operators while nobody leads."""
         self._handover = Handover(settings["DFS_STOP_TIMEOUT"])
-        self._room = Room(self._folder, ports.disk, self._handover, credentials.tls)
+        self._disk_watch = DiskWatch(self._folder, self._handover, credentials.tls, ports)
         self._taking_part: asyncio.Task[None] | None = None
         """Ends after the namenode that commits to the log."""
 
@@ -189,7 +189,7 @@ class GroupMember:
         self._taking_part.add_done_callback(lambda _: self._handover.hurry())
         self._log.set_result(shared)
         self._unled = self._answers_unled()
-        watching = self._room.watch(shared, self._group.members)
+        watching = self._disk_watch.run(shared, self._group.members)
         beside = set(map(asyncio.create_task, (self._group.run(), self._run_leader(), self._check_replica(), watching)))
         running = {self._taking_part, *beside}
         try:
@@ -230,7 +230,7 @@ class GroupMember:
         except DamagedMetadata as error:
             raise StartAgain(str(error)) from error
         await asyncio.to_thread(self._replica.close)  # which waits for the disk, and the others for this one's beats
-        self._leader = self._lead(shared, self._group.members, self._room)
+        self._leader = self._lead(shared, self._group.members, self._disk_watch)
         app = self._leader.app()
         app.on_shutdown.append(self._end_sockets)
         app.middlewares.insert(0, known_again(self._keys))
@@ -277,7 +277,10 @@ class GroupMember:
         if request.path == routes.HEALTHZ:
             if routes.READY in request.query:
                 self._require_ready()
-            return answer_json(messages.HealthBody("ok"), 200, self._room.headers())
+            answer = answer_json(messages.HealthBody("ok"))
+            if routes.ROOM in request.query:
+                answer.headers[routes.HEADER_ROOM] = str(await self._disk_watch.told_room())
+            return answer
         if request.path == routes.METRICS:
             text = text_of_follower(self._group.members.standing() if self._log.done() else GroupBody())
             return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})

@@ -24,8 +24,9 @@ from dfslib.namenode.metadata.fixed_commit import go_back
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
 from dfslib.namenode.verification.checking import Checker, CheckFailed
+from dfslib.namenode.verification.crashes import Crashes
 from dfslib.namenode.verification.guard import SMALL_BYTES
-from dfslib.namenode.verification.marker import read_marker
+from dfslib.namenode.verification.marker import Marker, read_marker
 from dfslib.namenode.verification.set_aside import set_aside
 from dfslib.namenode.verification.store_check import Verdict, check_store
 from dfslib.runtime.disk import Disk
@@ -66,10 +67,13 @@ class StoreReplica:
         """Open the store, or begin it; one that is damaged is set aside, since others have all of it. Raises
         InputOutput, OSError."""
         await self._clear_incoming()
-        # of a large one, what opening reads is looked at: a guard checks the rest once it is served
         damage = await asyncio.to_thread(go_back, self._folder / DATA, self._disk)
         if not damage and (self._folder / DATA).exists():
-            damage = (await _check(self._folder, self._disk, all_of_large=False)).damage
+            marker = read_marker(self._folder) or Marker()
+            if suspicion := marker.suspect or Crashes(self._folder).told():
+                log.warning(event("the metadata is checked before this namenode takes part", reason=suspicion))
+            # of another large one, what opening reads is looked at: a guard checks the rest once it is served
+            damage = (await _check(self._folder, self._disk, all_of_large=bool(suspicion))).damage
         if damage:
             await self._set_aside(damage)
         await asyncio.to_thread(self._store.open)

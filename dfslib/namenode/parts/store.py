@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.leading import agreeing, giving_way
 from dfslib.namenode.group.port import Deposed
-from dfslib.namenode.group.room import Room
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
 from dfslib.namenode.parts.given import Given
@@ -21,12 +21,12 @@ class Store:
     def __init__(
         self,
         given: Given,
-        room: Room | None,
+        disk_watch: DiskWatch | None,
         cannot_commit: Callable[[str], None],
         may_read: Callable[[], bool],
         when_copied: Callable[[int, Callable[[], object]], object],
     ) -> None:
-        """`cannot_commit` is told why its disk has failed. `room`, `may_read`: in a group. `when_copied`: as the
+        """`cannot_commit` is told why its disk has failed. `disk_watch`, `may_read`: in a group. `when_copied`: as the
         engine's. Raises Unavailable where another namenode has the metadata, InputOutput, OSError."""
         folder, ports, shared = given.folder, given.ports, given.shared
         self.crashes: Final = Crashes(folder)
@@ -53,7 +53,7 @@ class Store:
             agree=None if shared is None else agreeing(shared, ports.executor),
             on_fixed=None if shared is None else shared.on_fixed,
             may_read=None if shared is None else may_read,
-            give_way=None if room is None else giving_way(room, ports.executor),
+            give_way=None if disk_watch is None else giving_way(disk_watch, ports.executor),
             when_copied=when_copied,
             may_lag=lambda txn: records.get_level(txn) >= LOGGED_COMMITS.level,
         )

@@ -93,7 +93,8 @@ class Checker:
         reason = ""
         try:
             assert process.stdin is not None and process.stdout is not None
-            process.stdin.write(msgspec.json.encode(order) + b"\n")
+            if not process.stdin.is_closing():  # it has ended already: uvloop would raise RuntimeError
+                process.stdin.write(msgspec.json.encode(order) + b"\n")
             async for text in process.stdout:
                 line = msgspec.json.decode(text, type=Line)
                 if isinstance(line, Progress):

@@ -2,8 +2,8 @@
 
     a small store                      is checked whole, then opened
     a large one                        what opening reads is looked at, then it is opened; the whole check runs beside
-    one of a group, to lead            is opened at once; the whole check runs beside
     the last end tells of damage       the whole check comes first, whatever the size, and nothing is served before
+    one of a group, to lead            had all that before it followed: it is opened, and the whole check runs beside
     a damaged store                    is moved to `damaged-*`: what is left is a known cluster's folder, empty
 
 While a store is open it is checked again and again. What a process meets that serves it makes the next start check it
@@ -140,9 +140,13 @@ class Guard:
             self._clear_first_start(size)
         elif not size:
             self._set_aside(self._marker.suspect or f"{DATA} is {'missing' if size is None else 'empty'}")
+        elif self._has_others:
+            # It was checked when this process began to follow, whole where it was suspect (group/replica.py). Now all
+            # wait for it: so the next check runs beside.
+            self._save(suspect="", absolved=self._marker.suspect or self._crash, starts=self._marker.starts + 1)
         else:
             reason = self._marker.suspect or self._crash
-            if not reason and self._marker.starts >= _STARTS_MAX and not self._has_others:
+            if not reason and self._marker.starts >= _STARTS_MAX:
                 reason = f"it was opened {self._marker.starts} times, and no check of it has come to its end"
             self._save(suspect=reason)
             if not reason:
@@ -153,10 +157,6 @@ class Guard:
         return True
 
     async def _admit_ordinary(self, size: int) -> None:
-        if self._has_others:
-            # It was checked when this process began to follow, and now all wait for it: the next check runs beside.
-            self._save(absolved="", starts=self._marker.starts + 1)
-            return
         if size <= SMALL_BYTES:
             self._judge(check_store(self._folder, self._disk, at_rest=True))
             return

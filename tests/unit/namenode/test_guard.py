@@ -109,9 +109,11 @@ def test_a_damaged_store_is_set_aside(store: Store, harm: str) -> None:
     assert (store.aside[0] / DATA).read_bytes() == damaged
 
 
-def test_who_is_to_lead_a_group_reads_nothing_before(store: Store) -> None:
+@pytest.mark.parametrize("suspect", ["", "a bad page"])
+def test_who_is_to_lead_a_group_reads_nothing_before(store: Store, suspect: str) -> None:
     """That takes seconds, and all wait for it: what a check would find is found beside."""
     harm_store(store.folder, HARMS["change_names"], 3)
+    write_marker(store.folder, Marker(CLUSTER, begun=True, suspect=suspect), DISK)
     guard = store.guard(has_others=True)
     assert asyncio.run(guard.admit())
     assert (guard.remnant, store.opened) == (None, 1)

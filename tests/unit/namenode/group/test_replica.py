@@ -286,6 +286,22 @@ def state_of_last(leader: Leader) -> State:
     return leader.states[max(leader.states)]
 
 
+def test_a_large_store_that_is_suspect_is_checked_whole_before_it_follows(
+    leader: Leader, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dfslib.namenode.group.replica.SMALL_BYTES", 0)
+    asyncio.run(leader.engine.transact(lambda txn: txn.put(b"key", b"as written")))
+    replica = replica_of(folder)
+    asyncio.run(replica.apply(leader.commits))
+    replica.close()
+    rot(folder)
+    replica_of(folder).close()
+    assert not list(folder.glob(f"{PREFIX}*"))
+    write_marker(folder, Marker(begun=True, suspect="a bad page"), DISK)
+    replica_of(folder).close()
+    assert list(folder.glob(f"{PREFIX}*"))
+
+
 def test_a_damaged_store_is_set_aside_and_filled_by_the_others(leader: Leader, folder: Path) -> None:
     replica = replica_of(folder)
     asyncio.run(replica.apply(leader.commits))

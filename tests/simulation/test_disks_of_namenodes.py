@@ -1,4 +1,4 @@
-"""A group in which the disks of namenodes are full."""
+"""A group in which the disks of namenodes are full, or hang."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from asyncio import sleep, timeout
 from functools import partial
 
 from dfslib.model import ROOT
+from dfslib.namenode.group.disk_probe import HANGS_S
 from tests.simulation.clients import again_where_stale
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
@@ -13,6 +14,9 @@ from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_group import change, members
+
+HANGING = 1e12
+"""A slowness with which no sync ends."""
 
 
 async def status_of_a_change(scene: Scene, server: Server) -> int:
@@ -60,5 +64,27 @@ async def test_a_full_leader_serves_readers_until_the_others_can_do_without_it(s
     await sleep(10)
     assert (await scene.read("/file"), process.is_alive) == (b"content", True)
     full.disk.is_full = False
-    await sleep(4)
+    await sleep(5)
     assert await status_of_a_change(scene, full) == 201
+
+
+@scenario(namenodes=3)
+async def test_a_mount_goes_on_beside_a_leader_whose_disk_hangs(scene: Scene) -> None:
+    leader, other, _ = await members(scene)
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    leader.disk.slowness = HANGING
+    async with timeout(HANGS_S + 10):
+        while other.follows(leader):
+            name = b"%f" % scene.world.loop.time()
+            await scene.world.run(mount.process, mount.vfs.mkdir(caller(), ROOT, name, 0o777))
+            await sleep(0.1)
+    assert await status_of_a_change(scene, other) == 201
+
+
+@scenario(namenodes=3)
+async def test_a_full_leader_does_not_count_on_a_follower_whose_disk_hangs(scene: Scene) -> None:
+    leader, hanging, other = await members(scene)
+    leader.disk.is_full, hanging.disk.slowness = True, HANGING
+    await sleep(10)
+    assert await status_of_a_change(scene, other) == 507
