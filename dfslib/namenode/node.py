@@ -37,7 +37,7 @@ from dfslib.namenode.group.by_raft import ByRaft
 from dfslib.namenode.group.directory import remove_id
 from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.leading import forget_other_leaders
-from dfslib.namenode.group.leaving import leave_group
+from dfslib.namenode.group.leaving import leave_group, require_no_database
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.group.port import Members, SharedLog
 from dfslib.namenode.membership.trust import Trust
@@ -110,6 +110,7 @@ class NameNode:
         if shared is not None:
             forget_other_leaders(given.folder)
         else:
+            require_no_database(given.folder)
             leave_group(given.folder, ports)
         is_serving = False
         """Nobody is answered before."""

@@ -1,10 +1,11 @@
-"""Namenodes that share a Redis: each may go, and its folder with it."""
+"""Namenodes that share a database: each may go, and its folder with it."""
 
 from __future__ import annotations
 
 import shutil
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -12,8 +13,8 @@ import redis
 import requests
 
 from tests.cluster.group import Group
-from tests.cluster.real_cluster import wait_until
-from tests.contract.databases import RedisServer
+from tests.cluster.real_cluster import Server, free_ports, wait_until
+from tests.contract.databases import PostgresServer, RedisServer
 
 
 @pytest.fixture
@@ -70,3 +71,54 @@ def test_without_database_and_folders_the_datanodes_have_a_copy(group: Group, da
     restored.start()
     with group.client(restored) as dfs:
         assert dfs.cat("/kept") == b"by datanodes"
+
+
+def refusal_of(server: Server) -> str:
+    server.start()
+    wait_until(lambda: not server.running(), "it ends")
+    return server.log.read_text().splitlines()[-1]
+
+
+def test_a_folder_leaves_its_database_only_by_an_operators_word(group: Group) -> None:
+    with group.client() as dfs:
+        dfs.tee("/kept", b"content")
+    leader = group.leader()
+    group.follower().stop()
+    leader.stop()
+    del leader.env["DFS_LOG_URL"]
+    alone = leader.env
+    for settings in ({"DFS_NODE_ID": "1", "DFS_PEERS": f"1@127.0.0.1:{leader.port}"}, {}):
+        leader.env = alone | settings
+        assert "start this namenode with DFS_LOG_URL" in refusal_of(leader)
+    (Path(alone["DFS_DB_PATH"]) / "shared-log").unlink()
+    leader.start()
+    with group.client(leader) as dfs:
+        assert dfs.cat("/kept") == b"content"
+
+
+def test_a_folder_of_a_group_with_peers_joins_no_database(tmp_path: Path, database: RedisServer) -> None:
+    group = Group(tmp_path)
+    try:
+        group.start()
+        member = group.leader()
+        member.kill()
+        member.env |= {"DFS_NODE_ID": "", "DFS_PEERS": "", "DFS_LOG_URL": database.url}
+        assert "belongs to a group" in refusal_of(member)
+    finally:
+        group.stop()
+
+
+def test_a_namenode_finds_its_address_with_several_hosts_of_a_postgresql(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        database = PostgresServer(tmp_path / "database")
+        stack.callback(database.remove)
+        stack.callback(database.stop)
+        url = database.url.replace("@", f"@127.0.0.1:{free_ports(1)[0]},")
+        group = Group(tmp_path, namenodes=1, log_url=url)
+        stack.callback(group.stop)
+        (server,) = group.namenodes
+        host = server.env.pop("DFS_HOST")
+        server.start()
+        server.env["DFS_HOST"] = host
+        with group.client() as dfs:
+            dfs.mkdir("/made")

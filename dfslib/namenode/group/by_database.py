@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 from dfslib.config import ConfigError
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.namenode.group.database import Database
 from dfslib.namenode.group.database_log import DatabaseLog
 from dfslib.namenode.group.handover import Handover
+from dfslib.namenode.group.leaving import leave_group
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.runtime.own_address import Addresses, advertised_url
 from dfslib.runtime.ports import Ports
@@ -85,6 +87,7 @@ class ByDatabase:
         self._database = _database_at(settings["DFS_LOG_URL"])
 
     async def open(self, folder: Path) -> None:
+        await asyncio.to_thread(leave_group, folder, self._ports)
         self._folder = folder
 
     @property
@@ -116,9 +119,17 @@ class ByDatabase:
         scheme = "https" if settings["DFS_TLS_CERT"] else "http"
         port: int = settings["DFS_PORT"]
         chosen = advertised_url(settings["DFS_ADVERTISE_HOST"], settings["DFS_HOST"], port, scheme)
-        if url := await Addresses(port, chosen, "", scheme).url_towards(settings["DFS_LOG_URL"]):
-            return url
+        for host in _hosts_in(settings["DFS_LOG_URL"]):
+            if url := await Addresses(port, chosen, "", scheme).url_towards(f"//{host}"):
+                return url
         raise Unavailable("the address of this machine is not known: set DFS_ADVERTISE_HOST")
+
+
+def _hosts_in(url: str) -> list[str]:
+    """Without their ports. A URL of PostgreSQL may name several, or the folder of a socket on this machine."""
+    places = unquote(urlsplit(url).netloc.rpartition("@")[2]).split(",")
+    hosts = [place if place.endswith("]") else place.rsplit(":", 1)[0] for place in places]
+    return [host if host and not host.startswith("/") else "localhost" for host in hosts]
 
 
 def _database_at(url: str) -> Database:

@@ -14,6 +14,7 @@ from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
 from dfslib.namenode.group.handover import Handover
+from dfslib.namenode.group.leaving import require_no_database
 from dfslib.namenode.group.parting import Parting, require_wanted
 from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.group.raft.log import begin
@@ -63,6 +64,7 @@ class ByRaft:
         self._handlers: dict[str, Handler] = {}
 
     async def open(self, folder: Path) -> None:
+        require_no_database(folder)
         directory = Directory.open(folder, self._ports.chance, self._ports.disk)
         require_wanted(directory)
         self._directory = directory = await go_on_alone(directory, self._own, self._ports)

@@ -61,7 +61,7 @@ all of that."""
 _MANY: Final = 1000
 """Commits that are sooner made durable together, in another store, than one by one: a second."""
 _PART: Final = "checkpoint.part"
-_NOTE: Final = "shared-log"
+NOTE: Final = "shared-log"
 """Beside the store: which log it is of, so that an empty database is not taken for a new one."""
 _LOG_BYTES: Final = 16
 _LOST: Final = "lost: "
@@ -156,7 +156,7 @@ class DatabaseLog:
                 f"the database may lose acknowledged changes: {danger}. Set that there, or DFS_LOG_UNSAFE=1 here"
             )
         seat = await self._patiently(self._database.seat)
-        note = self._folder / _NOTE
+        note = self._folder / NOTE
         known = note.read_text().strip() if note.exists() else ""
         fault = self._fault(seat, known)
         if fault and not self._begin_anew:

@@ -133,6 +133,12 @@ class Forming:
             return alone
         away = [text for text in found if isinstance(text, str)]
         present = [one for one in found if isinstance(one, PresenceBody)]
+        if _has_member(found) and state == "used":
+            self._detail = (
+                "this directory has metadata of its own, and others have that of a group: where this one has gone on "
+                "without them, stop them, and start them with empty folders"
+            )
+            return None
         if _has_member(found):
             self._detail = (
                 "the others are a group already, and this directory is not in it: "

@@ -14,6 +14,7 @@ from typing import Final
 
 from dfslib.errors import InvalidArgument
 from dfslib.namenode.group.commits import decode_writes
+from dfslib.namenode.group.database_log import NOTE
 from dfslib.namenode.group.directory import LOG, Directory
 from dfslib.namenode.group.raft.entries import Entries
 from dfslib.namenode.group.raft.log import LogFiles, is_begun
@@ -27,6 +28,16 @@ log = logging.getLogger("dfs.group")
 
 _LEFT: Final = "group.left"
 _GONE: Final = "group.gone"
+
+
+def require_no_database(folder: Path) -> None:
+    """Raises InvalidArgument where the folder is a copy of what a database has: it would go another way than that."""
+    if (folder / NOTE).exists():
+        raise InvalidArgument(
+            f"{folder} is a copy of metadata that lies in a database: start this namenode with DFS_LOG_URL. To go on "
+            f"without the database for good, stop all namenodes, and remove the file {NOTE} from the folder of the one "
+            "that has led last"
+        )
 
 
 def leave_group(folder: Path, ports: Ports) -> None:

@@ -56,6 +56,7 @@ _LINGER_S: Final = 0.05
 know that it was not done. No longer: datanodes turn to the next one when their heartbeats here end."""
 _OF_MEMBERS: Final = "/group/"
 """What they ask one another; most of it is handled once there is a log."""
+_NO_PART: Final = "this namenode takes no part in its group yet"
 _HELD: Final = frozenset(
     {
         routes.CLUSTER_HEARTBEAT,
@@ -273,7 +274,7 @@ class GroupMember:
         if request.path.startswith(_OF_MEMBERS):  # who leads is not meant, and an election may wait for it
             if self._log.done():
                 raise NoSuchAddress("this namenode knows no such question of another one", request.path)
-            raise Unavailable("this namenode takes no part in its group yet")
+            raise Unavailable(_NO_PART)
         if request.path == routes.HEALTHZ:
             if routes.READY in request.query:
                 self._require_ready()
@@ -288,6 +289,8 @@ class GroupMember:
             return await self._guarded(request, self._tell_awaited)
         if self._unled is not None and await self._unled.is_asked(request):
             return await self._guarded(request, self._unled.answer)
+        if not self._log.done():
+            return await self._relay.handle(request, f"{_NO_PART}, and its log says why")
         return await self._relay.handle(request)
 
     async def _tell_awaited(self, _: web.Request) -> web.Response:
@@ -308,7 +311,7 @@ class GroupMember:
     def _require_ready(self) -> None:
         """Whether another one can be stopped, and this one takes its part. Raises Unavailable."""
         if not self._log.done():
-            raise Unavailable("this namenode takes no part in its group yet")
+            raise Unavailable(_NO_PART)
         namenodes = self._group.members.standing().namenodes
         if self._leader_url() is None:
             raise Unavailable("no namenode of the group leads")

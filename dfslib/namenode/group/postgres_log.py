@@ -181,7 +181,10 @@ class _Connection:
                         return await cursor.fetchall() if cursor.description is not None else []
             except (ProgrammingError, DataError) as error:  # tables that are not ours, or that we may not have
                 raise InputOutput(f"PostgreSQL refuses this namenode: {error}") from error
-            except (Error, OSError) as error:  # a TimeoutError is one
+            except TimeoutError as error:
+                await self._drop()
+                raise Away(f"no answer in {_ANSWER_S:g} s from it, or from a synchronous standby") from error
+            except (Error, OSError) as error:
                 await self._drop()
                 raise Away(str(error) or repr(error)) from error
             except BaseException:

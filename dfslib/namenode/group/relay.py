@@ -134,15 +134,15 @@ class Relay:
             finally:
                 self._asked.pop(asked, None)
 
-    async def handle(self, request: web.Request) -> web.StreamResponse:
-        """The leader's answer. Raises Unavailable where there is none."""
+    async def handle(self, request: web.Request, unled: str = "no namenode of the group leads") -> web.StreamResponse:
+        """The leader's answer; `unled` is said where none is known. Raises Unavailable where there is none."""
         if routes.HEADER_RELAYED in request.headers:
             return _nobody_leads("this namenode was taken for the one that leads, and does not")
         loop = asyncio.get_running_loop()
         began_s = math.inf
         while True:
             url = self._leader_url()
-            reason = "no namenode of the group leads"
+            reason = unled
             if url is not None:
                 try:
                     if request.headers.get("Upgrade", "").lower() == "websocket":
