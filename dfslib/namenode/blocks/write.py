@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
-from dfslib.errors import DfsError, InputOutput, NoSpace, NotEnoughDatanodes, Unavailable
+from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
 from dfslib.namenode.blocks.discarding import Discarding
 from dfslib.namenode.blocks.in_flight import InFlight
@@ -64,6 +64,7 @@ class BlockWriter:
         self._sent_to: dict[BlockId, dict[NodeId, int]] = {}
         """Of each block in flight: where it goes, and the process there (`Datanode.joins`) when it began to."""
         self._granted: set[BlockId] = set()
+        """Those of mounts for which no commit is under way."""
         self._client = BlockClient(tls)
         self._on_short = on_short
         self._writing = writing
@@ -157,6 +158,22 @@ class BlockWriter:
         self._granted.add(block)
         return block, targets
 
+    @contextmanager
+    def committing(self, blocks: Collection[BlockId]) -> Iterator[None]:
+        """Around the commit of blocks that were granted: a drain waits for them from now on, unless that fails.
+
+        Raises BlockGone where a datanode of theirs is drained or forgotten: it may have been called safe to remove.
+        """
+        for block in blocks:
+            if any((one := self._registry.get(node)) is None or one.drained for node in self._sent_to[block]):
+                raise BlockGone("the block was granted on a datanode that is taken away")
+        self._granted.difference_update(blocks)
+        try:
+            yield
+        except Exception:  # one that is cancelled may be done all the same
+            self._granted.update(block for block in blocks if block in self._sent_to)
+            raise
+
     def stream(
         self, size: int | None, origins: Sequence[Origin], copies: int, home: NodeId | None = None
     ) -> OutgoingBlock:
@@ -208,7 +225,8 @@ class BlockWriter:
             self._tasks.spawn(self._discarding.discard([block], nodes), f"discard-{block:x}")
 
     def count_sent_to(self, node: NodeId) -> int:
-        """Blocks of uploads that are under way. Not those that were granted: a mount may never write them."""
+        """Blocks of uploads and commits that are under way. Not those that are only granted: a mount may never write
+        them, and `committing` refuses them behind a drain."""
         return sum(node in nodes for block, nodes in self._sent_to.items() if block not in self._granted)
 
     def accepted_without(self, nodes: Collection[NodeId]) -> None:

@@ -69,16 +69,17 @@ class Writing:
         return wire.Done()
 
     async def commit(self, session: Session, seq: int, request: wire.Commit) -> wire.Attributes:
-        """Raises BlockGone where a block is not held for the session. Blocks that come with a repetition are given up,
-        unless the first attempt used the same."""
+        """Raises BlockGone where a block is not held for the session, or was granted on a datanode that is drained.
+        Blocks that come with a repetition are given up, unless the first attempt used the same."""
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
             done, repeated = before.done, True
         else:
             self._check_commit(session, request)
-            self._unsynced.note(request.ino, request.blocks)
             operation = write_of(request, request.extents, blocks=request.blocks, size=request.size)
-            done, repeated, _ = await self._service.run(operation, context)
+            with self._writer.committing([ref.block for ref in request.blocks]):
+                self._unsynced.note(request.ino, request.blocks)
+                done, repeated, _ = await self._service.run(operation, context)
         for ref in request.blocks:
             if not repeated:  # else nobody has checked what it says
                 self._writer.stored(ref)

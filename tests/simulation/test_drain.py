@@ -1,0 +1,93 @@
+"""A datanode is drained while mounts have blocks that were granted on it."""
+
+from __future__ import annotations
+
+from asyncio import Event, create_task, gather, sleep
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+from unittest.mock import patch
+
+from dfslib.errors import NoSpace
+from dfslib.mount.delivery import Delivery
+from dfslib.mount.grants import Grants
+from dfslib.namenode.operations.contents import Write
+from dfslib.namenode.operations.service import Service
+from tests.simulation.clients import MountFiles
+from tests.simulation.cluster import Mount, Server
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene, blocks
+from tests.simulation.test_repair import drain
+
+_DATA = b"x" * 500_000
+
+
+@contextmanager
+def held_up(owner: type, method: str, when: Callable[[Any], bool] = lambda first: True) -> Iterator[None]:
+    """Calls of it wait until the end; `when` is asked about their first argument."""
+    go_on, original = Event(), getattr(owner, method)
+
+    async def wait(self: object, first: object, *rest: object) -> object:
+        if when(first):
+            await go_on.wait()
+        return await original(self, first, *rest)
+
+    with patch.object(owner, method, wait):
+        yield
+    go_on.set()
+
+
+async def begin_to_write(scene: Scene) -> tuple[Awaitable[None], Server]:
+    """What ends behind the fsync of /file, and the datanode that has got its block."""
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    writing = create_task(MountFiles(scene.world, mount).put("file", _DATA))
+    await sleep(2)
+    (holder,) = filter(blocks, scene.datanodes)
+    return writing, holder
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_nothing_is_committed_to_a_datanode_that_was_safe_to_remove(scene: Scene) -> None:
+    with held_up(Delivery, "_commit"):
+        writing, holder = await begin_to_write(scene)
+        to_move = await drain(scene, holder)
+        assert await to_move() == 0, "a mount that hangs holds no drain up"
+    await writing
+    scene.kill(holder)
+    assert await scene.read("/file") == _DATA
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_nothing_is_committed_to_a_datanode_that_is_forgotten(scene: Scene) -> None:
+    with held_up(Delivery, "_commit"):
+        writing, holder = await begin_to_write(scene)
+        to_move = await drain(scene, holder)
+        assert await to_move() == 0
+        scene.kill(holder)
+        await sleep(10)
+        assert (await scene.call("POST", f"/cluster/forget?node=http://{holder.process.ip}:8180")).status == 200
+    await writing
+    assert await scene.read("/file") == _DATA
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_a_drain_waits_for_a_commit_that_has_begun(scene: Scene) -> None:
+    with held_up(Service, "run", lambda operation: isinstance(operation, Write)):
+        writing, holder = await begin_to_write(scene)
+        to_move = await drain(scene, holder)
+        assert await to_move() == 1
+    await writing
+    assert await to_move() == 0
+    scene.kill(holder)
+    assert await scene.read("/file") == _DATA
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_a_drain_does_not_wait_for_a_commit_that_was_refused(scene: Scene) -> None:
+    """Also where the mount never gives its block up."""
+    with patch.object(Write, "run", side_effect=NoSpace), patch.object(Grants, "abandon"):
+        writing, holder = await begin_to_write(scene)
+        assert any(await gather(writing, return_exceptions=True))
+    to_move = await drain(scene, holder)
+    assert await to_move() == 0
