@@ -74,6 +74,7 @@ class Steps:
             attr = records.get_attr(txn, ino) if seen is None else seen.get_attr(txn, ino)
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
+            content.require_whole(txn, attr)
             found, rest = content.read_some(txn, ino, at, span.stop, limit)
             return attr, use(txn, found), rest
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.errors import FileTooLarge, InvalidArgument, IsADirectory
+from dfslib.errors import FileTooLarge, InvalidArgument, IsADirectory, NotFound
 from dfslib.model import FILE_SIZE_MAX, Attr, Extent, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import extents, keys, records
 from dfslib.namenode.namespace.immutable import require_mutable
+
+_FREED_IN_PART: Final = 1
+"""In the note of an orphan. A release that does not look at it frees the rest all the same."""
 
 
 class Range(NamedTuple):
@@ -83,6 +86,7 @@ def copy_range(txn: Txn, source: Range, target: InodeId, target_offset: int, now
     """Give `target`, from `target_offset` on, the bytes of a range of `source`, holes included, as far as they
     go; both then use the same blocks (copy_file_range(2)). Raises InvalidArgument where the two overlap."""
     origin, file = _regular(txn, source.ino), _regular(txn, target)
+    require_whole(txn, origin)
     end = min(source.end, origin.size)
     if min(source.start, target_offset) < 0:
         raise InvalidArgument("an offset is not negative")
@@ -120,10 +124,29 @@ def read_some(txn: ReadTxn, ino: InodeId, start: int, end: int, limit: int) -> t
     return found, None
 
 
-def release_content(txn: Txn, ino: InodeId) -> None:
-    """Free all bytes of an inode that goes away."""
-    if freed := _cut_from(txn, ino, 0):
+def release_content(txn: Txn, ino: InodeId, limit: int) -> bool:
+    """Free up to `limit` extents of an orphan that goes away; whether these were all. What is left is a sound file,
+    which `require_whole` keeps from readers."""
+    freed, is_all = 0, True
+    for index, old in records.scan_chunks(txn, ino):
+        freed -= extents.store_chunk(txn, ino, index, old, old[limit:])
+        if len(old) > limit:
+            is_all = False
+            break
+        limit -= len(old)
+    if freed:
         records.add_totals(txn, bytes=-freed)
+    if not is_all:
+        file = records.get_attr(txn, ino)
+        records.put_attr(txn, replace(file, allocated=file.allocated - freed, version=file.version + 1))
+        records.put_state(txn, keys.orphan(ino), _FREED_IN_PART)
+    return is_all
+
+
+def require_whole(txn: ReadTxn, file: Attr) -> None:
+    """For who reads a file by its number. Raises NotFound where some of it is freed, and would be read as zeros."""
+    if not file.nlink and txn.get(keys.orphan(file.ino)) == records.encode(_FREED_IN_PART):
+        raise NotFound("the file was removed")
 
 
 def share_content(txn: Txn, source: InodeId, target: InodeId, now_ns: int) -> Attr:

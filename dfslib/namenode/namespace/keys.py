@@ -20,7 +20,7 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 | `sg` block              | 0           | the block has no live bytes: garbage, deleted after a delay |
 | `sc` block              | 0           | 0 < live < half of its size: to be rewritten |
 | `st` ino                | 0           | a directory cut off from the tree, with all below it: to be reaped |
-| `so` ino                | 0           | a regular file without a name, nlink 0: kept while it is open, then freed |
+| `so` ino                | 0, 1        | a regular file without a name, nlink 0: kept while open; 1: freed in part |
 | `sr` ino                | chunk       | the file asks for other copies: its blocks get a `u` from that chunk on |
 | `si` ino                | 0           | there if and only if the file is immutable; from level 4 on |
 | `q` id                  | Done        | what a request with this id came to |

@@ -23,6 +23,8 @@ from dfslib.namenode.namespace.immutable import require_mutable, require_none_be
 
 _WRITES_MAX: Final = 20_000
 """Behind so many keys a transaction frees no further file: those of a thousand files with a block each are fewer."""
+_EXTENTS_MAX: Final = 1000
+"""Of one file in a transaction: some 30 ms of the writer's time where each has a block of its own."""
 
 
 def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
@@ -105,16 +107,18 @@ def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> lis
 
 
 def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Container[InodeId] | None = None) -> int:
-    """Free some of `closed_orphans`, fewer where they have many blocks; how many. `among`: no others than these."""
+    """Free some of `closed_orphans`, fewer where they have many blocks; how many, counting those that are so large
+    that a part is left for the next call. `among`: no others than these."""
     done = 0
     for ino in closed_orphans(txn, limit, is_open):
         if len(txn.writes) > _WRITES_MAX:
             break
         if among is None or ino in among:
-            release_content(txn, ino)
+            done += 1
+            if not release_content(txn, ino, _EXTENTS_MAX):
+                break
             _delete_file(txn, ino)
             txn.delete(keys.orphan(ino))
-            done += 1
     return done
 
 

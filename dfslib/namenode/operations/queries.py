@@ -10,7 +10,7 @@ from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.content import read_some
+from dfslib.namenode.namespace.content import read_some, require_whole
 from dfslib.namenode.namespace.deferred import find_deferred, find_part
 from dfslib.namenode.namespace.exports import require_entries
 from dfslib.namenode.namespace.lookup import nearest
@@ -93,6 +93,7 @@ class ReadLayout(Query[FoundLayout], frozen=True):
         attr = records.get_attr(txn, self.ino)
         if attr.type is not FileType.FILE:
             raise InvalidArgument("not a regular file")
+        require_whole(txn, attr)
         return _layout(txn, attr, self.start, self.end, self.limit)
 
 
@@ -109,6 +110,7 @@ class OpenFile(Query[FoundLayout], frozen=True):
         attr = records.get_attr(txn, self.ino)
         if attr.type is FileType.FILE and not attr.nlink and not self.kept:
             raise NotFound("the file was removed")
+        require_whole(txn, attr)
         if attr.size > self.size_max:
             return FoundLayout(attr, None, Whereabouts({}, {}))
         return _layout(txn, attr, 0, attr.size, self.limit)

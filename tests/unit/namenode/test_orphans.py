@@ -9,16 +9,20 @@ from typing import TypeVar
 
 import pytest
 
-from dfslib.errors import NotFound
-from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
+from dfslib.errors import NotFound, Stale
+from dfslib.model import BLOCK_SIZE, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.link import link
+from dfslib.namenode.namespace.lookup import TreePath
 from dfslib.namenode.namespace.rename import Name, exchange, rename
+from dfslib.namenode.namespace.sighting import Sighting
 from dfslib.namenode.namespace.unlink import closed_orphans, detach, free_orphans, reap, unlink
 from dfslib.namenode.namespace.xattr import set_xattr
+from dfslib.namenode.operations.queries import OpenFile, ReadLayout
+from dfslib.namenode.steps import Steps
 from tests.interleaving import memory_engine
 
 T = TypeVar("T")
@@ -108,6 +112,45 @@ def test_orphans_are_freed_in_batches() -> None:
     for number in range(5):
         tree.run(partial(create_and_unlink, name=b"%d" % number))
     assert [tree.run(lambda txn: free_orphans(txn, 2, ())) for _ in range(4)] == [2, 2, 1, 0]
+
+
+def with_large_orphan(apart_bytes: int) -> Tree:
+    """Its file had 2,500 blocks of a byte, so far apart."""
+    tree = Tree()
+    pieces = [Extent(number * apart_bytes, 1, BlockId(BLOCK + number)) for number in range(2500)]
+
+    def fill(txn: Txn) -> None:
+        for piece in pieces:
+            extents.add_block(txn, BlockRef(piece.block, 1, 0, (NodeId("n"),)))
+        content.replace_content(txn, tree.ino, pieces[-1].end, pieces, 4)
+        remove_all(txn)
+
+    tree.run(fill)
+    return tree
+
+
+@pytest.mark.parametrize("apart_bytes", [1, BLOCK_SIZE // 300, BLOCK_SIZE])
+def test_a_large_file_is_freed_in_batches(apart_bytes: int) -> None:
+    tree, garbage = with_large_orphan(apart_bytes), []
+    while tree.free():
+        garbage.append(tree.engine.read(lambda txn: len(list(records.scan_state(txn, keys.GARBAGE)))))
+    assert garbage == [1000, 2000, 2500]
+    assert tree.engine.read(lambda txn: records.find_attr(txn, tree.ino)) is None
+
+
+def test_nobody_reads_zeros_from_a_file_that_is_freed_in_part() -> None:
+    tree = with_large_orphan(1)
+    seen = Sighting(TreePath([b"f"]), tree.engine.read(lambda txn: records.get_attr(txn, tree.ino)).version)
+    other = tree.run(lambda txn: create(txn, ROOT, b"other", FILE, 1)).ino
+    tree.free()
+    for query in (OpenFile(tree.ino, kept=True, size_max=0, limit=1), ReadLayout(tree.ino, 0, 1, 1)):
+        with pytest.raises(NotFound):
+            tree.engine.read(query.read)
+    with pytest.raises(NotFound):
+        tree.run(lambda txn: content.copy_range(txn, content.Range(tree.ino, 0, 1), other, 0, 10))
+    for sighting, error in ((None, NotFound), (seen, Stale)):
+        with pytest.raises(error):
+            asyncio.run(Steps(tree.engine).read_layout(tree.ino, range(1), lambda txn, found: found, 1, sighting))
 
 
 def test_a_file_is_not_freed_before_its_removal_can_be_seen() -> None:
