@@ -80,9 +80,10 @@ class Trust:
         self._numbers = count(1)
         self._latest: dict[NodeId, _Process] = {}
         """Of datanodes that have come."""
-        self._at: dict[tuple[bool, Place], _Process] = {}
-        """Whom a request reaches that is for an exporter, or not. Copies of a volume have the same id, and are
-        other processes."""
+        self._datanodes: dict[Place, _Process] = {}
+        """Whom a request reaches. Copies of a volume have the same id, and are other processes."""
+        self._exporters: dict[Place, _Process] = {}
+        """Apart from those: an exporter may name any address."""
 
     @property
     def now_s(self) -> float:
@@ -94,7 +95,8 @@ class Trust:
         the other's successor."""
         self.root.keys = tuple(keys)
         self._latest = {node: self._renewed(process) for node, process in self._latest.items()}
-        self._at = {place: self._renewed(process) for place, process in self._at.items()}
+        self._datanodes = {place: self._renewed(process) for place, process in self._datanodes.items()}
+        self._exporters = {place: self._renewed(process) for place, process in self._exporters.items()}
 
     def _renewed(self, process: _Process) -> _Process:
         if process.salt != OF_SECRET:
@@ -142,12 +144,14 @@ class Trust:
     def met(self, url: str, by: Signed) -> None:
         """This datanode can be asked at `url`."""
         process = _Process(by.node, by.signature.salt, by.signature.by, by.key)
-        self._latest[by.node] = self._at[is_exporter(by.node), place_of(url)] = self._renewed(process)
+        at = self._exporters if is_exporter(by.node) else self._datanodes
+        self._latest[by.node] = at[place_of(url)] = self._renewed(process)
 
     def forget(self, node: NodeId) -> None:
         """It is asked for nothing any more, and gets nothing."""
         self._latest.pop(node, None)
-        self._at = {place: process for place, process in self._at.items() if process.node != node}
+        self._datanodes = {place: process for place, process in self._datanodes.items() if process.node != node}
+        self._exporters = {place: process for place, process in self._exporters.items() if process.node != node}
         self.readings.forget(node)
 
     def answer(self, by: Signed, body: bytes) -> str:
@@ -189,13 +193,13 @@ class Trust:
         """What is to be shown with a request to a datanode that has the headers `given`."""
         if routes.HEADER_PASS not in given and target.startswith(routes.BLOCKS) and method in ("GET", "HEAD"):
             return {routes.HEADER_PASS: self.reading()}
-        return self._signed(self._at.get((False, (host, port))), method, target, given)
+        return self._signed(self._datanodes.get((host, port)), method, target, given)
 
     def headers_for_exporter(
         self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
     ) -> dict[str, str]:
         """As `headers`. An exporter names its address itself: whatever that is, it is shown nothing of datanodes."""
-        return self._signed(self._at.get((True, (host, port))), method, target, given)
+        return self._signed(self._exporters.get((host, port)), method, target, given)
 
     def _signed(self, process: _Process | None, method: str, target: str, given: Mapping[str, str]) -> dict[str, str]:
         if process is None or routes.HEADER_PASS in given:
