@@ -11,8 +11,10 @@ from unittest.mock import patch
 from dfslib.errors import NoSpace
 from dfslib.mount.delivery import Delivery
 from dfslib.mount.grants import Grants
+from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.repair.looking import Looking
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario
@@ -27,10 +29,10 @@ def held_up(owner: type, method: str, when: Callable[[Any], bool] = lambda first
     """Calls of it wait until the end; `when` is asked about their first argument."""
     go_on, original = Event(), getattr(owner, method)
 
-    async def wait(self: object, first: object, *rest: object) -> object:
+    async def wait(self: object, first: object, *rest: object, **named: object) -> object:
         if when(first):
             await go_on.wait()
-        return await original(self, first, *rest)
+        return await original(self, first, *rest, **named)
 
     with patch.object(owner, method, wait):
         yield
@@ -91,3 +93,15 @@ async def test_a_drain_does_not_wait_for_a_commit_that_was_refused(scene: Scene)
         assert any(await gather(writing, return_exceptions=True))
     to_move = await drain(scene, holder)
     assert await to_move() == 0
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_a_datanode_is_not_safe_to_remove_while_its_drain_is_entered(scene: Scene) -> None:
+    await scene.write("/file", _DATA)
+    await sleep(10)
+    with held_up(Looking, "look"), held_up(LmdbEngine, "transact"):
+        await sleep(1)
+        draining = create_task(drain(scene, next(filter(blocks, scene.datanodes))))
+        await sleep(1)
+        assert [one.to_move for one in (await scene.status()).nodes if one.state == "draining"] == [None]
+    await draining

@@ -114,6 +114,7 @@ class ClusterRoutes:
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_DRAIN))
         node = self._registry.drain(self._named(params), not params.flag("cancel"))
         record = node.record()
+        self._repair.changed()  # else who looks during the commit is told that nothing is left to move
         self._on_drain()  # what that sends goes out during the commit, and so before the answer
         await self._engine.transact(lambda txn: holders.drain_node(txn, record))
         self._repair.changed()
