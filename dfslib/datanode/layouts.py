@@ -87,14 +87,15 @@ class Layouts:
         self._extents_max = extents_max
         self._extents = 0
 
-    async def get(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
-        """The layout of this version, or of the current one where the file has been replaced since.
+    async def get(self, ino: InodeId, version: int, path: bytes = b"", mtime_ns: int | None = None) -> VersionLayout:
+        """The layout of this version, or of the current one where the file has been replaced since. One that is
+        remembered with another time than `mtime_ns` is asked for anew.
 
         Raises Unavailable where the namenode does not answer. With the `path` by which the file was found: Stale where
         it is gone, or its current version is not what that has. Without: NotFound where it is gone.
         """
         layout = self._kept.get((ino, version))
-        if layout is not None:
+        if layout is not None and mtime_ns in (None, layout.body.mtime_ns):
             self._kept.move_to_end((ino, version))
             return layout
         layout = VersionLayout(await self._namenode.layout(ino, version, path))

@@ -82,6 +82,8 @@ DOWNLOAD: Final = "download"
 FOUND_AT: Final = "at"
 """Parameter of FILES: the path that led to the file. It is base64url without padding: percent-encoded, the longest one
 would be more than clients take in a header."""
+MTIME_NS: Final = "mtime_ns"
+"""Parameter of FILES: the file's time when it was found. That may be set without a new version."""
 BLOCKS: Final = "/blocks"
 TREES: Final = "/trees"
 """Directories with all that is below them, as one archive."""
@@ -193,10 +195,11 @@ def batch(within: bytes = b"") -> str:
     return f"{BATCH}?within={encode_path(within)}" if within else BATCH
 
 
-def file(ino: InodeId, version: int, name: bytes, path: bytes = b"") -> str:
+def file(ino: InodeId, version: int, name: bytes, path: bytes = b"", mtime_ns: int | None = None) -> str:
     """A whole file on a datanode. The name is there for people and programs that save by it; `path`: as FOUND_AT."""
-    found_at = f"?{FOUND_AT}={urlsafe_b64encode(path).decode().rstrip('=')}" if path else ""
-    return f"{FILES}/{ino}/{version}/{encode_name(name)}{found_at}"
+    query = [f"{FOUND_AT}={urlsafe_b64encode(path).decode().rstrip('=')}"] if path else []
+    query += [] if mtime_ns is None else [f"{MTIME_NS}={mtime_ns}"]
+    return f"{FILES}/{ino}/{version}/{encode_name(name)}{'?' if query else ''}{'&'.join(query)}"
 
 
 def export(ino: InodeId, user: bytes = b"", asked: bytes = b"", request: str = "") -> str:

@@ -27,6 +27,7 @@ log = logging.getLogger("dfs.files")
 _NUMBER_MAX: Final = (1 << 64) - 1
 _FOUND_AT: Final = re.compile(rf"(?:^|&){routes.FOUND_AT}=([^&]*)")
 """To parse a query costs more."""
+_MTIME_NS: Final = re.compile(rf"(?:^|&){routes.MTIME_NS}=(-?[0-9]{{1,19}})(?:&|$)")
 
 
 async def get_file(request: web.Request) -> web.StreamResponse:
@@ -39,7 +40,10 @@ async def get_file(request: web.Request) -> web.StreamResponse:
     # A file's time may be set without a new version: a condition on it is decided by what the namenode says now.
     conditions = parse_conditions(request.headers)
     dated = conditions.if_modified_since or conditions.if_unmodified_since
-    layout = await (layouts.refetch if dated else layouts.get)(ino, version, path)
+    if dated:
+        layout = await layouts.refetch(ino, version, path)
+    else:
+        layout = await layouts.get(ino, version, path, _mtime_ns(request))
     try:
         return await _answer(request, layout, encoded)
     except (NotFound, InputOutput) as error:
@@ -93,6 +97,12 @@ def _found_at(request: web.Request) -> bytes:
         return urlsafe_b64decode(found[1] + "==") if found else b""
     except ValueError:
         raise InvalidArgument(f"parameter {routes.FOUND_AT} is no base64url", request.path) from None
+
+
+def _mtime_ns(request: web.Request) -> int | None:
+    """None where the URL does not tell, as that of an older namenode."""
+    found = _MTIME_NS.search(request.rel_url.raw_query_string)
+    return int(found[1]) if found else None
 
 
 def _number(request: web.Request, name: str) -> int:

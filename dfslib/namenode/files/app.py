@@ -204,7 +204,7 @@ class FileRoutes:
             lambda txn: choose_source(txn, attr, alive, request.remote or "", popular, self._chance)
         )
         self._readers.sent(attr.ino)
-        return source.public_url.rstrip("/") + self._trust.file(attr.ino, attr.version, _name(target), target.raw)
+        return source.public_url.rstrip("/") + self._trust.file(attr, _name(target), target.raw)
 
     async def _get_xattrs(
         self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params

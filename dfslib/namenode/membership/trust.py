@@ -12,7 +12,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from dfslib.errors import AccessDenied, Unproven
-from dfslib.model import BlockId, InodeId, NodeId, is_exporter
+from dfslib.model import Attr, BlockId, InodeId, NodeId, is_exporter
 from dfslib.namenode.membership.reading_keys import ReadingKeys
 from dfslib.runtime.clocks import Clock
 from dfslib.security import passes
@@ -253,10 +253,10 @@ class Trust:
         shown = self._pass_of(exporter, passes.of_export(export, user, writes=writes))
         return routes.with_pass(routes.export(export, user), shown)
 
-    def file(self, ino: InodeId, version: int, name: bytes, path: bytes) -> str:
+    def file(self, attr: Attr, name: bytes, path: bytes) -> str:
         """Where a file is at any datanode, with the pass for it. `path`: by which it was found."""
-        shown = passes.make_pass(self.readings.used.key, passes.of_file(ino, version), self.now_s)
-        return routes.with_pass(routes.file(ino, version, name, path), shown)
+        shown = passes.make_pass(self.readings.used.key, passes.of_file(attr.ino, attr.version), self.now_s)
+        return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns), shown)
 
     def tree(self, path: bytes, within: bytes) -> str:
         """Where a directory is, as an archive. `within`: what bounds who asks (Principal.bounds)."""
