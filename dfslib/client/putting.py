@@ -1,7 +1,8 @@
 """Local files and trees into DFS: directories first, then files in parallel, then the directories' times.
 
 Keeps times, and modes and owners as the options say; hard links become files of their own, devices, sockets
-and FIFOs are left out. Where a tree goes is decided by the caller.
+and FIFOs are left out. A symbolic link inside the destination is not followed: a file takes its place, as with
+rsync(1). Where a tree goes is decided by the caller.
 """
 # Names are any bytes and are kept exactly as given; Path rewrites them.
 # ruff: noqa: PTH115, PTH116
@@ -13,6 +14,7 @@ import functools
 import os
 import stat
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 import msgspec
 
@@ -28,6 +30,7 @@ from dfslib.client.transfers import TransferOptions, is_a_directory, kind_of_mod
 class _File(msgspec.Struct, frozen=True):
     local: str
     remote: bytes
+    replaces_link: bool
 
 
 class _Directory(msgspec.Struct, frozen=True):
@@ -90,7 +93,7 @@ class Uploader:
                 local = place
             info = None
             if self._options.skip_equal and stat.S_ISREG(found.st_mode):
-                info = self._present(remote)
+                info = self._present_file(remote)
         except OSError as error:
             self._options.on_error(error)
             return
@@ -107,11 +110,13 @@ class Uploader:
             except OSError as error:
                 self._options.on_error(error)
 
-    def _present(self, remote: bytes) -> FileInfo | None:
+    def _present_file(self, remote: bytes) -> FileInfo | None:
+        """At a place that the user has named. None for a link: that one is followed."""
         try:
-            return self._operations.attributes(remote, follow=False)
+            info = self._operations.attributes(remote, follow=False)
         except FileNotFoundError:
             return None
+        return info if info.is_file else None
 
     def _scan_directory(
         self, local: str, remote: bytes, found: os.stat_result
@@ -149,7 +154,7 @@ class Uploader:
             self._left_out += 1
         else:
             self._tally.expect(found.st_size)
-            self._files.append(_File(local, remote))
+            self._files.append(_File(local, remote, replaces_link=present is not None and present.is_symlink))
 
     def _put_symlink(self, local: str, remote: bytes, found: os.stat_result, present: FileInfo | None) -> None:
         target = os.readlink(local)
@@ -177,6 +182,9 @@ class Uploader:
                     options = WriteOptions(mode=self._mode(found), mtime_ns=found.st_mtime_ns, uid=uid, gid=gid)
                 whole = stat.S_ISREG(found.st_mode) and not found.st_size  # empty, or one of /proc, which tells no size
                 body = Body(source.read() if whole else source, lambda count: self._tally.add(count, item.local))
+                if item.replaces_link:
+                    with suppress(FileNotFoundError):
+                        self._operations.delete(item.remote)
                 self._operations.write(item.remote, body, options)
             if not found.st_size:
                 self._tally.add(0, item.local)

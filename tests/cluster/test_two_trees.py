@@ -261,6 +261,21 @@ def test_nothing_is_written_through_a_link(run: Run, dfs: HttpNameNode, tmp_path
     assert [(tmp_path / "outside/x.txt").read_text(), dfs.read_text("/outside/x.txt")] == ["kept", "kept"]
 
 
+@pytest.mark.parametrize("target", ["/outside/x", "/outside/missing", "/outside"])
+@pytest.mark.parametrize("options", ["-r", "-rf"])
+def test_put_replaces_a_link_in_a_tree(run: Run, dfs: HttpNameNode, tmp_path: Path, options: str, target: str) -> None:
+    (tmp_path / "top").mkdir()
+    (tmp_path / "top/x").write_text("new")
+    dfs.tee("/outside/x", b"kept", parents=True)
+    dfs.mkdir("/top")
+    dfs.symlink(target, "/top/x")
+    assert run("put", options, "top", "/").status == 0
+    assert [dfs.read_text("/top/x"), dfs.read_text("/outside/x"), len(dfs.ls("/outside"))] == ["new", "kept", 1]
+    dfs.symlink("/outside/x", "/named")
+    assert run("put", options, "top/x", "/named").status == 0
+    assert dfs.read_text("/outside/x") == "new", "one that the user names is followed"
+
+
 def test_sync_copies_what_a_link_at_the_top_leads_to(run: Run, dfs: HttpNameNode, tmp_path: Path) -> None:
     (tmp_path / "v2").write_text("second")
     (tmp_path / "latest").symlink_to("v2")
