@@ -14,6 +14,7 @@ from dfslib.model import NAME_MAX, Attr, Entry, FileType, InodeId
 from dfslib.mount.directories import OpenDirectories
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.forgetting import Forgetting
+from dfslib.mount.given_directories import GivenDirectories
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
@@ -66,6 +67,7 @@ class Lookups:
         whoever has found it."""
         self._specials: dict[InodeId, Attr] = {}
         """FIFOs, sockets and devices that the kernel knows. It does not tell that it has one open."""
+        self._given_directories = GivenDirectories(kernel.knows)
 
     # What is known.
 
@@ -99,6 +101,7 @@ class Lookups:
         self._kernel.forget(ino)
         self._targets.pop(ino, None)
         self._specials.pop(ino, None)
+        self._given_directories.forget(ino)
         self._forgetting.remembers_no_more(ino)
 
     # What is asked for.
@@ -225,8 +228,9 @@ class Lookups:
         try:
             return await self.ask(wire.GetAttr(ino), self._invalidations.now())
         except NotFound:
+            removed = self._given_directories.as_removed(ino)
             if self._directories.have(ino):
-                return Attr(ino, FileType.DIRECTORY, 0o755, nlink=0)  # removed, and still open
+                return removed or Attr(ino, FileType.DIRECTORY, 0o755, nlink=0)  # removed, and still open
             if (attr := self._retries.attr(caller, ino)) is not None:
                 return replace(attr, nlink=0)  # it was there when the caller came by
             if (attr := await self._find_again(ino)) is not None:
@@ -235,6 +239,8 @@ class Lookups:
                 return replace(attr, nlink=0)  # removed, and still open
             if self.is_stale(caller, ino):
                 raise Stale from None
+            if removed is not None:  # no name has led here: it is somebody's working directory
+                return removed
             raise
 
     async def call(self, ino: InodeId, operation: wire.Operation) -> wire.Result:
@@ -318,6 +324,7 @@ class Lookups:
     def learn(self, attrs: Sequence[Attr], mark: int) -> None:
         """Told in an answer that was asked for after the mark was taken."""
         for attr in attrs:
+            self._given_directories.renew(attr)
             if self._invalidations.has_changed(attr.ino, mark):
                 self._tree.changed(attr.ino)  # which of the two is the later one is not known
             else:
@@ -341,7 +348,9 @@ class Lookups:
         self._forgetting.is_given(attr.ino)
         if attr.type is FileType.SYMLINK:
             self._targets[attr.ino] = attr.target
-        elif attr.type is not FileType.FILE and not attr.is_dir:
+        elif attr.is_dir:
+            self._given_directories.give(attr)
+        elif attr.type is not FileType.FILE:
             self._specials[attr.ino] = attr
 
     def _enter(self, parent: InodeId, name: bytes, ino: InodeId, mark: int, seen: int) -> None:

@@ -203,3 +203,17 @@ def test_an_open_that_follows_a_change_finds_what_is_there_then(places: list[Pat
         assert process.poll() is None
         process.kill()
         process.communicate(timeout=DEADLINE_S)
+
+
+@pytest.mark.parametrize("remover", ["this", "other"])
+@pytest.mark.parametrize("how", ["rmdir d", "mkdir e; mv -T e d; rmdir d"], ids=["removed", "replaced"])
+def test_a_working_directory_that_is_gone_has_no_links(
+    folder: Path, mount: Mount, other_mount: Mount, remover: str, how: str
+) -> None:
+    there = folder if remover == "this" else other_mount.path / folder.relative_to(mount.path)
+    out = run(
+        f"mkdir d; cd d; chmod 710 .; chown 7 .; (cd '{there}'; {how}); ls '{folder}'; "
+        f"stat --cached=never -c '%h %a %u %F' .; ls -A; test ! -e '{folder}/d'; touch f || echo refused",
+        folder,
+    )
+    assert out == "0 710 7 directory\nrefused\n"
