@@ -23,11 +23,10 @@ def has_capability(caller: Caller, capability: Capability) -> bool:
     try:
         if caller.pid <= 0 or not _same_user_namespace(caller.pid):
             return caller.pid <= 0 and caller.uid == 0
-        lines = Path(f"/proc/{caller.pid}/status").read_text().splitlines()
+        effective = _status(caller.pid, b"CapEff:") or [b"0"]
     except OSError:
         return caller.uid == 0
-    effective = next((line.split()[1] for line in lines if line.startswith("CapEff:")), "0")
-    return bool(int(effective, 16) >> capability & 1)
+    return bool(int(effective[0], 16) >> capability & 1)
 
 
 def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
@@ -48,10 +47,17 @@ def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
 
 def _groups(caller: Caller) -> list[int] | None:
     try:
-        lines = Path(f"/proc/{caller.pid}/status").read_bytes().splitlines()
+        words = _status(caller.pid, b"Groups:")
     except OSError:
         return None
-    return next(([int(word) for word in line.split()[1:]] for line in lines if line.startswith(b"Groups:")), None)
+    return None if words is None else [int(word) for word in words]
+
+
+def _status(pid: int, label: bytes) -> list[bytes] | None:
+    """The words behind a label of proc_pid_status(5). Raises OSError. A thread gives itself the name that stands there:
+    any bytes, of which the kernel escapes the line feed, and not the carriage return."""
+    lines = Path(f"/proc/{pid}/status").read_bytes().split(b"\n")
+    return next((line.split()[1:] for line in lines if line.startswith(label)), None)
 
 
 def _same_user_namespace(pid: int) -> bool:
