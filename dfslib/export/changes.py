@@ -39,6 +39,8 @@ from dfslib.wire import exports as wire
 _STICKY: Final = 0o1000
 _MODE_BITS: Final = 0o1777
 """No set-user-id: who is root here would have others be root on this machine."""
+_MAKES_MAX: Final = 100
+"""A name that is taken, and gone at the next look, is made again: never so often."""
 _ITSELF: Final = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -110,18 +112,30 @@ class Changes:
 
     def _create(self, asked: wire.Create, user: User | None) -> Attr:
         with self.place(asked.path, user, asked.within) as (directory, name), disk_errors():
-            try:
-                made = _make(directory, name, asked)
-            except FileExistsError:
-                found = self.folder.attr_at(directory, name)
-                if asked.exclusive or (asked.kind, found.type) != (FileType.FILE, FileType.FILE):
-                    raise Exists from None
-                return found
+            made = self._make_or_find(directory, name, asked)
+            if isinstance(made, Attr):
+                return made
             try:
                 self.finish(directory, made, asked.mode, (asked.uid, asked.gid), user)
+                if asked.kind is FileType.SYMLINK:
+                    return self.folder.attr_at(directory, name)
+                return self.folder.attr_of(made)  # its name may be gone by now, or another one's
             finally:
                 os.close(made)
-            return self.folder.attr_at(directory, name)
+
+    def _make_or_find(self, directory: int, name: bytes, asked: wire.Create) -> int | Attr:
+        """A descriptor of what is made, or the file that is there and will do. Raises Exists, Stale, OSError."""
+        for _ in range(_MAKES_MAX):
+            with suppress(FileExistsError):
+                return _make(directory, name, asked)
+            if asked.exclusive or asked.kind is not FileType.FILE:
+                raise Exists
+            with suppress(FileNotFoundError):
+                found = self.folder.attr_at(directory, name)
+                if found.type is not FileType.FILE:
+                    raise Exists
+                return found
+        raise Stale
 
     def finish(self, directory: int | None, made: int, mode: int, owner: tuple[int, int], user: User | None) -> None:
         """Give something new its owner, on the disk or by a note, and its mode. Raises Stale where somebody has put

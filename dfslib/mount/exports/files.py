@@ -59,12 +59,14 @@ from dfslib.wire import exports as wire
 
 _SEEK_HOLE: Final = 4
 _AGAIN: Final = 10
-"""Contents that a read may find changed under it."""
+"""Contents that a read may find changed under it, and files that an open may find removed."""
 _TAKEN_S: Final = 0.9
 """By then a program has taken the answer to its lookup, as good as surely."""
 _HIDDEN: Final = b".dfs-removed-"
 _CREATE, _REPLACE = 1, 2
 _KINDS: Final = {0: FileType.FILE, stat.S_IFREG: FileType.FILE, stat.S_IFIFO: FileType.FIFO}
+_IN_TURN: Final = (wire.SetAttr, wire.Write, wire.SetXattr)
+"""They wait for a file's turn with the path that it had before."""
 R = TypeVar("R", bound=wire.Result)
 
 
@@ -169,14 +171,15 @@ class ExportedFiles:
         kind: type[R],
         require: Callable[[], object] = lambda: None,
     ) -> R:
-        """`place`: of which something is asked, or the directory in which a name is."""
+        """`place`: of which something is asked, or the directory in which a name is. It may be moved meanwhile."""
+        is_of_itself = getattr(operation, "path", None) == place.path or isinstance(operation, _IN_TURN)
         try:
             found = await self._connection(place.root).ask(operation, require)
         except Stale:
             self._told.doubt(place)
             raise
         except NotFound:
-            if getattr(operation, "path", None) == place.path:  # the kernel knows it, and has to look anew
+            if is_of_itself:  # the kernel knows it, and has to look anew
                 self._told.doubt(place)
                 raise Stale from None
             raise
@@ -364,6 +367,16 @@ class ExportedFiles:
     async def create(
         self, caller: Caller, parent: ExportedInode, name: bytes, mode: int, flags: int
     ) -> tuple[Attr, Opened]:
+        for _ in range(_AGAIN):
+            attr = self._enter(parent, name, await self._make_or_find(caller, parent, name, mode, flags))
+            place = self._places.get(attr.ino)
+            with suppress(Stale):  # removed before it was cut
+                if flags & os.O_TRUNC and attr.size:
+                    attr = await self.setattr(place, AttrUpdate(size=0))
+                return attr, self._open(place, attr, flags)
+        raise Stale
+
+    async def _make_or_find(self, caller: Caller, parent: ExportedInode, name: bytes, mode: int, flags: int) -> Attr:
         operation = wire.Create(
             parent.beneath(name), FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
             exclusive=True, within=parent.meant,
@@ -376,11 +389,7 @@ class ExportedFiles:
             found = await self._change(parent, replace(operation, exclusive=False), wire.Found)
             if not may_open(caller, found.attr, flags):
                 raise Stale from None  # the kernel looks the name up again, and checks
-        attr = self._enter(parent, name, found.attr)
-        place = self._places.get(attr.ino)
-        if flags & os.O_TRUNC and attr.size:
-            attr = await self.setattr(place, AttrUpdate(size=0))
-        return attr, self._open(place, attr, flags)
+        return found.attr
 
     async def open(self, place: ExportedInode, flags: int) -> Opened:
         """A short file that is to be read comes with what is in it, unless the kernel may have that."""

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.errors import AccessDenied, DfsError, Exists, InvalidArgument, NoSpace, NotFound, NotPermitted, Stale
-from dfslib.export.changes import Changes
+from dfslib.export.changes import Changes, _make
 from dfslib.export.folder import Folder
 from dfslib.export.services import Uploads
 from dfslib.export.uploads import Wanted, _Upload
@@ -310,3 +310,21 @@ def test_who_replaces_the_content_does_not_get_the_file(root: Path, changes: Cha
     (root / "file").chmod(0o660)
     upload(changes, b"file", append=False, user=ANN)
     assert ((root / "file").stat().st_uid, (root / "file").read_text()) == (1001, "theirs")
+
+
+@pytest.mark.parametrize("name", ["new", "file"])
+@pytest.mark.parametrize("exclusive", [False, True])
+def test_a_name_is_removed_while_it_is_made(
+    root: Path, changes: Changes, monkeypatch: pytest.MonkeyPatch, name: str, exclusive: bool
+) -> None:
+    def make_and_lose(directory: int, entry: bytes, asked: wire.Create) -> int:
+        try:
+            return _make(directory, entry, asked)
+        finally:
+            (root / name).unlink()
+
+    monkeypatch.setattr("dfslib.export.changes._make", make_and_lose)
+    with pytest.raises(Exists) if exclusive and name == "file" else ExitStack():
+        found = changes.run(wire.Create(name.encode(), FileType.FILE, 0o640, exclusive=exclusive), None)
+        assert isinstance(found, wire.Found)
+        assert (found.attr.mode, found.attr.size) == (0o640, 0)
