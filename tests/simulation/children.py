@@ -47,6 +47,7 @@ class Child(asyncio.SubprocessTransport):
         self._parent.on_death.append(self._process.end)
         self._in_parent = partial(asyncio.get_running_loop().call_soon, context=copy_context())
         self._status: int | None = None
+        self._has_order = False
         self._ended = asyncio.Event()
         protocol.connection_made(self)
 
@@ -54,6 +55,7 @@ class Child(asyncio.SubprocessTransport):
 
     def write(self, data: bytes) -> None:
         """To its input: the order, in one piece."""
+        self._has_order = True
         context = copy_context()
         context.run(CURRENT.set, self._process)
         self._scheduler.start(partial(self._run, msgspec.json.decode(data, type=child.Order)), context)
@@ -75,7 +77,8 @@ class Child(asyncio.SubprocessTransport):
         return self._status
 
     def is_closing(self) -> bool:
-        return True
+        """Nobody closes its input, and asyncio would complain of that."""
+        return self._has_order
 
     def close(self) -> None: ...
 
