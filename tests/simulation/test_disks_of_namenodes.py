@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from asyncio import sleep, timeout
+from asyncio import create_task, sleep, timeout
 from functools import partial
+from pathlib import Path
+from unittest.mock import patch
 
 from dfslib.model import ROOT
+from dfslib.namenode.group import disk_watch
 from dfslib.namenode.group.disk_probe import HANGS_S
 from tests.simulation.clients import again_where_stale
 from tests.simulation.cluster import Mount, Server
@@ -13,7 +16,7 @@ from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_group import change, members
+from tests.simulation.test_group import change, members, upload
 
 HANGING = 1e12
 """A slowness with which no sync ends."""
@@ -88,3 +91,22 @@ async def test_a_full_leader_does_not_count_on_a_follower_whose_disk_hangs(scene
     leader.disk.is_full, hanging.disk.slowness = True, HANGING
     await sleep(10)
     assert await status_of_a_change(scene, other) == 507
+
+
+@scenario(namenodes=3, DFS_STOP_TIMEOUT="30")
+async def test_a_leader_that_has_waited_for_an_upload_looks_again_who_is_there(scene: Scene) -> None:
+    leader, lost, _ = await members(scene)
+    process = leader.process
+
+    def free_bytes(folder: Path, _: object) -> int:
+        return 30 << 20 if folder.is_relative_to(leader.folder) else 1 << 30
+
+    uploading = create_task(upload(scene, "/long", leader, 10))
+    await sleep(1)
+    with patch.object(disk_watch, "free_bytes", free_bytes):
+        await sleep(1)
+        assert any("another namenode is to lead" in line for line in scene.world.warnings)
+        scene.kill(lost)
+        await uploading
+        await sleep(5)
+        assert (process.is_alive, await status_of_a_change(scene, leader)) == (True, 201)

@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 from dfslib.config import ConfigError
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.namenode.group.database import Database
-from dfslib.namenode.group.database_log import DatabaseLog
+from dfslib.namenode.group.database_log import NOTE, DatabaseLog
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leaving import leave_group
 from dfslib.namenode.group.replica import StoreReplica
@@ -32,9 +32,8 @@ class DatabaseMembers:
 
     quorum = 1
 
-    def __init__(self, log: DatabaseLog, handover: Handover) -> None:
+    def __init__(self, log: DatabaseLog) -> None:
         self._log = log
-        self._handover = handover
 
     def standing(self) -> GroupBody:
         url, lag = self._log.leader_url, 0 if self._log.may_answer else None
@@ -57,8 +56,7 @@ class DatabaseMembers:
         raise InvalidArgument(_BY_ITSELF)
 
     async def give_way(self, successor: NamenodeBody) -> None:
-        async with self._handover.leaving():
-            await self._log.resign()
+        await self._log.resign()
 
     async def in_the_way_of(self, level: int) -> list[str]:
         """Nobody has a vote: who stands by with a build of before can lead no more, and the others go on."""
@@ -87,7 +85,8 @@ class ByDatabase:
         self._database = _database_at(settings["DFS_LOG_URL"])
 
     async def open(self, folder: Path) -> None:
-        await asyncio.to_thread(leave_group, folder, self._ports)
+        if not (folder / NOTE).exists():
+            await asyncio.to_thread(leave_group, folder, self._ports)
         self._folder = folder
 
     @property
@@ -107,7 +106,7 @@ class ByDatabase:
             accept_unsafe=self._settings["DFS_LOG_UNSAFE"],
             begin_anew=self._settings["DFS_LOG_BEGIN_ANEW"],
         )
-        self.members = DatabaseMembers(log, handover)
+        self.members = DatabaseMembers(log)
         return log
 
     async def run(self) -> None:

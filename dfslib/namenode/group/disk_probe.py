@@ -14,8 +14,8 @@ from dfslib.runtime.disk import Disk
 
 HANGS_S: Final = 10.0
 """A busy disk takes seconds for a sync at times; clients give up after thirty."""
-_FRESH_S: Final = 2.0
-"""A probe stands for so long, however often anybody asks."""
+_FRESH_S: Final = 3.0
+"""A probe stands for so long after its end: a leader that could not wait for it asks again within less."""
 
 
 class DiskProbe:
@@ -24,7 +24,7 @@ class DiskProbe:
         self._disk = disk
         self._monotonic = monotonic
         self._last: asyncio.Future[None] | None = None
-        self._begun_s = -math.inf
+        self._begun_s = self._ended_s = -math.inf
         self._error = ""
 
     @property
@@ -39,7 +39,7 @@ class DiskProbe:
     def renew(self) -> asyncio.Future[None]:
         """Begin a probe, unless one is under way or fresh. The future is done when that has ended, which may be never;
         it is not to be cancelled."""
-        if self._last is None or (self._last.done() and self._monotonic() - self._begun_s >= _FRESH_S):
+        if self._last is None or (self._last.done() and self._monotonic() - self._ended_s >= _FRESH_S):
             self._begun_s = self._monotonic()
             self._last = asyncio.get_running_loop().run_in_executor(None, self._write)
         return self._last
@@ -53,3 +53,4 @@ class DiskProbe:
             self._error = error.strerror or repr(error)
         else:
             self._error = ""
+        self._ended_s = self._monotonic()

@@ -8,19 +8,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import aiohttp
 
-from dfslib.errors import DfsError
-from dfslib.namenode.group.disk_probe import DiskProbe
+from dfslib.errors import DfsError, Unavailable
+from dfslib.namenode.group.disk_probe import HANGS_S, DiskProbe
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.port import Members, SharedLog
 from dfslib.namenode.metadata.failures import free_bytes
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain
+from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire import routes
 from dfslib.wire.group import NamenodeBody
@@ -54,8 +56,8 @@ class DiskWatch:
 
     async def told_room(self) -> int:
         """Bytes, for a leader that asks. Anybody may ask: so it tells no more than a leader needs."""
-        done, _ = await asyncio.wait([self._probe.renew()], timeout=_ASK_S)
-        return min(self._room(), _SHORT_BYTES + _MORE_BYTES) if done else 0
+        await asyncio.wait([self._probe.renew()], timeout=HANGS_S)
+        return min(self._room(), _SHORT_BYTES + _MORE_BYTES)
 
     def decide(self, answer: Callable[[bool], object]) -> None:
         """A commit has found no room, and all others wait behind it. `answer` is told within seconds whether this
@@ -69,30 +71,45 @@ class DiskWatch:
     async def run(self, shared: SharedLog, members: Members) -> None:
         """Return once this namenode has led, and has given way. Raises StartAgain then if its disk hangs: those who
         wait for it are to ask the next one."""
+        tasks = Tasks()
         try:
             await shared.until_leading()
-            while not await self._gives_way(members):  # noqa: ASYNC110 - no event tells of a disk
+            tasks.spawn(self._keep_probing(), "probes of the disk")
+            while not await self._gives_way(members):
+                self._handover.take_time()
+                self._tell_commit()
                 await asyncio.sleep(_ASK_S if self._stays else _LOOK_S)
+            if self._probe.hangs:
+                raise StartAgain("the namenode's disk hangs")
         finally:
             self._is_over = True
             self._tell_commit()
-        if self._probe.hangs:
-            raise StartAgain("the namenode's disk hangs")
+            await tasks.close()
+
+    async def _keep_probing(self) -> None:
+        while True:
+            self._probe.renew()
+            if self._probe.hangs:
+                self._handover.hurry()
+            await asyncio.sleep(_LOOK_S)
 
     async def _gives_way(self, members: Members) -> bool:
-        self._probe.renew()
-        is_short = self._room() < _SHORT_BYTES
-        if is_short:
-            reason = self._probe.fault or "it is nearly full"
-            if await self._hand_over(members, reason):
-                return True
+        if self._room() >= _SHORT_BYTES:
+            self._stays = False
+            return False
+        unfit = partial(event, "the namenode's disk is not fit", reason=self._probe.fault or "it is nearly full")
+        try:
+            await self._successor(members)
+            self._stays = False
+            log.warning(unfit(action="another namenode is to lead"))
+            async with self._handover.leaving():
+                # It asks again, since uploads may have taken long.
+                await members.give_way(await self._successor(members))
+        except DfsError as error:
             if not self._stays:
-                action = "it leads on, since too few of the others are there and better off"
-                log.warning(event("the namenode's disk is not fit", reason=reason, action=action))
-        self._stays = is_short
-        self._handover.take_time()
-        self._tell_commit()
-        return False
+                log.warning(unfit(action=f"it leads on: {error}"))
+            self._stays = True
+        return not self._stays
 
     def _tell_commit(self) -> None:
         answer, self._answer = self._answer, None
@@ -106,24 +123,16 @@ class DiskWatch:
         except OSError:
             return 0
 
-    async def _hand_over(self, members: Members, reason: str) -> bool:
-        """Only where the others can do without this one: its process begins anew, which its disk may not allow."""
+    async def _successor(self, members: Members) -> NamenodeBody:
+        """Raises Unavailable where this one is to lead on. The others have to do without it: its process begins anew,
+        which its disk may not allow."""
         rooms = await self._ask_followers(members)
-        while len(rooms) >= members.quorum:
-            successor = max(rooms, key=rooms.__getitem__)
-            if rooms.pop(successor) < self._room() + _MORE_BYTES:
-                break
-            log.warning(event("the namenode's disk is not fit", reason=reason, action="another namenode is to lead"))
-            self._stays = False
-            if self._probe.hangs:
-                self._handover.hurry()
-            try:
-                await members.give_way(successor)
-            except DfsError as error:
-                log.warning(event("namenode does not take over", url=successor.url, reason=error))
-            else:
-                return True
-        return False
+        if len(rooms) < members.quorum:
+            raise Unavailable("too few of the others are there and can write")
+        better = [one for one, room in rooms.items() if room >= self._room() + _MORE_BYTES]
+        if not better:
+            raise Unavailable("none of the others is better off")
+        return max(better, key=lambda one: one.index or 0)
 
     async def _ask_followers(self, members: Members) -> dict[NamenodeBody, int]:
         """The room of those that can be counted on."""

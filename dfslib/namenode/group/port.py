@@ -84,7 +84,7 @@ class Members(Protocol):
         ...
 
     async def give_way(self, successor: NamenodeBody) -> None:
-        """Have another one lead: this follower, where the log lets one be chosen. Raises as `transfer`."""
+        """Have another one lead at once: this follower, where the log lets one be chosen. Raises as `transfer`."""
         ...
 
     async def in_the_way_of(self, level: int) -> list[str]:

@@ -88,7 +88,7 @@ class RaftMembers:
 
     async def give_way(self, successor: NamenodeBody) -> None:
         assert successor.id is not None
-        await self.transfer(successor.id)
+        await self._log.transfer(successor.id)
 
     def _leaving_if(self, id: int, role: str) -> contextlib.AbstractAsyncContextManager[None]:
         """Around what has another one lead where this member has that role."""

@@ -15,6 +15,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from dfslib.errors import InputOutput
 from dfslib.namenode.group.commits import decode_writes
 from dfslib.namenode.group.port import Commit
@@ -26,7 +28,7 @@ from dfslib.namenode.metadata.repeated_store import RepeatedStore
 from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.crashes import Crashes
 from dfslib.namenode.verification.guard import SMALL_BYTES
-from dfslib.namenode.verification.marker import Marker, read_marker
+from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import set_aside
 from dfslib.namenode.verification.store_check import Verdict, check_store
 from dfslib.runtime.disk import Disk
@@ -68,14 +70,19 @@ class StoreReplica:
         InputOutput, OSError."""
         await self._clear_incoming()
         damage = await asyncio.to_thread(go_back, self._folder / DATA, self._disk)
+        marker, crashes = read_marker(self._folder) or Marker(begun=True), Crashes(self._folder)
+        suspicion = crashes.told() or ("" if marker.absolved else marker.suspect)
         if not damage and (self._folder / DATA).exists():
-            marker = read_marker(self._folder) or Marker()
-            if suspicion := marker.suspect or Crashes(self._folder).told():
+            if suspicion:
                 log.warning(event("the metadata is checked before this namenode takes part", reason=suspicion))
             # of another large one, what opening reads is looked at: a guard checks the rest once it is served
             damage = (await _check(self._folder, self._disk, all_of_large=bool(suspicion))).damage
         if damage:
             await self._set_aside(damage)
+        if suspicion:  # it is settled, also for later starts
+            absolved = "" if damage else suspicion
+            write_marker(self._folder, replace(marker, suspect=absolved, absolved=absolved), self._disk)
+            crashes.file_away()
         await asyncio.to_thread(self._store.open)
 
     async def _set_aside(self, reason: str) -> None:

@@ -29,10 +29,14 @@ class Crashes:
             return ""
         return f"the last process ended by this: {text.splitlines()[0]} (see {LAST})" if text else ""
 
-    def arm(self) -> None:
-        """From now on it is for this process; what the last one has told is kept under another name. Raises OSError."""
+    def file_away(self) -> None:
+        """What the last process has told is dealt with, and kept under another name. Raises OSError."""
         if self.told():
             self._path.replace(self._path.with_name(LAST))
+
+    def arm(self) -> None:
+        """From now on it is for this process. Raises OSError."""
+        self.file_away()
         self._file = self._path.open("wb", buffering=0)
         faulthandler.enable(self._file)
 

@@ -143,7 +143,7 @@ class Guard:
         elif self._has_others:
             # It was checked when this process began to follow, whole where it was suspect (group/replica.py). Now all
             # wait for it: so the next check runs beside.
-            self._save(suspect="", absolved=self._marker.suspect or self._crash, starts=self._marker.starts + 1)
+            self._save(suspect="", absolved=self._marker.suspect, starts=self._marker.starts + 1)
         else:
             reason = self._marker.suspect or self._crash
             if not reason and self._marker.starts >= _STARTS_MAX:

@@ -34,6 +34,7 @@ class Marker(msgspec.Struct, frozen=True):
     `suspect`: why the store is to be checked before it is opened. `absolved`: what a process has met in a store that
     was right when it was checked then. `starts`: how often the store was opened since all of it was last checked, at
     `checked_ns`. `ended`: the epoch and the number of its last commit, where its namenode has stopped in order.
+    `suspect` and `absolved` are the same where a follower has checked the store, and no leader has opened it since.
     """
 
     cluster_id: str = ""

@@ -294,9 +294,11 @@ def test_a_large_store_that_is_suspect_is_checked_whole_before_it_follows(
     replica = replica_of(folder)
     asyncio.run(replica.apply(leader.commits))
     replica.close()
+    (folder / "crash.txt").write_text("Fatal Python error: Bus error")
+    replica_of(folder).close()
     rot(folder)
     replica_of(folder).close()
-    assert not list(folder.glob(f"{PREFIX}*"))
+    assert not list(folder.glob(f"{PREFIX}*")), "it is checked again for what is settled"
     write_marker(folder, Marker(begun=True, suspect="a bad page"), DISK)
     replica_of(folder).close()
     assert list(folder.glob(f"{PREFIX}*"))
