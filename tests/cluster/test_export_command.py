@@ -231,7 +231,7 @@ def test_a_file_is_not_moved_onto_itself(make_cluster: MakeCluster, command: str
     "words",
     [
         *("nowhere=/x", "/tmp=x", "/tmp=/x:RW", "/tmp=/x,rw", "/tmp=/", "/tmp=/a/../b", "/tmp=/a\n/b"),
-        *("/=/x", "/tmp=/a /tmp=/a/b", "/tmp=/x --public-url=nowhere"),
+        *("/=/x", "/usr=/a /usr=/a/b", "/tmp=/x --public-url=nowhere"),
         *("host", "/tmp=/x 8180", "/tmp=/x host 0", "/tmp=/x host other", "/tmp=/x ho/st"),
     ],
 )
