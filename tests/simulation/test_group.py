@@ -398,3 +398,23 @@ async def test_no_change_at_a_follower_is_in_doubt_as_the_leader_is_stopped(scen
     await scene.stop(leader)
     await working
     assert statuses <= {200, 201, 204}
+
+
+@scenario(namenodes=3)
+async def test_datanodes_are_not_lost_with_the_follower_that_they_ask(scene: Scene) -> None:
+    leader, *others = await members(scene)
+
+    async def states() -> set[str]:
+        return {node["state"] for node in (await scene.call("GET", "/cluster", server=leader)).json()["nodes"]}
+
+    for follower in others:
+        scene.kill(follower)
+        for _ in range(100):
+            assert await states() == {"alive"}
+        await sleep(2)
+        follower.start()
+        await sleep(3)
+    for datanode in scene.datanodes:
+        scene.kill(datanode)
+    await sleep(1.5)
+    assert "suspect" in await states()

@@ -102,8 +102,7 @@ class ExporterRoutes:
             if was_there and not message.leaving:
                 await self._hold(exporter)
         except asyncio.CancelledError:
-            if self._exporters.lost(exporter):
-                log.warning(event("exporter lost, its connection ended", node=node, url=url))
+            said.broke_off(partial(self._lost, exporter))
             raise
         except BaseException:
             self._exporters.lost(exporter)
@@ -142,6 +141,10 @@ class ExporterRoutes:
         if relayed:
             return Exporter(node, self._lines.url_of(node), public_url, life, self._monotonic(), own_url, relayed)
         return Exporter(node, own_url, public_url or own_url, life, self._monotonic(), own_url, "")
+
+    def _lost(self, exporter: Exporter) -> None:
+        if self._exporters.lost(exporter):
+            log.warning(event("exporter lost, its connection ended", node=exporter.id, url=exporter.own_url))
 
     async def _hold(self, exporter: Exporter) -> None:
         try:

@@ -5,6 +5,7 @@ Until the cluster's level asks for it, what is not signed is heard as well, from
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
@@ -23,6 +24,9 @@ from dfslib.wire.features import NODE_KEYS
 _MESSAGE_MAX: Final = 4 << 20
 _WITHOUT_BODY: Final = frozenset({"GET", "HEAD"})
 
+_OTHER_WAY_S: Final = 1.0
+"""A node turns to the next namenode within a tenth of that."""
+
 
 class Said(NamedTuple):
     """A request of a datanode. `by`: who has signed it; None where it has none, and none is demanded."""
@@ -30,6 +34,14 @@ class Said(NamedTuple):
     request: web.Request
     body: bytes
     by: Signed | None
+
+    def broke_off(self, lost: Callable[[], None]) -> None:
+        """Its connection has ended: have `lost` look whether the node is gone. Where another namenode has passed it on,
+        that one may have ended instead, and the node gets a moment to come by another way."""
+        if routes.HEADER_RELAYED in self.request.headers:
+            asyncio.get_running_loop().call_later(_OTHER_WAY_S, lost)
+        else:
+            lost()
 
     def require(self, node: str) -> None:
         """Raises Unproven where it speaks for another datanode than itself."""

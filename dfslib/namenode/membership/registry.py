@@ -60,7 +60,7 @@ class Datanode:
     last_seen_ns: int = 0
     heard_s: float = float("-inf")
     reported: bool = False
-    """Has told all its blocks since it joined; before that it takes no new ones."""
+    """Has told all its blocks since it was away; before that it takes no new ones."""
     present: bool = False
     """Has joined since this namenode started."""
     leaving: bool = False
@@ -168,8 +168,10 @@ class Registry:
         )
 
     def join(self, request: JoinRequest, url: str, now_s: float, now_ns: int) -> Datanode:
-        """A datanode starts, or comes back. It is suspect until it has reported its blocks."""
+        """A datanode starts, or comes back. It is suspect until it has reported its blocks, unless this process was
+        alive all the time, and only comes by another namenode of the group."""
         before = self._nodes.get(NodeId(request.node_id))
+        joins = _count_joins(before, request)
         node = Datanode(
             NodeId(request.node_id),
             url,
@@ -186,7 +188,8 @@ class Registry:
             features=frozenset(request.features),
             beat=before.beat + 1 if before else 1,
             incarnation=request.incarnation,
-            joins=_count_joins(before, request),
+            joins=joins,
+            reported=before is not None and before.joins == joins and self.state(before, now_s) is NodeState.ALIVE,
         )
         self._nodes[node.id] = node
         return node

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from dfslib.errors import InvalidArgument, Unavailable, UnknownNode
@@ -113,8 +114,7 @@ class Reporting:
             lacks_keys = said.by is not None and self._trust.has_news_for(said.by, message.readings)
             orders = await self._orders.wait(node.id, 0.0 if lacks_keys else hold_s)
         except asyncio.CancelledError:
-            if self._registry.lost(node.id, beat):
-                log.warning(event("datanode lost, its connection ended", node=node.id, url=node.url))
+            said.broke_off(partial(self._lost, node, beat))
             raise
         self._registry.joined(node.id, node.incarnation)  # still: the orders may be another one's
         node.heard_s = max(node.heard_s, self._monotonic()) if node.beat == beat else node.heard_s
@@ -132,6 +132,10 @@ class Reporting:
             self._trust.root.first.name,
             self._trust.key_for(said.by) if said.by is not None else None,
         )
+
+    def _lost(self, node: Datanode, beat: int) -> None:
+        if self._registry.lost(node.id, beat):
+            log.warning(event("datanode lost, its connection ended", node=node.id, url=node.url))
 
     def _speaker(self, said: Said, node_id: str, incarnation: str) -> Datanode:
         """Raises as `Said.require` and `Registry.joined`; Unavailable for what was held up on its way until the
