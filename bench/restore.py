@@ -1,0 +1,75 @@
+"""`python -m bench.restore FILE`: the CPU time in which a checkpoint is checked, and fills an empty store.
+
+Where the file is missing it is made, of the files of `bench.scale`: so two builds can be given the same one.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import gc
+import tempfile
+import time
+from pathlib import Path
+
+import requests
+
+from bench.scale import CONTENT, IN_DIRECTORY, fill
+from dfslib.namenode.checkpoint.backup import examine, recover_from
+from dfslib.namenode.checkpoint.format import Header
+from dfslib.namenode.checkpoint.journal import Journal
+from dfslib.namenode.checkpoint.recent import Recent
+from dfslib.namenode.checkpoint.snapshot import write_snapshot
+from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.namespace import records
+from dfslib.runtime.system import DISK, SYSTEM
+from tests.cluster.real_cluster import AT_ONCE, Cluster
+
+
+def make_checkpoint(folder: Path, files: int, path: Path) -> None:
+    cluster = Cluster(folder, 3, **AT_ONCE)
+    cluster.start()
+    try:
+        requests.put(f"{cluster.url}fs/seed", CONTENT, timeout=60).raise_for_status()
+    finally:
+        cluster.stop()
+    store = Path(cluster.namenode.env["DFS_DB_PATH"])
+    fill(store, files)
+    engine = LmdbEngine(store, SYSTEM)
+    record = engine.read(records.get_cluster)
+    assert record is not None
+    about = Header("checkpoint", record.cluster_id, record.epoch, 0, 0, time.time_ns())
+    engine.read(lambda txn: write_snapshot(txn, about, path, DISK))
+    engine.close()
+
+
+def measure(folder: Path, path: Path) -> None:
+    engine = LmdbEngine(folder, SYSTEM)
+    engine.journal(Journal(time.time_ns, Recent(folder / "recent", SYSTEM.executor), SYSTEM.executor).committed)
+    gc.freeze()  # as a server does
+    began_s = time.process_time()
+    backup = examine(path)
+    checked_s = time.process_time()
+    asyncio.run(recover_from(engine, backup, [], time.time_ns(), lambda _: None))
+    ended_s = time.process_time()
+    engine.close()
+    print(
+        f"checked in {checked_s - began_s:.2f} s, written in {ended_s - checked_s:.2f} s of CPU time: "
+        f"{backup.files / (ended_s - began_s):,.0f} files/s; {(folder / DATA).stat().st_size >> 20} MiB"
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("file", type=Path, help="a checkpoint or a backup")
+    parser.add_argument("--thousands", type=int, default=200, help="of files, where it is made (default: 200)")
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
+        if not args.file.exists():
+            make_checkpoint(Path(folder), args.thousands * IN_DIRECTORY, args.file)
+        measure(Path(folder) / "restored", args.file)
+
+
+if __name__ == "__main__":
+    main()
