@@ -200,12 +200,12 @@ def read_header(file: BinaryIO) -> Header:
 
 def read_records(file: BinaryIO) -> Iterator[list[Record]]:
     """The frames of a checkpoint, behind its header. Raises Damaged."""
-    return (_decoded(payload, list[Record]) for payload in _payloads(file))
+    return _lists(file, list[Record])
 
 
 def read_commits(file: BinaryIO) -> Iterator[list[Commit]]:
     """The frames of a journal, behind its header. Raises Damaged."""
-    return (_decoded(payload, list[Commit]) for payload in _payloads(file))
+    return _lists(file, list[Commit])
 
 
 def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
@@ -256,7 +256,7 @@ def _check_commits(file: BinaryIO, header: Header) -> None:
         raise Damaged(f"its commit {header.last} is another one than it says")
 
 
-def _payloads(file: BinaryIO) -> Iterator[bytes]:
+def _lists(file: BinaryIO, of: type[list[T]]) -> Iterator[list[T]]:
     count = 0
     while True:
         kind, payload = _read_frame(file)
@@ -264,9 +264,9 @@ def _payloads(file: BinaryIO) -> Iterator[bytes]:
             break
         if kind != _RECORDS:
             raise Damaged("a frame is of no known kind")
-        data = _unpacked(payload)
-        count += _length(data)
-        yield data
+        found = _decoded(_unpacked(payload), of)
+        count += len(found)
+        yield found
     if _decoded(payload, int) != count:
         raise Damaged("records are missing")
     if file.read(1):
@@ -284,11 +284,6 @@ def _unpacked(payload: bytes) -> bytes:
     if not unpacker.eof or unpacker.unused_data:
         raise Damaged("a frame cannot be unpacked: it does not end where it is to")
     return data
-
-
-def _length(data: bytes) -> int:
-    """Of a msgpack array, without its elements."""
-    return len(_decoded(data, list[msgspec.Raw]))
 
 
 def _frame(kind: bytes, payload: bytes) -> bytes:

@@ -62,7 +62,7 @@ class Journal:
                 if self._lost:
                     return
                 self._commits.append(commit)
-                self._bytes += sum(len(key) + len(value or b"") for key, value in writes.items())
+                self._bytes += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
             except BaseException:
                 self._give_up()
                 raise

@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched
 from dfslib.namenode.checkpoint.format import Damaged, Header
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
@@ -105,33 +105,33 @@ async def apply(
     disk says.
     """
     done = 0
-    batch: list[tuple[bytes, bytes | None]] = []
+    batch: dict[bytes, bytes | None] = {}  # no list of pairs, which Python would search for cycles again and again
     empty = engine.history.head.digest
-    marks: list[bytes | None] = [None]
+    copied_mark: bytes | None = None
     """The copied store's own mark is not taken over; where it had one, that counts in what its keys added up to."""
 
     async def flush() -> None:
-        nonlocal done, batch
+        nonlocal done, batch, copied_mark
         await engine.transact(partial(_write, batch))
         done += len(batch)
         progress(done)
-        marks.extend(value for key, value in batch if key == keys.RESTORING)
-        batch = []
+        copied_mark = batch.get(keys.RESTORING, copied_mark)
+        batch = {}
 
     try:
         for header, path, copy in zip(fetched.headers, fetched.paths, fetched.copies, strict=True):
             with path.open("rb") as file:
                 for some in _changes(files.read_header(file), file):
-                    batch += some
+                    batch.update(some)
                     if len(batch) >= _BATCH:
                         await flush()
             if one_by_one:
                 await flush()
-                _require_as_written(engine.history.head.digest, empty, header, marks[-1], copy)
+                _require_as_written(engine.history.head.digest, empty, header, copied_mark, copy)
     except Damaged as error:
         raise InputOutput(f"a copy of the metadata that was right when it came is not any more: {error}") from error
     await flush()
-    _require_as_written(engine.history.head.digest, empty, fetched.headers[-1], marks[-1], None)
+    _require_as_written(engine.history.head.digest, empty, fetched.headers[-1], copied_mark, None)
 
     def finish(txn: Txn) -> None:
         _adopt_index(txn, fetched.headers[-1], engine.run)
@@ -158,18 +158,17 @@ def _require_as_written(now: bytes, empty: bytes, header: Header, mark: bytes | 
         raise NotAsWritten(copy)
 
 
-def _changes(header: Header, file: BinaryIO) -> Iterator[list[tuple[bytes, bytes | None]]]:
+def _changes(header: Header, file: BinaryIO) -> Iterator[Sequence[tuple[bytes, bytes | None]]]:
     """What a file of either kind says is to be written, frame by frame."""
     if files.name_of(header).is_checkpoint:
-        for found in files.read_records(file):
-            yield list(found)
+        yield from files.read_records(file)
     else:
         for commits in files.read_commits(file):
             yield [change for _, changes in commits for change in changes]
 
 
-def _write(batch: Sequence[tuple[bytes, bytes | None]], txn: Txn) -> None:
-    for key, value in batch:
+def _write(batch: Writes, txn: Txn) -> None:
+    for key, value in batch.items():
         if key in _KEPT:
             continue  # of the store that was copied: this one's own mark stands until the end
         if value is None:
