@@ -6,8 +6,9 @@ import asyncio
 import struct
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import lmdb
 import pytest
@@ -16,7 +17,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata import lmdb_engine
-from dfslib.namenode.metadata.engine import KEY_MAX, MetadataEngine, Txn, Writes
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship, place_of
 from dfslib.namenode.metadata.lineage import (
     LINEAGE,
@@ -30,6 +31,7 @@ from dfslib.namenode.metadata.lineage import (
     scan_digest,
 )
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.runtime.system import EXECUTOR, SYSTEM
 from tests.interleaving import memory_engine
@@ -41,6 +43,7 @@ ENGINES: dict[str, Callable[[Path], MetadataEngine]] = {
 }
 KINDS = pytest.mark.parametrize("kind", ENGINES)
 Change = dict[bytes, bytes | None]
+MANY = {b"k%04d" % number: b"new" for number in range(3000)}
 
 
 @contextmanager
@@ -164,6 +167,34 @@ def test_nobody_else_writes_the_records(kind: str, key: bytes) -> None:
 
 
 # LMDB: over restarts
+
+
+def test_many_keys_are_not_looked_up_where_the_store_has_none_among_them(tmp_path: Path) -> None:
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        write(engine, {CHECKSUMS: b"", b"a": b"", b"z": b""})
+        with patch.object(LmdbTxn, "replaced", side_effect=AssertionError("a key is looked up")):
+            write(engine, dict(MANY))
+        assert engine.read(scan_digest) == engine.history.head.digest
+
+
+@pytest.mark.parametrize("key", [min(MANY), b"k1500", b"k1500 and more", max(MANY)])
+@pytest.mark.parametrize("place", ["store", "memtable", "same commit"])
+def test_many_keys_replace_one_that_is_there(tmp_path: Path, key: bytes, place: str) -> None:
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        write(engine, {CHECKSUMS: b"", key: b"old" if place == "store" else None})
+        if place == "memtable":
+            write(engine, {key: b"old"})
+        write(engine, {key: b"old"} if place == "same commit" else {}, dict(MANY))
+        assert engine.read(scan_digest) == engine.history.head.digest
+
+
+def test_chain_and_digest_are_those_that_other_builds_make() -> None:
+    with opened("memory") as engine:
+        write(engine, {b"a": b"1", b"b" * KEY_MAX: b"", b"c": b"3"})
+        write(engine, {b"c": None, b"a": b"2", b"d": None})
+        head = engine.history.head
+    assert head.chain.hex() == "d1399fa6ea33842cb2051e6dd00c751f"
+    assert head.digest.hex() == "80759321efdd34f8801c66493ad21f51"
 
 
 def test_a_restart_begins_a_run_with_its_first_commit(tmp_path: Path) -> None:

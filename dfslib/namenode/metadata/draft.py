@@ -13,6 +13,9 @@ from dfslib.namenode.metadata.write_buffer import WriteBuffer
 
 T = TypeVar("T")
 
+_MANY_KEYS: Final = 1000
+"""A restore writes more at a time, each batch into an empty stretch of the store: one look spares one for each key."""
+
 
 class Draft:
     """Nothing of it is written anywhere, and nobody else sees it."""
@@ -46,7 +49,10 @@ class Draft:
         result = fn(buffer)
         writes, known = buffer.writes, self._writes
         replaced = self._store.replaced
-        was = {key: known[key] if key in known else replaced(key) for key in writes if key not in self.before}
+        if len(writes) >= _MANY_KEYS and not known and self._store.store.has_none_among(writes):
+            was: Writes = dict.fromkeys(writes)
+        else:
+            was = {key: known[key] if key in known else replaced(key) for key in writes if key not in self.before}
         self.before.update(was)
         self.size += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
         self._lay(writes)

@@ -10,9 +10,11 @@ begun anew.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from itertools import repeat
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -35,6 +37,7 @@ RUNS_MAX: Final = 1000
 """Starts that are remembered: 30 KB, written once a start."""
 _DIGESTS: Final = 1 << 8 * HASH_BYTES
 _NUMBER_BYTES: Final = 8
+_ORDER: Final[Literal["little"]] = "little"
 
 
 class Step(NamedTuple):
@@ -91,13 +94,13 @@ class Digest:
         if key in OWN_KEYS:
             return
         if old is not None:
-            self._total -= _number_of(_hash(key, old))
+            self._total -= _sum_of(_hashes([(key, old)]))
         if new is not None:
-            self._total += _number_of(_hash(key, new))
+            self._total += _sum_of(_hashes([(key, new)]))
 
     def add_records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """As `change`, of keys that were not there: for scans."""
-        self._total += sum(_number_of(_hash(key, value)) for key, value in records if key not in OWN_KEYS)
+        self._total += _sum_of(_hashes(record for record in records if record[0] not in OWN_KEYS))
 
     def add(self, other: bytes) -> None:
         """What other keys add up to."""
@@ -116,18 +119,30 @@ def scan_digest(txn: ReadTxn) -> bytes:
     return digest.value
 
 
-def _hash(key: bytes, value: bytes) -> bytes:
-    hasher = _new_hasher()
-    hasher.update(b"%d:%b%b" % (len(key), key, value))
-    return hasher.digest()
+def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> Iterator[bytes]:
+    """Hashes each key with its value; a missing value counts as an empty one. It takes many records, since calls of
+    Python's for each one cost as much as BLAKE2 does."""
+    for key, value in records:
+        hasher = _new_hasher()
+        hasher.update(_length_prefix(len(key)) + key + (value or b""))
+        yield hasher.digest()
+
+
+@cache
+def _length_prefix(length: int) -> bytes:
+    return b"%d:" % length
+
+
+def _sum_of(digests: Iterable[bytes]) -> int:
+    return sum(map(int.from_bytes, digests, repeat(_ORDER)))
 
 
 def _number_of(digest: bytes) -> int:
-    return int.from_bytes(digest, "little")
+    return int.from_bytes(digest, _ORDER)
 
 
 def _digest_of(total: int) -> bytes:
-    return (total % _DIGESTS).to_bytes(HASH_BYTES, "little")
+    return (total % _DIGESTS).to_bytes(HASH_BYTES, _ORDER)
 
 
 class Recorder:
@@ -221,18 +236,15 @@ def _after(history: History, run: bytes, number: int, written: Writes, before: W
     head, runs = history
     if not runs or runs[-1].id != run:
         runs = (*runs, Run(run, number, head.chain))[-RUNS_MAX:]
-    total = _number_of(head.digest)
-    parts = [head.chain, number.to_bytes(_NUMBER_BYTES, "big")]
-    for key, new in written.items():
-        old = before[key]
-        if old is not None:
-            total -= _number_of(_hash(key, old))
+    parts, added = [head.chain, number.to_bytes(_NUMBER_BYTES, "big")], [head.digest]
+    for new, digest in zip(written.values(), _hashes(written.items()), strict=True):
         if new is None:
-            parts.append(b"-" + _hash(key, b""))
+            parts.append(b"-" + digest)
         else:
-            digest = _hash(key, new)
-            total += _number_of(digest)
             parts.append(b"+" + digest)
+            added.append(digest)
+    replaced = [(key, old) for key in written if (old := before[key]) is not None]
+    total = _sum_of(added) - _sum_of(_hashes(replaced))
     chain = blake2b(b"".join(parts), digest_size=HASH_BYTES).digest()
     return History(Lineage(run, number, chain, _digest_of(total), time_ns), runs)
 

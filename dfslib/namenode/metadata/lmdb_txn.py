@@ -10,7 +10,7 @@ missing only where the two on both sides of its place are right, and in order.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from crc32c import crc32c
@@ -58,6 +58,10 @@ class LmdbTxn:
         stored: bytes | None = self._txn.get(key)
         return _checked(key, stored) if self._has_checksums and stored is not None else stored
 
+    def has_none_among(self, keys: Collection[bytes]) -> bool:
+        """Says whether the store is empty from the least of these keys to the greatest. It needs one key at least."""
+        return next(self.scan(min(keys), max(keys) + b"\0"), None) is None
+
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         has_checksums = self._has_checksums
         with self._txn.cursor() as cursor:
@@ -85,9 +89,13 @@ class LmdbTxn:
         for key in commits.keys:
             if writes[key] is None:
                 self._txn.delete(key)
-        kept = ((key, value) for key in commits.keys if (value := writes[key]) is not None)
+        has_checksums = self._has_checksums
         with self._txn.cursor() as cursor:
-            cursor.putmulti(((key, _with_checksum(key, value)) for key, value in kept) if self._has_checksums else kept)
+            cursor.putmulti(
+                (key, _with_checksum(key, value) if has_checksums else value)
+                for key in commits.keys
+                if (value := writes[key]) is not None
+            )
 
     def finish(self) -> bool:
         """Behind the last write. Where the key CHECKSUMS has come or gone, all values are written anew, with their
@@ -118,7 +126,7 @@ def _seek(cursor: Any, key: bytes) -> bool:
 
 
 def _with_checksum(key: bytes, value: bytes) -> bytes:
-    return value if key == FORMAT else value + crc32c(value, crc32c(key)).to_bytes(_CHECKSUM_BYTES, "little")
+    return value if key == FORMAT else value + crc32c(key + value).to_bytes(_CHECKSUM_BYTES, "little")
 
 
 def _checked(key: bytes, stored: bytes) -> bytes:
