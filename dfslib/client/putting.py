@@ -50,6 +50,8 @@ class Uploader:
         self._tally = Tally(options.progress, options.rate_bytes_s)
         self._files: list[_File] = []
         self._directories: list[_Directory] = []
+        self._links: set[bytes] = set()
+        """The links of the sources: a later source may put one where a file of an earlier one is still to go."""
         self._left_out = 0
 
     def run(self, pairs: Sequence[tuple[str, bytes]]) -> int:
@@ -158,6 +160,7 @@ class Uploader:
 
     def _put_symlink(self, local: str, remote: bytes, found: os.stat_result, present: FileInfo | None) -> None:
         target = os.readlink(local)
+        self._links.add(remote)
         if present is not None and present.is_symlink and present.target == target:
             return
         try:
@@ -182,7 +185,7 @@ class Uploader:
                     options = WriteOptions(mode=self._mode(found), mtime_ns=found.st_mtime_ns, uid=uid, gid=gid)
                 whole = stat.S_ISREG(found.st_mode) and not found.st_size  # empty, or one of /proc, which tells no size
                 body = Body(source.read() if whole else source, lambda count: self._tally.add(count, item.local))
-                if item.replaces_link:
+                if item.replaces_link or item.remote in self._links:
                     with suppress(FileNotFoundError):
                         self._operations.delete(item.remote)
                 self._operations.write(item.remote, body, options)
