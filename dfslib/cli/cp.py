@@ -109,7 +109,8 @@ COMMAND = Command(
   dfs cp notes.txt dfs:/                  from a local disk
   dfs cp -r 'dfs:/projects/*' backup      to a local disk
 
-Paths that begin with dfs: are of DFS, and the others beside them local ones. Without any all are of DFS.""",
+Paths that begin with dfs: are of DFS, and the others beside them local ones. Without any all are of DFS. A symbolic
+link inside a tree that is there is not followed: a file takes its place, and a directory is refused.""",
     configure=_configure,
     run=_run,
 )

@@ -7,7 +7,7 @@ import functools
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from typing import BinaryIO, cast
+from typing import BinaryIO, NamedTuple, cast
 
 from dfslib.client import remote_paths
 from dfslib.client.bodies import PIECE_BYTES, Body, Sent
@@ -74,10 +74,20 @@ def copy_tree(
 ) -> None:
     """Copy what is at `source`, a symbolic link as such, to exactly `destination`; directories are merged.
 
+    A symbolic link below `destination` is not followed: a file takes its place, and a directory is refused.
     The list of what is to be copied is made before anything is, so that a tree copied into itself ends.
     Of `options` these count: `jobs`, `rate_bytes_s`, `on_file`, and `on_error`, whose exceptions are raised.
     """
     _Copy(operations, options).run(source, destination)
+
+
+class _Item(NamedTuple):
+    """`parent` is the place of the directory that it goes into, and None at the top, which the user has named."""
+
+    origin: bytes
+    place: bytes
+    info: FileInfo
+    parent: bytes | None
 
 
 class _Copy:
@@ -87,6 +97,8 @@ class _Copy:
         self._on_error = options.on_error
         self._jobs = options.jobs
         self._tally = Tally(None, options.rate_bytes_s)
+        self._was_there: dict[bytes | None, bool] = {None: False}
+        """Has the directories that are ready to be filled, and says whether links may lie in them already."""
 
     def run(self, source: bytes, destination: bytes) -> None:
         try:
@@ -96,42 +108,50 @@ class _Copy:
             self._on_error(error)
             return
         files = []
-        for origin, place, info in items:
-            if info.is_dir:
-                self._try(functools.partial(self._make_directory, place, info))
-            elif info.is_symlink:
-                self._try(functools.partial(self._copy_symlink, origin, place, info))
+        for item in items:
+            if item.parent not in self._was_there:  # that has failed, and what is in its way may lead anywhere
+                continue
+            if item.info.is_dir:
+                self._try(functools.partial(self._make_directory, item))
+            elif item.info.is_symlink:
+                self._try(functools.partial(self._copy_symlink, item.origin, item.place, item.info))
             else:
-                copy = functools.partial(self._copy_file, origin, place, info)
-                files.append(functools.partial(self._try, copy))
+                files.append(functools.partial(self._try, functools.partial(self._copy_file, item)))
         run_all(files, self._jobs, self._tally)
 
-    def _scan(self, source: bytes, destination: bytes, info: FileInfo) -> list[tuple[bytes, bytes, FileInfo]]:
+    def _scan(self, source: bytes, destination: bytes, info: FileInfo) -> list[_Item]:
         items = []
-        pending = [(source, destination, info)]
+        pending = [_Item(source, destination, info, None)]
         while pending:
             item = pending.pop()
             items.append(item)
-            if not item[2].is_dir:
+            if not item.info.is_dir:
                 continue
             try:
-                for entry in self._operations.entries(item[0]):
-                    origin, place = (remote_paths.join(path, entry.name) for path in item[:2])
-                    pending.append((origin, place, entry.info))
+                for entry in self._operations.entries(item.origin):
+                    origin, place = (remote_paths.join(path, entry.name) for path in (item.origin, item.place))
+                    pending.append(_Item(origin, place, entry.info, item.place))
             except OSError as error:
                 self._on_error(error)
         return items
 
-    def _make_directory(self, place: bytes, info: FileInfo) -> None:
+    def _make_directory(self, item: _Item) -> None:
         try:
-            self._operations.make_directory(place, mode=info.mode)
+            self._operations.make_directory(item.place, mode=item.info.mode)
         except FileExistsError:
-            if not self._operations.attributes(place).is_dir:
+            if not self._operations.attributes(item.place, follow=item.parent is None).is_dir:
                 raise
+            self._was_there[item.place] = True
+        else:
+            self._was_there[item.place] = False
 
-    def _copy_file(self, origin: bytes, place: bytes, info: FileInfo) -> None:
-        made = copy_file(self._operations, origin, place, self._tally.pace, info)
-        self._on_file(os.fsdecode(origin), made.size)
+    def _copy_file(self, item: _Item) -> None:
+        if self._was_there[item.parent]:
+            with suppress(FileNotFoundError):  # nothing is in the way
+                if self._operations.attributes(item.place, follow=False).is_symlink:
+                    self._operations.delete(item.place)
+        made = copy_file(self._operations, item.origin, item.place, self._tally.pace, item.info)
+        self._on_file(os.fsdecode(item.origin), made.size)
 
     def _copy_symlink(self, origin: bytes, place: bytes, info: FileInfo) -> None:
         try:

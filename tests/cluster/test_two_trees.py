@@ -240,7 +240,13 @@ def test_no_source_is_replaced_by_another_one(run: Run, dfs: HttpNameNode, tmp_p
     [
         "sync --include *.txt local/top dfs:/top",
         "sync --include *.txt dfs:/source/top top",
+        "sync --include *.txt dfs:/source/top dfs:/top",
         "put -r local/top /",
+        "get -r /source/top .",
+        "cp -r /source/top /",
+        "cp -r local/top dfs:/",
+        "cp -r dfs:/source/top .",
+        "mv /source/top /",
         "mv local/top dfs:/",
         "mv dfs:/source/top .",
         "mv local/top/d/x.txt dfs:/top/link",
@@ -274,6 +280,63 @@ def test_put_replaces_a_link_in_a_tree(run: Run, dfs: HttpNameNode, tmp_path: Pa
     dfs.symlink("/outside/x", "/named")
     assert run("put", options, "top/x", "/named").status == 0
     assert dfs.read_text("/outside/x") == "new", "one that the user names is followed"
+
+
+@pytest.mark.parametrize("target", ["../outside/x", "../outside/missing", "../outside"])
+@pytest.mark.parametrize(
+    ("command", "is_to_dfs"),
+    [
+        ("cp -r /source/top /", True),
+        ("cp -r source/top dfs:/", True),
+        ("sync source/top dfs:/top", True),
+        ("sync dfs:/source/top dfs:/top", True),
+        ("get -r /source/top .", False),
+        ("cp -r dfs:/source/top .", False),
+        ("sync dfs:/source/top top", False),
+    ],
+)
+def test_a_file_takes_the_place_of_a_link_in_a_tree(
+    run: Run, dfs: HttpNameNode, tmp_path: Path, command: str, is_to_dfs: bool, target: str
+) -> None:
+    for name, text in (("source/top/x", "new"), ("outside/x", "kept"), ("top/other", "")):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(text)
+        dfs.tee(f"/{name}", text.encode(), parents=True)
+    (tmp_path / "top/x").symlink_to(target)
+    dfs.symlink(target, "/top/x")
+    assert run(*command.split()).status == 0
+    assert (dfs.read_text("/top/x") if is_to_dfs else (tmp_path / "top/x").read_text()) == "new"
+    assert [dfs.read_text("/outside/x"), len(dfs.ls("/outside"))] == ["kept", 1]
+    assert [file.read_text() for file in (tmp_path / "outside").iterdir()] == ["kept"]
+
+
+def test_cp_goes_on_beside_a_link_and_follows_one_that_is_named(run: Run, dfs: HttpNameNode) -> None:
+    for path in ("/source/top/d/deep/x", "/source/top/e/x", "/real/e/other", "/outside/x"):
+        dfs.tee(path, path.encode(), parents=True)
+    dfs.symlink("/real", "/top")
+    dfs.symlink("/outside", "/real/d")
+    dfs.symlink("/outside/x", "/real/e/x")
+    assert run("cp", "-r", "/source/top", "/").status == 1
+    assert [dfs.read_text(path) for path in ("/real/e/x", "/outside/x")] == ["/source/top/e/x", "/outside/x"]
+    assert len(dfs.ls("/outside")) == 1
+    dfs.symlink("/outside/x", "/named")
+    assert run("cp", "-r", "/source/top/e/x", "/named").status == 0
+    assert dfs.read_text("/outside/x") == "/source/top/e/x"
+
+
+@pytest.mark.parametrize("command", ["put -r {}/top {}/top /", "cp -r /{}/top /{}/top /", "get -r /{}/top /{}/top ."])
+@pytest.mark.parametrize("order", ["ab", "ba"])
+def test_nothing_is_written_through_a_link_that_another_source_brings(
+    run: Run, dfs: HttpNameNode, tmp_path: Path, command: str, order: str
+) -> None:
+    for name, text in (("a/top/x", "new"), ("b/top/other", ""), ("outside/x", "kept")):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(text)
+        dfs.tee(f"/{name}", text.encode(), parents=True)
+    (tmp_path / "b/top/x").symlink_to("../outside/x")
+    dfs.symlink("../outside/x", "/b/top/x")
+    assert run(*command.format(*order).split()).status == 0
+    assert [(tmp_path / "outside/x").read_text(), dfs.read_text("/outside/x")] == ["kept", "kept"]
 
 
 def test_sync_copies_what_a_link_at_the_top_leads_to(run: Run, dfs: HttpNameNode, tmp_path: Path) -> None:
