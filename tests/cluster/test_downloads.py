@@ -116,3 +116,5 @@ def test_a_check_of_a_store(folder: Path) -> None:
     command = [sys.executable, str(script), "dfslib.namenode.verification.child"]
     done = subprocess.run(command, cwd=folder, env=environment(), input=b"no order\n", capture_output=True)
     assert b"DecodeError" in done.stderr
+    orphan = subprocess.run(command, cwd=folder, env=environment(), input=b"", capture_output=True)
+    assert (orphan.returncode, orphan.stderr) == (1, b""), "its namenode was killed before it gave the order"

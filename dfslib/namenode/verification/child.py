@@ -60,7 +60,10 @@ Line = Progress | Done | Refused
 
 
 def main() -> None:
-    order = msgspec.json.decode(_read_line(), type=Order)
+    line = _read_line()
+    if not line.endswith(b"\n"):  # the parent has ended before it gave its order
+        sys.exit(1)
+    order = msgspec.json.decode(line, type=Order)
     EXECUTOR.thread(_end_with_the_parent, "parent", daemon=True).start()
     if order.in_turn:
         with contextlib.suppress(OSError):
