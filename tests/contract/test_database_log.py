@@ -10,20 +10,22 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+import redis
 
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.group import database_log
-from dfslib.namenode.group.database import Checkpoint
+from dfslib.namenode.group.database import Away, Checkpoint, Seat
 from dfslib.namenode.group.port import Deposed
 from dfslib.namenode.group.postgres_log import PostgresDatabase
 from dfslib.namenode.group.redis_log import RedisDatabase
 from dfslib.runtime.checkout import command_of
 from tests.children import child
-from tests.cluster.real_cluster import wait_until
+from tests.cluster.real_cluster import free_ports, wait_until
 from tests.contract.databases import DatabaseServer, PostgresServer, RedisServer
 from tests.contract.members import Member, keys_of, put
 from tests.deadline import DEADLINE_S
@@ -388,6 +390,55 @@ def test_a_replica_of_redis_has_all(tmp_path: Path) -> None:
     finally:
         primary.stop()
         replica.stop()
+
+
+@pytest.mark.parametrize("is_leading", [True, False])
+def test_a_redis_that_was_made_a_replica_is_left(one_server: RedisServer, tmp_path: Path, is_leading: bool) -> None:
+    """The address leads to the new primary, and the former one keeps the connections that it has."""
+    promoted = RedisServer(tmp_path / "promoted")
+
+    async def run() -> None:
+        database = one_server.connect()
+        assert await database.begin(Seat("log", 1, 0, "http://a", 0, b"", None), "")
+        elsewhere, nowhere = free_ports(2)
+        with redis.Redis.from_url(one_server.url) as former, redis.Redis.from_url(promoted.url) as new:
+            former.replicaof("127.0.0.1", str(nowhere))
+            former.config_set("port", elsewhere)
+            new.config_set("port", one_server.port)
+        write = partial(database.beat, 1, "http://a") if is_leading else partial(database.note, "http://b", 0)
+        try:
+            with pytest.raises(Away, match="read only replica"):
+                await write()
+            await write()
+        finally:
+            await database.close()
+
+    try:
+        asyncio.run(run())
+    finally:
+        promoted.stop()
+
+
+@pytest.mark.parametrize("error", ["duplicate_table", "duplicate_object"])
+def test_a_table_that_another_namenode_makes_at_the_same_moment_is_no_refusal(tmp_path: Path, error: str) -> None:
+    """A trigger raises what PostgreSQL raises where the other one commits within some microseconds."""
+    server = PostgresServer(tmp_path / "database")
+
+    async def run() -> None:
+        async with Member(tmp_path / "a", server.connect()) as member:
+            await put(await member.lead(), b"a")
+
+    try:
+        server.execute(
+            "CREATE SEQUENCE attempts",
+            "CREATE FUNCTION race() RETURNS event_trigger LANGUAGE plpgsql AS "
+            f"$$ BEGIN IF nextval('attempts') = 1 THEN RAISE {error}; END IF; END $$",
+            "CREATE EVENT TRIGGER race ON ddl_command_start EXECUTE FUNCTION race()",
+        )
+        asyncio.run(run())
+    finally:
+        server.stop()
+        server.remove()
 
 
 def test_who_asks_the_database_can_be_cancelled_at_any_step(server: DatabaseServer) -> None:

@@ -17,6 +17,7 @@ from typing import Any, Final
 import msgspec
 from psycopg import AsyncConnection, DataError, Error, ProgrammingError
 from psycopg.conninfo import make_conninfo
+from psycopg.errors import DuplicateObject, DuplicateTable
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.group.database import Away, Checkpoint, Seat
@@ -179,6 +180,8 @@ class _Connection:
                             await self._connection.execute("SET synchronous_commit = on")
                         cursor = await self._connection.execute(statement, arguments, binary=True)
                         return await cursor.fetchall() if cursor.description is not None else []
+            except (DuplicateTable, DuplicateObject) as error:  # in spite of IF NOT EXISTS
+                raise Away(f"another namenode makes the tables at this moment: {error}") from error
             except (ProgrammingError, DataError) as error:  # tables that are not ours, or that we may not have
                 raise InputOutput(f"PostgreSQL refuses this namenode: {error}") from error
             except TimeoutError as error:

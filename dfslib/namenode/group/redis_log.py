@@ -18,7 +18,14 @@ import msgspec
 from redis.asyncio import Redis
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
-from redis.exceptions import AuthenticationError, AuthorizationError, NoPermissionError, RedisError, ResponseError
+from redis.exceptions import (
+    AuthenticationError,
+    AuthorizationError,
+    NoPermissionError,
+    ReadOnlyError,
+    RedisError,
+    ResponseError,
+)
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.group.database import Away, Checkpoint, Seat
@@ -93,6 +100,7 @@ class RedisDatabase:
             socket_timeout=_ANSWER_S,
             socket_connect_timeout=_ANSWER_S,
             retry=Retry(NoBackoff(), 0),  # what may be asked twice is known here only
+            retry_on_error=[ReadOnlyError],  # ends a connection to a former primary: the URL may lead to the new one
         )
         self._has_replicas = False
         """Redis has one that keeps up, and appends wait for it."""
