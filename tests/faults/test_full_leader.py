@@ -12,7 +12,7 @@ import requests
 from http_client import HttpNameNode
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import wait_until
-from tests.contract.databases import RedisServer
+from tests.contract.databases import PostgresServer, RedisServer
 from tests.deadline import DEADLINE_S
 from tests.faults.small_disk import AVAILABLE, SmallDisk
 
@@ -30,12 +30,13 @@ def appends(dfs: HttpNameNode, data: bytes) -> bool:
 
 @pytest.mark.skipif(not AVAILABLE, reason="needs root and mkfs.ext4")
 @pytest.mark.parametrize("left_bytes", [64 << 10, 30 << 20])
-@pytest.mark.parametrize("log", ["raft", "redis"])
+@pytest.mark.parametrize("log", ["raft", "redis", "postgres"])
 def test_another_one_leads(tmp_path: Path, log: str, left_bytes: int) -> None:
     with ExitStack() as stack:
         url = ""
-        if log == "redis":
-            database = RedisServer(tmp_path / "database")
+        if log != "raft":
+            database = (RedisServer if log == "redis" else PostgresServer)(tmp_path / "database")
+            stack.callback(database.remove)
             stack.callback(database.stop)
             url = database.url
         group = Group(tmp_path, log_url=url)
