@@ -52,8 +52,8 @@ test-mesh: $(DEV) ## behind a swarm's true routing mesh, in a virtual machine: n
 test-all: ## lint and all tests, whatever has passed before
 	for target in lint test test-mount test-dist test-swarm test-mesh; do $(MAKE) $$target || exit; done
 
-soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost; TRIAL=group: against groups of namenodes alone
-	$(MODULE) tests.faults.soak --minutes $(MINUTES) $(if $(filter group,$(TRIAL)),--group)
+soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost; TRIAL=group: against groups with Raft alone; TRIAL=database (or redis, postgres): against namenodes on a database
+	$(MODULE) tests.faults.soak --minutes $(MINUTES) $(if $(TRIAL),--trial $(TRIAL))
 
 simulate: $(DEV) ## the whole cluster in one process with simulated time, network and faults: SEEDS=1000, or SEED=17; TRIAL=group or orders; PLANT=NAME: with a fault to find
 	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(if $(TRIAL),--trial $(TRIAL)) $(if $(PLANT),--plant $(PLANT))

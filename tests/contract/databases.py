@@ -112,12 +112,12 @@ def run_tool(name: str, *arguments: str | Path) -> None:
 class Postgres:
     """Debian's, which root cannot run, over files that `initdb` has made."""
 
-    def __init__(self, folder: Path, log: Path, *settings: str) -> None:
+    def __init__(self, folder: Path, log: Path, *settings: str, port: int = 0) -> None:
         """`settings`: further ones, as `-c name=value`."""
         self._folder = folder
         self._log = log
         self._settings = settings
-        (self.port,) = free_ports(1)
+        self.port = port or free_ports(1)[0]
         self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
 
     def execute(self, *statements: str) -> None:
@@ -146,14 +146,14 @@ class Postgres:
 
 
 class PostgresServer(Postgres):
-    def __init__(self, folder: Path, primary: PostgresServer | None = None) -> None:
-        """`primary`: this one is its standby."""
+    def __init__(self, folder: Path, primary: PostgresServer | None = None, port: int = 0) -> None:
+        """`primary`: this one is its standby. `port`: in place of a free one."""
         made = new_folder() / folder.name
         if primary is None:
             subprocess.run(["cp", "-a", empty_cluster(), made], check=True)
         else:
             run_tool("pg_basebackup", "-D", made, "-d", primary.url, "-R", "--checkpoint=fast", "--no-sync")
-        super().__init__(made, made / "log", "-c", "recovery_init_sync_method=syncfs")
+        super().__init__(made, made / "log", "-c", "recovery_init_sync_method=syncfs", port=port)
         self.start()
 
     def connect(self) -> Database:

@@ -91,6 +91,13 @@ class Stage:
 Harm = Callable[[Stage], None]
 
 
+class Plan(NamedTuple):
+    """What is done to a group, and how the trial knows that the group has got over it."""
+
+    harms: Sequence[Harm]
+    is_whole: Callable[[], bool]
+
+
 def kill(stage: Stage) -> None:
     _kill(stage, stage.one())
 
@@ -205,17 +212,18 @@ def hand_over(stage: Stage) -> None:
     requests.post(f"{server.url}/cluster/namenodes/transfer?namenode={server.env['DFS_NODE_ID']}", timeout=DEADLINE_S)
 
 
-def harms(means: Means) -> list[Harm]:
-    """All that are possible here."""
-    found: list[Harm] = [kill, kill, kill_most, kill_all, terminate, pause, pause, hand_over]
+def harms_of_any_group(means: Means) -> list[Harm]:
+    """All that are possible here, wherever the log is."""
+    found: list[Harm] = [kill, kill, kill_most, kill_all, terminate, pause, pause]
     found += [cut_off, make_deaf, make_dumb] * bool(means.network)
     found += [fill, fail_disk, cut_power] * bool(means.disks)
     return found + [jump, jump] * bool(means.clocks)
 
 
-def run_trial(group: Group, seed: int, seconds: float, means: Means) -> None:
-    """For so many seconds, and until enough was written and read. Raises Violation, and AssertionError where the group
-    does not heal."""
+def run_trial(group: Group, seed: int, seconds: float, means: Means, plan: Plan | None = None) -> None:
+    """For so many seconds, and until enough was written and read; without a `plan`, of a group with Raft. Raises
+    Violation, and AssertionError where the group does not heal."""
+    plan = plan or Plan([*harms_of_any_group(means), hand_over], lambda: _is_whole(group))
     lacking = [name for name, there in means._asdict().items() if not there]
     print(
         f"seed {seed}" + (f"; left out, since it cannot be done here: {', '.join(lacking)}" if lacking else ""),
@@ -240,7 +248,9 @@ def run_trial(group: Group, seed: int, seconds: float, means: Means) -> None:
     for thread in threads:
         thread.start()
     try:
-        _break(stage, seconds, lambda: all(_total(clients, what) > _OPERATIONS_MIN for what in ("put", "read")), stop)
+        _break(
+            stage, plan, seconds, lambda: min(_total(clients, "put"), _total(clients, "read")) > _OPERATIONS_MIN, stop
+        )
     finally:
         stop.set()
         for thread in threads:
@@ -253,24 +263,23 @@ def run_trial(group: Group, seed: int, seconds: float, means: Means) -> None:
     )
 
 
-def _break(stage: Stage, seconds: float, enough: Callable[[], bool], stop: threading.Event) -> None:
+def _break(stage: Stage, plan: Plan, seconds: float, enough: Callable[[], bool], stop: threading.Event) -> None:
     """One harm at a time, each once before any comes again; all are well before the next."""
     end = time.monotonic() + seconds
     left: list[Harm] = []
     while (time.monotonic() < end or not enough()) and not stop.is_set():
         assert time.monotonic() < end + _HEAL_S, "the clients do hardly anything"
-        possible = harms(stage.means)
-        left = left or stage.random.sample(possible, len(possible))
+        left = left or stage.random.sample(plan.harms, len(plan.harms))
         left.pop()(stage)
-        _heal(stage.group)
+        _heal(stage.group, plan)
         stop.wait(stage.random.uniform(0, 1))
 
 
-def _heal(group: Group) -> None:
+def _heal(group: Group, plan: Plan) -> None:
     for server in group.namenodes:
         if not server.running():  # its disk was full, or has failed
             server.start()
-    wait_until(lambda: _is_whole(group), "all namenodes take part again", _HEAL_S)
+    wait_until(plan.is_whole, "all namenodes take part again", _HEAL_S)
 
 
 def _is_whole(group: Group) -> bool:
@@ -317,12 +326,13 @@ def _check(group: Group, clients: Sequence[Client]) -> None:
 
 
 @contextmanager
-def breakable_group(folder: Path) -> Iterator[tuple[Group, Means]]:
-    """Three namenodes, each with a network, a disk and a clock of its own where that can be, and two datanodes."""
-    group = Group(folder, datanodes=2, DFS_INSECURE="true", DFS_GARBAGE_DELAY="2")
+def breakable_group(folder: Path, log_url: str = "") -> Iterator[tuple[Group, Means]]:
+    """Three namenodes, each with a network, a disk and a clock of its own where that can be, and two datanodes.
+    `log_url`: of their database, which is on this machine's loopback: they have no networks of their own then."""
+    group = Group(folder, datanodes=2, log_url=log_url, DFS_INSECURE="true", DFS_GARBAGE_DELAY="2")
     with ExitStack() as stack:
         network, disks = None, []
-        if NETWORKS:
+        if NETWORKS and not log_url:
             network = Network(group.servers)
             stack.callback(network.close)
             group.name_peers()
