@@ -31,7 +31,7 @@ from dfslib.namenode.verification.guard import SMALL_BYTES
 from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import set_aside
 from dfslib.namenode.verification.store_check import Verdict, check_store
-from dfslib.runtime.disk import Disk
+from dfslib.runtime.disk import NO_ROOM, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import StartAgain
@@ -81,9 +81,18 @@ class StoreReplica:
             await self._set_aside(damage)
         if suspicion:  # it is settled, also for later starts
             absolved = "" if damage else suspicion
-            write_marker(self._folder, replace(marker, suspect=absolved, absolved=absolved), self._disk)
-            crashes.file_away()
+            self._note_settled(replace(marker, suspect=absolved, absolved=absolved), crashes)
         await asyncio.to_thread(self._store.open)
+
+    def _note_settled(self, marker: Marker, crashes: Crashes) -> None:
+        """A full disk may keep the suspicion: the next start checks the store once more. Raises OSError."""
+        try:
+            write_marker(self._folder, marker, self._disk)
+            crashes.file_away()
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+            log.warning(event("what is known of the metadata is not noted", reason=error, action="going on"))
 
     async def _set_aside(self, reason: str) -> None:
         aside = await asyncio.to_thread(set_aside, self._folder, reason, self._wall_ns(), self._disk)

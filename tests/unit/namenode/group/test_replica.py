@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -20,7 +22,7 @@ from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.verification.checking import Checker
-from dfslib.namenode.verification.marker import Marker, write_marker
+from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX
 from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
@@ -81,8 +83,8 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path / "follower"
 
 
-def replica_of(folder: Path) -> StoreReplica:
-    replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
+def replica_of(folder: Path, *, has_log: bool = True) -> StoreReplica:
+    replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=has_log)
     asyncio.run(replica.open())
     return replica
 
@@ -302,6 +304,28 @@ def test_a_large_store_that_is_suspect_is_checked_whole_before_it_follows(
     write_marker(folder, Marker(begun=True, suspect="a bad page"), DISK)
     replica_of(folder).close()
     assert list(folder.glob(f"{PREFIX}*"))
+
+
+def test_a_suspect_store_is_opened_on_a_full_disk(
+    leader: Leader, folder: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    replica = replica_of(folder)
+    asyncio.run(replica.apply(leader.commits))
+    replica.close()
+    suspect = Marker(begun=True, suspect="a bad page")
+    write_marker(folder, suspect, DISK)
+    with patch.object(type(DISK), "replace_file", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+        replica_of(folder, has_log=False).close()  # beside a log, a store needs room for its fixed commit
+    assert "is not noted" in caplog.text
+    assert read_marker(folder) == suspect
+    replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=False)
+    with (
+        patch.object(type(DISK), "replace_file", side_effect=OSError(errno.EIO, "Input/output error")),
+        pytest.raises(OSError, match=rf"Errno {errno.EIO}\]"),
+    ):
+        asyncio.run(replica.open())
+    replica.close()
+    assert state_in(folder) == state_of(leader.engine)
 
 
 def test_a_damaged_store_is_set_aside_and_filled_by_the_others(leader: Leader, folder: Path) -> None:
