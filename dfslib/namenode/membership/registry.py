@@ -169,7 +169,7 @@ class Registry:
 
     def join(self, request: JoinRequest, url: str, now_s: float, now_ns: int) -> Datanode:
         """A datanode starts, or comes back. It is suspect until it has reported its blocks, unless this process was
-        alive all the time, and only comes by another namenode of the group."""
+        there all the time, drained or not, and only comes by another namenode of the group."""
         before = self._nodes.get(NodeId(request.node_id))
         joins = _count_joins(before, request)
         node = Datanode(
@@ -189,7 +189,7 @@ class Registry:
             beat=before.beat + 1 if before else 1,
             incarnation=request.incarnation,
             joins=joins,
-            reported=before is not None and before.joins == joins and self.state(before, now_s) is NodeState.ALIVE,
+            reported=before is not None and before.joins == joins and self._is_there(before, now_s),
         )
         self._nodes[node.id] = node
         return node
@@ -372,11 +372,10 @@ class Registry:
 
     def readable(self, now_s: float) -> list[Datanode]:
         """Those that blocks can be fetched from: alive, or drained and still there."""
-        return [
-            node
-            for node in self.all()
-            if self.state(node, now_s) in (NodeState.ALIVE, NodeState.DRAINING) and not node.leaving
-        ]
+        return [node for node in self.all() if self._is_there(node, now_s)]
+
+    def _is_there(self, node: Datanode, now_s: float) -> bool:
+        return self.state(node, now_s) in (NodeState.ALIVE, NodeState.DRAINING) and not node.leaving
 
 
 def _count_joins(before: Datanode | None, request: JoinRequest) -> int:

@@ -141,3 +141,27 @@ def test_readers_are_sent_to_those_that_were_heard_of_just_now() -> None:
     assert registry.prompt(104.9) == [other]
     assert registry.prompt(105.5) == [other]
     assert registry.prompt(109.0) == []
+
+
+@pytest.mark.parametrize(
+    ("drained", "leaving", "incarnation", "now_s", "state"),
+    [
+        (False, False, "first", 1.0, NodeState.ALIVE),
+        (True, False, "first", 1.0, NodeState.DRAINING),
+        (False, True, "first", 1.0, NodeState.SUSPECT),
+        (True, False, "second", 1.0, NodeState.SUSPECT),
+        (True, False, "first", SUSPECT_S, NodeState.SUSPECT),
+    ],
+)
+def test_a_process_that_was_there_all_the_time_joins_again_as_what_it_was(
+    drained: bool, leaving: bool, incarnation: str, now_s: float, state: NodeState
+) -> None:
+    def join(name: str, at_s: float) -> Datanode:
+        request = JoinRequest(NODE, "", 1, 8181, "", "", 100, 10, 90, 1, incarnation=name)
+        return registry.join(request, "http://h:1", at_s, 0)
+
+    registry = Registry(SUSPECT_S, DEAD_S)
+    registry.report(join("first", 0.0), 0.0, first=True, last=True)
+    registry.drain(NODE, drained)
+    registry.heartbeat(HeartbeatRequest(NODE, 100, 10, 90, 1, leaving, incarnation="first"), 0.0, 0)
+    assert registry.state(join(incarnation, now_s), now_s) is state
