@@ -418,3 +418,13 @@ async def test_datanodes_are_not_lost_with_the_follower_that_they_ask(scene: Sce
         scene.kill(datanode)
     await sleep(1.5)
     assert "suspect" in await states()
+
+
+@scenario(namenodes=3)
+async def test_a_leader_tells_no_index_of_a_member_that_it_has_never_heard(scene: Scene) -> None:
+    dead, other, _ = await members(scene)
+    scene.kill(dead)
+    await sleep(5)
+    found = (await scene.call("GET", "/cluster/namenodes", server=other)).json()["namenodes"]
+    unknown = [scene.cluster.namenodes[one["id"] - 1] for one in found if (one["index"], one["lag"]) == (None, None)]
+    assert unknown == [dead]

@@ -188,15 +188,15 @@ class RaftLog:
 
     def standing(self) -> list[Standing]:
         """Of all members, and of those who are expected, by their ids. Only who leads knows all of it."""
-        core = self._core
+        core, now_s = self._core, self._clock()
         found = []
         for member in core.log.members:
             other = core.leading.others.get(member.name) if core.leading is not None else None
-            index = core.log.last if member.name == core.own else None if other is None else other.match
+            index = core.log.last if member.name == core.own else None if other is None else other.index(now_s)
             lag = None if core.leading is None or index is None else core.log.last - index
             if core.leading is None and member.name == core.own:
                 lag = max(core.log.committed - self._store.applied, 0)
-            silent_s = None if other is None else self._clock() - other.heard_s
+            silent_s = None if other is None else now_s - other.heard_s
             leads = core.leader != "" and member.name == core.leader  # who is expected has no name yet
             role: Any = "leader" if leads else "follower" if member.votes else "learner"
             found.append(Standing(member.peer.id, member.peer.url, role, core.term, index, lag, silent_s))

@@ -6,7 +6,7 @@ import math
 from collections import deque
 from enum import Enum
 
-from dfslib.namenode.group.raft.timing import AHEAD_MAX
+from dfslib.namenode.group.raft.timing import AHEAD_MAX, SILENCE_S
 
 
 class Mode(Enum):
@@ -39,6 +39,11 @@ class Progress:
         if self.mode is Mode.PROBE:
             return self.asked_s == -math.inf
         return self.mode is Mode.STREAM and len(self.ahead) < AHEAD_MAX
+
+    def index(self, now_s: float) -> int | None:
+        """How far its log is known to go, for people. None where it has confirmed no entry to this leader, and does
+        not answer: it may have all of them. One that answers and has confirmed none is being filled."""
+        return self.match if self.match or self.beat_s > now_s - SILENCE_S else None
 
     def sent(self, last: int, now_s: float) -> None:
         """A message with entries up to there."""
