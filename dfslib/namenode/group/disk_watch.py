@@ -22,7 +22,7 @@ from dfslib.namenode.metadata.failures import free_bytes
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain
-from dfslib.runtime.tasks import Tasks
+from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import ClientTls
 from dfslib.wire import routes
 from dfslib.wire.group import NamenodeBody
@@ -66,7 +66,7 @@ class DiskWatch:
             answer(self._is_over)
         else:
             self._answer = answer
-            self._handover.hurry()
+            self._handover.hurry(self)
 
     async def run(self, shared: SharedLog, members: Members) -> None:
         """Return once this namenode has led, and has given way. Raises StartAgain then if its disk hangs: those who
@@ -74,9 +74,10 @@ class DiskWatch:
         tasks = Tasks()
         try:
             await shared.until_leading()
-            tasks.spawn(self._keep_probing(), "probes of the disk")
+            await self._look()
+            tasks.spawn(run_forever(self._look, _LOOK_S, "probe of the disk"), "probes of the disk")
             while not await self._gives_way(members):
-                self._handover.take_time()
+                self._handover.take_time(self)
                 self._tell_commit()
                 await asyncio.sleep(_ASK_S if self._stays else _LOOK_S)
             if self._probe.hangs:
@@ -86,12 +87,10 @@ class DiskWatch:
             self._tell_commit()
             await tasks.close()
 
-    async def _keep_probing(self) -> None:
-        while True:
-            self._probe.renew()
-            if self._probe.hangs:
-                self._handover.hurry()
-            await asyncio.sleep(_LOOK_S)
+    async def _look(self) -> None:
+        self._probe.renew()
+        if self._probe.hangs:
+            self._handover.hurry(self)
 
     async def _gives_way(self, members: Members) -> bool:
         if self._room() >= _SHORT_BYTES:

@@ -35,6 +35,7 @@ class Handover:
         """Each is cancelled when it is waited for no more."""
         self._body_max: float = math.inf
         self._is_over = asyncio.Event()
+        self._hurrying: set[object] = set()
         self._is_hurried = asyncio.Event()
         self._turn = asyncio.Lock()
         self.is_leaving = False
@@ -58,13 +59,16 @@ class Handover:
             del self._changes[answered]
             answered.cancel()
 
-    def hurry(self) -> None:
-        """Nothing can be committed: so no change is waited for, until `take_time`."""
+    def hurry(self, who: object) -> None:
+        """`who` knows that nothing can be committed: so no change is waited for, until it calls `take_time`."""
+        self._hurrying.add(who)
         self._is_hurried.set()
 
-    def take_time(self) -> None:
-        """Commits go on after all."""
-        self._is_hurried.clear()
+    def take_time(self, who: object) -> None:
+        """`who` takes its own hurry back, if it has one. That of others holds."""
+        self._hurrying.discard(who)
+        if not self._hurrying:
+            self._is_hurried.clear()
 
     @contextlib.asynccontextmanager
     async def leaving(self) -> AsyncIterator[None]:

@@ -187,7 +187,7 @@ class GroupMember:
         shared = await self._group.join(self._replica, self._handover)
         self._taking_part = asyncio.create_task(shared.run(), name="group")
         self._taking_part.add_done_callback(lambda _: self._relay.hears_no_more())
-        self._taking_part.add_done_callback(lambda _: self._handover.hurry())
+        self._taking_part.add_done_callback(lambda _: self._handover.hurry(shared))
         self._log.set_result(shared)
         self._unled = self._answers_unled()
         watching = self._disk_watch.run(shared, self._group.members)
