@@ -1,11 +1,16 @@
-"""A group in which the disks of namenodes are full, or hang."""
+"""A group in which the disks of namenodes are full, or hang, or in which the leader can open no file."""
 
 from __future__ import annotations
 
+import errno
+import tempfile
 from asyncio import create_task, sleep, timeout
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from unittest.mock import patch
+from typing import Any
+from unittest.mock import AsyncMock, patch
 
 from dfslib.model import ROOT
 from dfslib.namenode.group import disk_watch
@@ -110,3 +115,38 @@ async def test_a_leader_that_has_waited_for_an_upload_looks_again_who_is_there(s
         await uploading
         await sleep(5)
         assert (process.is_alive, await status_of_a_change(scene, leader)) == (True, 201)
+
+
+@contextmanager
+def without_descriptors(server: Server) -> Iterator[None]:
+    """Its present process can open no file to probe its disk, and no connection to ask the others."""
+    process, make = server.process, tempfile.TemporaryFile
+
+    def opened(*, dir: Path, **options: Any) -> Any:
+        if server.process is process and dir.is_relative_to(server.folder):
+            raise OSError(errno.EMFILE, "Too many open files")
+        return make(dir=dir, **options)
+
+    with (
+        patch.object(tempfile, "TemporaryFile", opened),
+        patch.object(disk_watch, "_room_of", AsyncMock(return_value=0)),
+    ):
+        yield
+
+
+@scenario(namenodes=3)
+async def test_a_leader_that_stays_without_descriptors_begins_anew(scene: Scene) -> None:
+    leader, other, _ = await members(scene)
+    process = leader.process
+    for _round in range(3):
+        with without_descriptors(leader):
+            await sleep(5)
+        await sleep(5)
+    assert process.is_alive, "a lack that passes is no reason"
+    with without_descriptors(leader):
+        for _change in range(200):
+            assert await status_of_a_change(scene, other) == 201
+            await sleep(0.1)
+    assert not process.is_alive
+    assert (await members(scene))[0] is not leader
+    assert await status_of_a_change(scene, leader) == 201

@@ -4,6 +4,7 @@ or a device that hangs."""
 from __future__ import annotations
 
 import asyncio
+import errno
 import math
 import tempfile
 from collections.abc import Callable
@@ -16,6 +17,8 @@ HANGS_S: Final = 10.0
 """A busy disk takes seconds for a sync at times; clients give up after thirty."""
 _FRESH_S: Final = 3.0
 """A probe stands for so long after its end: a leader that could not wait for it asks again within less."""
+_LACKS_MAX: Final = 4
+"""Probes in a row that get no descriptor, which takes ten seconds: a crowd of requests gives its own back sooner."""
 
 
 class DiskProbe:
@@ -26,6 +29,12 @@ class DiskProbe:
         self._last: asyncio.Future[None] | None = None
         self._begun_s = self._ended_s = -math.inf
         self._error = ""
+        self._lacks = 0
+
+    @property
+    def lacks_descriptors(self) -> bool:
+        """Whether this process has stayed at its own limit. That of the whole system is not meant."""
+        return self._lacks >= _LACKS_MAX
 
     @property
     def hangs(self) -> bool:
@@ -50,7 +59,10 @@ class DiskProbe:
                 file.write(b"\n")
                 self._disk.sync_data(file.fileno())
         except OSError as error:
-            self._error = error.strerror or repr(error)
+            if error.errno == errno.EMFILE:  # which says nothing of the disk
+                self._lacks += 1
+            else:
+                self._error, self._lacks = error.strerror or repr(error), 0
         else:
-            self._error = ""
+            self._error, self._lacks = "", 0
         self._ended_s = self._monotonic()

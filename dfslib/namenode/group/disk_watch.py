@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 import aiohttp
 
@@ -70,13 +70,15 @@ class DiskWatch:
 
     async def run(self, shared: SharedLog, members: Members) -> None:
         """Return once this namenode has led, and has given way. Raises StartAgain then if its disk hangs: those who
-        wait for it are to ask the next one."""
+        wait for it are to ask the next one. Raises it, too, where this process stays without file descriptors."""
         tasks = Tasks()
         try:
             await shared.until_leading()
             await self._look()
             tasks.spawn(run_forever(self._look, _LOOK_S, "probe of the disk"), "probes of the disk")
             while not await self._gives_way(members):
+                if self._probe.lacks_descriptors:
+                    await self._begin_anew(shared)
                 self._handover.take_time(self)
                 self._tell_commit()
                 await asyncio.sleep(_ASK_S if self._stays else _LOOK_S)
@@ -86,6 +88,15 @@ class DiskWatch:
             self._is_over = True
             self._tell_commit()
             await tasks.close()
+
+    async def _begin_anew(self, shared: SharedLog) -> NoReturn:
+        """Without descriptors it cannot ask the others how they are, and need not: a new process has descriptors
+        again, and takes part. The log hands over by the connections that it has."""
+        reason = "the namenode has no file descriptors left"
+        log.error(event(reason, action="it starts again; raise `ulimit -n`"))
+        async with self._handover.leaving():
+            await shared.resign()
+        raise StartAgain(reason, is_in_order=not shared.may_answer)
 
     async def _look(self) -> None:
         self._probe.renew()
