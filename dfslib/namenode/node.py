@@ -35,11 +35,9 @@ from dfslib.namenode.group.arrivals import came_within_lease
 from dfslib.namenode.group.by_database import ByDatabase
 from dfslib.namenode.group.by_raft import ByRaft
 from dfslib.namenode.group.directory import remove_id
-from dfslib.namenode.group.disk_watch import DiskWatch
-from dfslib.namenode.group.leading import forget_other_leaders
+from dfslib.namenode.group.leading import Leadership, forget_other_leaders
 from dfslib.namenode.group.leaving import leave_group, require_no_database
 from dfslib.namenode.group.member import GroupMember
-from dfslib.namenode.group.port import Members, SharedLog
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.parts.blocks import Blocks
@@ -72,18 +70,14 @@ class NameNode:
         settings: Mapping[str, Any],
         credentials: Credentials,
         ports: Ports = SYSTEM,
-        shared: SharedLog | None = None,
-        members: Members | None = None,
-        disk_watch: DiskWatch | None = None,
+        leadership: Leadership | None = None,
     ) -> None:
-        """`shared`: the log of a group that this one leads, its `members`, and its `disk_watch`; None where
-        there is one namenode."""
+        """`leadership`: of the group that this one leads; None where there is one namenode."""
         self._settings = settings
         self._credentials = credentials
         self._ports = ports
-        self._shared = shared
-        self._disk_watch = disk_watch
-        self._namenodes = NamenodeRoutes(members)
+        self._leadership = leadership
+        self._namenodes = NamenodeRoutes(None if leadership is None else leadership.members)
         self._keeper: Keeper
         self._trust: Trust
 
@@ -104,7 +98,8 @@ class NameNode:
     def app(self) -> web.Application:
         """Raises Unavailable where another namenode has the metadata, InputOutput, OSError. The application's start
         opens it, and raises what `Keeper.load` does."""
-        settings, ports, shared = self._settings, self._ports, self._shared
+        settings, ports, leadership = self._settings, self._ports, self._leadership
+        shared = None if leadership is None else leadership.shared
         stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
         given = Given(settings, ports, stamps, Tasks(), shared)
         if shared is not None:
@@ -116,7 +111,7 @@ class NameNode:
         """Nobody is answered before."""
         store = Store(
             given,
-            self._disk_watch,
+            None if leadership is None else leadership.disk_watch,
             cannot_commit=lambda reason: copies.keeper.ending.cannot_commit(reason),
             may_read=lambda: not is_serving or came_within_lease() or given.may_answer(),
             when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),

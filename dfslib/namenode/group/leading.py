@@ -7,14 +7,23 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 from queue import SimpleQueue
+from typing import NamedTuple
 
 from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.group.commits import encode_writes
 from dfslib.namenode.group.disk_watch import DiskWatch
-from dfslib.namenode.group.port import Commit, Deposed, SharedLog
+from dfslib.namenode.group.port import Commit, Deposed, Members, SharedLog
 from dfslib.namenode.metadata.engine import Writes
 from dfslib.runtime.executor import Executor
+
+
+class Leadership(NamedTuple):
+    """What a member gives the namenode that runs while it leads."""
+
+    shared: SharedLog
+    members: Members
+    disk_watch: DiskWatch
 
 
 def agreeing(shared: SharedLog, executor: Executor) -> Callable[[int, Writes], None]:

@@ -28,6 +28,7 @@ from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.arrivals import within_lease
 from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.handover import Handover
+from dfslib.namenode.group.leading import Leadership
 from dfslib.namenode.group.metrics import text_of_follower
 from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
@@ -127,7 +128,7 @@ class GroupMember:
         settings: Mapping[str, Any],
         credentials: Credentials,
         group: Group,
-        lead: Callable[[SharedLog, Members, DiskWatch], Leader],
+        lead: Callable[[Leadership], Leader],
         ports: Ports,
     ) -> None:
         """`lead` makes the namenode that runs while this one leads."""
@@ -231,7 +232,7 @@ class GroupMember:
         except DamagedMetadata as error:
             raise StartAgain(str(error)) from error
         await asyncio.to_thread(self._replica.close)  # which waits for the disk, and the others for this one's beats
-        self._leader = self._lead(shared, self._group.members, self._disk_watch)
+        self._leader = self._lead(Leadership(shared, self._group.members, self._disk_watch))
         app = self._leader.app()
         app.on_shutdown.append(self._end_sockets)
         app.middlewares.insert(0, known_again(self._keys))
