@@ -259,7 +259,7 @@ class Guard:
     async def _check_open(self) -> None:
         try:
             self.checked(await self._check(at_rest=False, in_turn=True))
-        except CheckFailed as error:
+        except (CheckFailed, OSError) as error:
             log.warning(event("the metadata could not be checked", reason=error, action="trying again"))
 
     async def write_checkpoint(self, about: Header, path: Path) -> Header:

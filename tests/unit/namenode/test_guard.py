@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import shutil
 from collections.abc import Callable
@@ -397,3 +398,21 @@ def test_a_store_that_is_behind_is_so_still_where_setting_it_aside_broke_off(
         with pytest.raises(OSError, match="ends"):
             store.admit()
     require_set_aside(store, store.admit(), "was made")
+
+
+def test_checks_go_on_behind_one_whose_outcome_could_not_be_noted(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(guards, "SMALL_BYTES", 1)
+    monkeypatch.setattr(guards, "_REST_S", 0.01)
+    guard = store.admit()
+    guard.opened(CLUSTER)
+
+    def refuse(*_: object) -> None:
+        monkeypatch.setattr(guards, "write_marker", write_marker)
+        harm_store(store.folder, HARMS["change_names"], 3)
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    monkeypatch.setattr(guards, "write_marker", refuse)
+    asyncio.run(asyncio.wait_for(guard.watch(), DEADLINE_S))
+    assert guard.has_met_damage
