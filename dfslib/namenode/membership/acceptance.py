@@ -172,11 +172,8 @@ class Acceptance:
         if record is not None and record.standing is Standing.REVOKED:
             return
         if datanode is not None and not by_force:
-            datanode.avoided = True  # nothing new gets there meanwhile
-            try:
+            with self._registry.avoiding(node):
                 alone = await asyncio.to_thread(self._engine.read_long, lambda txn: self._count_alone(txn, node))
-            finally:
-                datanode.avoided = False
             if alone:
                 more = "at least " if alone == _ALONE_COUNTED else ""
                 raise InvalidArgument(

@@ -4,7 +4,8 @@ time on a monotonic clock in seconds; states are a function of that."""
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import urlsplit
@@ -70,8 +71,6 @@ class Datanode:
     """An operator wants to take it away: its copies do not count, and nothing new goes there."""
     dead: bool = False
     """Written in the store as dead (deaths.py)."""
-    avoided: bool = False
-    """It may be revoked in a moment."""
     full: bool = False
     """Refused a write for want of space; holds until a heartbeat."""
     taken: int = 0
@@ -140,6 +139,7 @@ class Registry:
         self.dead_after_s: Final = dead_after_s
         self._nodes: dict[NodeId, Datanode] = {}
         self._admitted: dict[NodeId, AdmittedRecord] = {}
+        self._avoided: set[NodeId] = set()
         self.standings: Final = Standings()
 
     def restore(self, records: Iterable[NodeRecord], now_s: float, admitted: Iterable[AdmittedRecord] = ()) -> None:
@@ -344,7 +344,17 @@ class Registry:
 
     def is_writable(self, node: Datanode, now_s: float) -> bool:
         """Whether new blocks may go there: alive, and with space."""
-        return self.state(node, now_s) is NodeState.ALIVE and node.free > 0 and not (node.full or node.avoided)
+        is_wanted = node.free > 0 and not node.full and node.id not in self._avoided
+        return is_wanted and self.state(node, now_s) is NodeState.ALIVE
+
+    @contextmanager
+    def avoiding(self, node_id: NodeId) -> Iterator[None]:
+        """Inside, no new block goes to this datanode, however often it joins. One caller at a time."""
+        self._avoided.add(node_id)
+        try:
+            yield
+        finally:
+            self._avoided.discard(node_id)
 
     def is_slow(self, node: Datanode, now_s: float) -> bool:
         return now_s < node.slow_until_s

@@ -165,3 +165,12 @@ def test_a_process_that_was_there_all_the_time_joins_again_as_what_it_was(
     registry.drain(NODE, drained)
     registry.heartbeat(HeartbeatRequest(NODE, 100, 10, 90, 1, leaving, incarnation="first"), 0.0, 0)
     assert registry.state(join(incarnation, now_s), now_s) is state
+
+
+def test_a_datanode_stays_avoided_when_it_joins_anew() -> None:
+    registry = Registry(SUSPECT_S, DEAD_S)
+    joined(registry, 0.0)
+    with registry.avoiding(NODE):
+        node = joined(registry, SUSPECT_S)
+        assert not registry.is_writable(node, SUSPECT_S)
+    assert registry.is_writable(node, SUSPECT_S)
