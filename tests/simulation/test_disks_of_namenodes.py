@@ -150,3 +150,15 @@ async def test_a_leader_that_stays_without_descriptors_begins_anew(scene: Scene)
     assert not process.is_alive
     assert (await members(scene))[0] is not leader
     assert await status_of_a_change(scene, leader) == 201
+
+
+@scenario(namenodes=3)
+async def test_a_namenode_leads_whose_disk_has_failed_a_probe_long_ago(scene: Scene) -> None:
+    leader, mended, _ = await members(scene)
+    with patch.object(tempfile, "TemporaryFile", side_effect=OSError(errno.EDQUOT, "Disk quota exceeded")):
+        await scene.call("GET", "/healthz?ready&room", server=mended)
+    await sleep(20)
+    assert await change(scene, leader, "transfer", mended) == 204
+    await sleep(5)
+    assert mended.leads
+    assert not any("disk is not fit" in line for line in scene.world.warnings)

@@ -17,6 +17,8 @@ HANGS_S: Final = 10.0
 """A busy disk takes seconds for a sync at times; clients give up after thirty."""
 _FRESH_S: Final = 3.0
 """A probe stands for so long after its end: a leader that could not wait for it asks again within less."""
+_FORGOTTEN_S: Final = 2 * _FRESH_S
+"""A follower probes only when it is asked: what it found longer ago says nothing when it begins to lead."""
 _LACKS_MAX: Final = 4
 """Probes in a row that get no descriptor, which takes ten seconds: a crowd of requests gives its own back sooner."""
 
@@ -50,6 +52,8 @@ class DiskProbe:
         it is not to be cancelled."""
         if self._last is None or (self._last.done() and self._monotonic() - self._ended_s >= _FRESH_S):
             self._begun_s = self._monotonic()
+            if self._begun_s - self._ended_s > _FORGOTTEN_S:
+                self._error, self._lacks = "", 0
             self._last = asyncio.get_running_loop().run_in_executor(None, self._write)
         return self._last
 
