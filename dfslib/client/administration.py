@@ -135,7 +135,8 @@ class Administration:
         return group.remove(self.transport, number)
 
     def transfer_leadership(self, number: int) -> list[NamenodeInfo]:
-        """Have this namenode lead the group. Raises OSError(EINVAL) where it is none that could."""
+        """Have this namenode lead the group. Where the one that was asked has led, wait until it takes part again.
+        Raises OSError(EINVAL) where it is none that could."""
         from dfslib.client import group
 
         return group.transfer(self.transport, number)

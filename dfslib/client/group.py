@@ -2,41 +2,55 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from typing import Final
+
 from dfslib.client.operations import query
 from dfslib.client.results import NamenodeInfo, namenodes_of_body
-from dfslib.client.transport import CHANGE_ANSWER_S, HttpRequest, Transport
+from dfslib.client.transport import CHANGE_ANSWER_S, HttpAnswer, HttpRequest, Transport
 from dfslib.wire import routes
 from dfslib.wire.group import GroupBody
+
+_LIST: Final = HttpRequest("GET", routes.CLUSTER_NAMENODES, own_words=True)
 
 
 def namenodes(transport: Transport) -> list[NamenodeInfo]:
     """See `Administration.namenodes`."""
-    answer = transport.send(HttpRequest("GET", routes.CLUSTER_NAMENODES, own_words=True))
-    return list(namenodes_of_body(transport.decode(answer, GroupBody)))
+    return _listed(transport, transport.send(_LIST))
 
 
 def add(transport: Transport, number: int, url: str) -> list[NamenodeInfo]:
     """See `Administration.add_namenode`."""
-    return _change(transport, routes.CLUSTER_NAMENODES_ADD, f"{number}@{url}")
+    _change(transport, routes.CLUSTER_NAMENODES_ADD, f"{number}@{url}")
+    return namenodes(transport)
 
 
 def remove(transport: Transport, number: int) -> list[NamenodeInfo]:
     """See `Administration.remove_namenode`."""
-    return _change(transport, routes.CLUSTER_NAMENODES_REMOVE, str(number), frozenset({"ENOENT"}))
+    _change(transport, routes.CLUSTER_NAMENODES_REMOVE, str(number), frozenset({"ENOENT"}))
+    return namenodes(transport)
 
 
 def transfer(transport: Transport, number: int) -> list[NamenodeInfo]:
     """See `Administration.transfer_leadership`."""
-    return _change(transport, routes.CLUSTER_NAMENODES_TRANSFER, str(number))
+    _change(transport, routes.CLUSTER_NAMENODES_TRANSFER, str(number))
+    answer = transport.send(_LIST)
+    # The namenode that passed this on may have led. It begins anew then, and the next command may know no other one.
+    if routes.HEADER_LEADER in answer.headers:
+        with suppress(OSError):  # the other one leads all the same
+            transport.send(HttpRequest("GET", f"{routes.HEALTHZ}?{routes.READY}"))
+            answer = transport.send(_LIST)
+    return _listed(transport, answer)
 
 
-def _change(
-    transport: Transport, path: str, namenode: str, done_codes: frozenset[str] = frozenset()
-) -> list[NamenodeInfo]:
-    """Each may be asked twice. Who has led before does not know how it stands behind it: so that is asked anew."""
+def _listed(transport: Transport, answer: HttpAnswer) -> list[NamenodeInfo]:
+    return list(namenodes_of_body(transport.decode(answer, GroupBody)))
+
+
+def _change(transport: Transport, path: str, namenode: str, done_codes: frozenset[str] = frozenset()) -> None:
+    """Each may be asked twice. The answer is empty: who has led before does not know how it stands behind it."""
     target = f"{path}?{query(namenode=namenode)}"
     answer_s = max(transport.timeout_s, CHANGE_ANSWER_S)  # who leads finishes its uploads first
     transport.send(
         HttpRequest("POST", target, filename=namenode, own_words=True, done_codes=done_codes, answer_timeout_s=answer_s)
     )
-    return namenodes(transport)

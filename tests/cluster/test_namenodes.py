@@ -175,3 +175,14 @@ def test_whom_one_leader_has_removed_no_other_one_expects(group: Group) -> None:
         third.start()
         wait_until(lambda: "dfs namenode add" in third.log.read_text(), "it says how it is taken in")
         assert {one.id for one in client.namenodes()} == {1, 2}
+
+
+def test_who_knows_only_the_leader_can_go_on_behind_a_transfer(group: Group) -> None:
+    """That one begins anew then, and a command does not wait for a namenode that takes no connection."""
+    group.start()
+    leader, follower = group.leader(), group.follower()
+    with group.client(leader) as client:
+        client.transfer_leadership(int(follower.env["DFS_NODE_ID"]))
+    metrics = requests.get(f"{leader.url}/metrics", timeout=DEADLINE_S)
+    assert "X-DFS-Leader" not in metrics.headers, "the process that has led passes all on until it ends"
+    assert "dfs_group_leads 0.0" in metrics.text

@@ -43,7 +43,7 @@ from dfslib.security.keys import Root
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import Handler, errors_as_json
+from dfslib.transfer.http_errors import Handler, error_response, errors_as_json
 from dfslib.transfer.refusals import telling_refusals
 from dfslib.transfer.routing import decide_later
 from dfslib.wire import messages, routes
@@ -327,6 +327,8 @@ class GroupMember:
         async def first(request: web.Request, handler: Handler) -> web.StreamResponse:
             if request.path in self._group.handlers:
                 return await self._answer(request)
+            if self._handover.is_leaving and request.path == routes.HEALTHZ and routes.READY in request.query:
+                return error_response(Unavailable("this namenode has another one lead, and begins anew"))
             await self._handover.admit(request)
             if (self._handover.is_leaving or not self._log.result().may_answer) and request.path != routes.HEALTHZ:
                 return await errors_as_json(request, self._relay.handle)
