@@ -52,7 +52,10 @@ class HeldRequest:
     async def answer(self, request: Coroutine[Any, Any, T]) -> T:
         """One at a time. Raises what the request does."""
         self._last = last = asyncio.create_task(request)
-        return await asyncio.shield(last)
+        # Not `asyncio.shield`: from Python 3.14 on that logs an error where the request fails behind its caller's end.
+        last.add_done_callback(lambda _: last.cancelled() or last.exception())
+        await asyncio.wait([last])
+        return last.result()
 
     async def close(self) -> None:
         """End the one that is under way."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 
 import pytest
 
-from dfslib.errors import NoSpace
-from dfslib.runtime.tasks import Tasks, run_forever
+from dfslib.errors import NoSpace, Unavailable
+from dfslib.runtime.tasks import HeldRequest, Tasks, run_forever
 
 
 def test_what_ending_tasks_begin_has_ended_too() -> None:
@@ -72,3 +73,29 @@ def test_a_round_that_fails_as_it_is_cancelled_is_the_last_one() -> None:
         assert task.cancelled()
 
     asyncio.run(run())
+
+
+def test_a_held_request_may_fail_behind_the_end_of_its_caller() -> None:
+    """The namenode may be away when a node stops: nobody is to be told of that."""
+    told: list[object] = []
+
+    async def run() -> None:
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context))
+        held, has_begun, is_broken = HeldRequest(), asyncio.Event(), asyncio.Event()
+
+        async def request() -> None:
+            has_begun.set()
+            await is_broken.wait()
+            raise Unavailable("the namenode does not answer")
+
+        caller = asyncio.create_task(held.answer(request()))
+        await has_begun.wait()
+        caller.cancel()
+        await asyncio.wait([caller])
+        (left,) = asyncio.all_tasks() - {asyncio.current_task()}
+        is_broken.set()
+        await asyncio.wait([left])
+
+    asyncio.run(run())
+    gc.collect()
+    assert told == []
