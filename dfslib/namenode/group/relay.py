@@ -16,7 +16,7 @@ import hmac
 import logging
 import math
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Final
+from typing import Any, Final
 
 import aiohttp
 from aiohttp import web
@@ -89,6 +89,7 @@ class Relay:
             cookie_jar=aiohttp.DummyCookieJar(),
             skip_auto_headers=_NOT_OURS,
             middlewares=(_sent_once,),
+            request_class=_PassedOn,
         )
         self._asked: dict[_Asked, None] = {}
         self._sockets: dict[web.WebSocketResponse, None] = {}
@@ -267,6 +268,15 @@ class _Body(aiohttp.payload.Payload):
         accept_body(self._request)
         while piece := await next_piece(self._request, self._timeout_s):
             await writer.write(piece)
+
+
+class _PassedOn(aiohttp.ClientRequest):
+    """aiohttp sends a head that asks for leave in a task that nobody awaits. Where the connection has ended by then,
+    that is logged with a traceback, although who waits for the answer is told."""
+
+    async def write_bytes(self, *args: Any, **kwargs: Any) -> None:
+        with contextlib.suppress(ConnectionError):
+            await super().write_bytes(*args, **kwargs)
 
 
 async def _sent_once(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from typing import Any
 
 import aiohttp
 import pytest
@@ -93,6 +95,28 @@ def test_who_hangs_is_waited_for_until_another_one_leads(method: str, status: in
             assert answer.status == status
 
     run(scenario)
+
+
+def test_a_leader_that_ends_before_the_head_is_sent_leaves_no_traceback(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    write = aiohttp.ClientRequest.write_bytes
+
+    async def write_too_late(request: aiohttp.ClientRequest, writer: Any, connection: Any, *more: Any) -> None:
+        if "Via" in request.headers:
+            monkeypatch.undo()
+            connection.transport.close()
+        await write(request, writer, connection, *more)
+
+    async def scenario(members: Members, client: aiohttp.ClientSession) -> None:
+        members.leader = await members.serve(_answer)
+        async with client.put(members.url, data=b"content") as answer:
+            assert answer.status == 200
+
+    monkeypatch.setattr(aiohttp.ClientRequest, "write_bytes", write_too_late)
+    run(scenario)
+    gc.collect()  # a task tells of its error when it is freed
+    assert [record.message for record in caplog.records if record.exc_info] == []
 
 
 def test_a_socket_lives_no_longer_than_who_leads() -> None:
