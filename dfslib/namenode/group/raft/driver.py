@@ -383,7 +383,7 @@ class RaftLog:
             await self._is_behind.wait()
             self._is_behind.clear()
             leader = self._connections.peer_named(self._core.leader)
-            if leader is not None:
+            if leader is not None and self._core.snapshot_wanted:  # the last one was wanted until it was there
                 try:
                     with staying_cancelled():
                         await self._snapshots.take(session, leader, self._install)

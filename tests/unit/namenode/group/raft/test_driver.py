@@ -229,6 +229,33 @@ async def test_who_was_away_for_long_takes_a_snapshot(tmp_path: Path) -> None:
             await until(lambda: away.texts == [*texts, "more"])
 
 
+@in_a_loop
+async def test_one_snapshot_is_enough(tmp_path: Path) -> None:
+    """It is wanted again and again while it is under way."""
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(driver, "KEPT_BYTES", 5000)
+        async with group(tmp_path, 3) as members:
+            leader = await leader_of(members)
+            away = next(member for member in members if member is not leader)
+            await away.stop()
+            texts = [str(number) for number in range(200)]
+            await leader.put(*texts)
+            await until(lambda: leader.log._core.log.base.index > 100)
+            write, made = leader.replica.write_snapshot, []
+
+            async def write_slowly(path: Path) -> int:
+                made.append(path)
+                await away.log._is_behind.wait()
+                return await write(path)
+
+            patched.setattr(leader.replica, "write_snapshot", write_slowly)
+            away.start()
+            await until(lambda: away.texts == texts)
+            await leader.put(*texts)
+            await until(lambda: away.texts == texts * 2)
+            assert len(made) == 1
+
+
 def leave_half_a_snapshot(path: Path) -> None:
     """As the process of `copy_store` does that is killed."""
     (aside := path.with_name(f"{path.name}.copying")).mkdir()
