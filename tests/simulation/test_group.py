@@ -235,6 +235,20 @@ async def test_a_leader_that_is_removed_finishes_its_uploads(scene: Scene) -> No
     scene.kill(leader)
 
 
+@scenario(namenodes=3)
+async def test_a_leader_that_cannot_be_removed_serves_meanwhile(scene: Scene) -> None:
+    leader, _, third = await members(scene)
+    scene.kill(third)
+    await sleep(3)
+    number = scene.cluster.namenodes.index(leader) + 1
+    removing = asyncio.create_task(scene.call("POST", f"/cluster/namenodes/remove?namenode={number}", server=leader))
+    await sleep(1)
+    began_s = scene.world.loop.time()
+    assert (await scene.call("PUT", "/fs/file", b"content", server=leader)).status == 201
+    assert scene.world.loop.time() - began_s < 1
+    assert (await removing).status == 503
+
+
 @scenario(namenodes=3, DFS_STOP_TIMEOUT="30")
 async def test_a_leader_whose_successor_is_gone_serves_the_uploads_that_have_waited(scene: Scene) -> None:
     leader, other, third = await members(scene)

@@ -76,6 +76,8 @@ class RaftMembers:
         return Peer(peer.id, peer.url, found.folder)
 
     async def remove(self, id: int) -> None:
+        if self._has_role(id, "leader"):  # once it is leaving, nobody is served while the others are waited for
+            await self._log.until_ready_without(id)
         async with self._leaving_if(id, "leader"):
             if id not in {one.id for one in self._log.peers}:
                 raise NotFound(f"the group has no namenode {id}")
@@ -92,8 +94,10 @@ class RaftMembers:
 
     def _leaving_if(self, id: int, role: str) -> contextlib.AbstractAsyncContextManager[None]:
         """Around what has another one lead where this member has that role."""
-        is_leaving = any((one.id, one.role) == (id, role) for one in self._log.standing())
-        return self._handover.leaving() if is_leaving else contextlib.nullcontext()
+        return self._handover.leaving() if self._has_role(id, role) else contextlib.nullcontext()
+
+    def _has_role(self, id: int, role: str) -> bool:
+        return any((one.id, one.role) == (id, role) for one in self._log.standing())
 
     async def in_the_way_of(self, level: int) -> list[str]:
         async def obstacle(peer: Peer) -> str:

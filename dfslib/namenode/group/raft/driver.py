@@ -45,6 +45,7 @@ _KEPT_MAX: Final = 4 * KEPT_BYTES
 """While somebody takes a snapshot, who needs what comes behind it."""
 _CHANGE_S: Final = 10.0
 _FETCH_AGAIN_S: Final = 1.0
+_TOO_FEW: Final = "not enough namenodes of the group answer"
 
 
 class RaftLog:
@@ -213,6 +214,15 @@ class RaftLog:
         InvalidArgument where it is the last one, or there is none; Unavailable as above."""
         await self._change(lambda members: without(members, id))
 
+    async def until_ready_without(self, id: int) -> None:
+        """Return once enough of the others are there to go on without it; changes nothing. Raises as `remove`."""
+        try:
+            async with asyncio.timeout(_CHANGE_S):
+                while not self._require_leading().is_ready_for(without(self._core.log.members, id)):
+                    await self._turn_of_core()
+        except TimeoutError:
+            raise Unavailable(_TOO_FEW) from None
+
     async def transfer(self, id: int) -> None:
         """Have this member lead. Raises InvalidArgument where it is no follower, Unavailable where it has not caught up
         in time: then this one leads on."""
@@ -246,7 +256,7 @@ class RaftLog:
                 while self._leading is leading and core.log.committed < index:
                     await self._turn_of_core()
         except TimeoutError:
-            raise Unavailable("not enough namenodes of the group answer") from None
+            raise Unavailable(_TOO_FEW) from None
         if core.log.committed < index or core.log.term_at(index) != term:
             raise Unavailable("another namenode leads the group, and may know of the change")
 
