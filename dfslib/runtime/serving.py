@@ -43,6 +43,8 @@ _MOMENT_S: Final = 0.1
 """For requests to end that are told to; the framework takes 0 for no limit."""
 _LAST_S: Final = 2.0
 """For short requests, where others have taken all the time."""
+_IDLE_S: Final = 1.0
+"""So often a server that stops ends connections without a request: who was refused has a moment to read that."""
 _DISCARD_S = 30.0
 """What a refused request still sends is read for so long, and dropped: a client that sends all before it reads would
 find its connection reset, and never see the answer (RFC 9112, 9.6)."""
@@ -185,10 +187,22 @@ class _Connection(web.RequestHandler):
             await super().shutdown(timeout)
             return
         overdue = asyncio.get_running_loop().call_later(timeout, handler.cancel)
+        idle = asyncio.create_task(self._end_when_idle(handler), name="idle connection")
         try:
             await super().shutdown(timeout + min(timeout, _LAST_S))
         finally:
             overdue.cancel()
+            idle.cancel()
+            await asyncio.gather(idle, return_exceptions=True)
+
+    async def _end_when_idle(self, handler: asyncio.Task[None]) -> None:
+        """The framework also waits for a connection that came as it began to stop, and for the rest of a refused body,
+        which it drops unseen by now: either would take all the time to stop, where the client keeps the connection."""
+        while True:
+            await asyncio.sleep(_IDLE_S)
+            if not self._request_in_progress:
+                handler.cancel()
+                return
 
     def handle_error(
         self,

@@ -50,3 +50,26 @@ def test_an_upload_that_has_begun_is_finished_and_no_further_one_is_taken() -> N
 
     answer = asyncio.run(upload())
     assert (answer.count(b"HTTP/1.1 200"), answer.endswith(b"\r\n\r\nabcd")) == (1, True), answer
+
+
+def test_a_connection_whose_request_is_answered_holds_up_no_stop() -> None:
+    """Its body was not wanted and comes late, and the client keeps the connection for its next request."""
+
+    async def refused() -> None:
+        (port,), node, serving, stop = free_ports(1), _Echo(), asyncio.Event(), asyncio.Event()
+        async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as tasks:
+            server = tasks.create_task(serve_in_loop(cast(Node, node), "127.0.0.1", port, 3600, serving.set, stop=stop))
+            await serving.wait()
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            try:
+                writer.write(b"PUT /nowhere HTTP/1.1\r\nHost: here\r\nContent-Length: 4\r\n\r\n")
+                assert b" 404 " in await reader.readline()
+                stop.set()
+                await node.is_ending.wait()
+                writer.write(b"abcd")
+                done, _ = await asyncio.wait([server], timeout=10)
+                assert done
+            finally:
+                writer.close()
+
+    asyncio.run(refused())
