@@ -146,7 +146,21 @@ def _urls(value: str) -> str:
 def _log_url(value: str) -> str:
     if urlsplit(value).scheme not in ("redis", "rediss", "unix", "postgresql", "postgres"):
         raise ValueError("must be a URL such as redis://host:6379/0 or postgresql://user@host/name")
+    if _is_torn(value):
+        raise ValueError("has a wrong host or port; in a password write %2F for /, %40 for @, %23 for #, %3F for ?")
     return value
+
+
+def _is_torn(url: str) -> bool:
+    """Whether the database's package may take a part of the password for a host or port, and show it in an error."""
+    parts = urlsplit(url)
+    if parts.scheme.startswith("postgres"):
+        return parts.netloc.count("@") > 1
+    try:
+        _ = parts.port
+    except ValueError:
+        return True
+    return False
 
 
 class Peer(msgspec.Struct, frozen=True):

@@ -277,3 +277,12 @@ def test_a_file_that_has_others_is_refused(tmp_path: Path, data: bytes) -> None:
     (tmp_path / "secret").write_bytes(data)
     with pytest.raises(ConfigError, match="DFS_SECRET_FILE"):
         load({"DFS_SECRET_FILE": str(tmp_path / "secret")}, "DFS_SECRET_FILE")
+
+
+@pytest.mark.parametrize("url", ["redis://:abc/xyz@h:1/0", "rediss://:abc#xyz@h/0", "postgresql://u:abc@xyz@h/n"])
+def test_a_password_that_breaks_its_url_is_not_shown(url: str) -> None:
+    """The databases' packages take a part of it for the port or the host, and name that in their errors."""
+    with pytest.raises(ConfigError, match="%2F") as refused:
+        load({"DFS_LOG_URL": url}, "DFS_LOG_URL")
+    assert "abc" not in str(refused.value)
+    assert "xyz" not in str(refused.value)

@@ -102,6 +102,11 @@ class RedisDatabase:
             retry=Retry(NoBackoff(), 0),  # what may be asked twice is known here only
             retry_on_error=[ReadOnlyError],  # ends a connection to a former primary: the URL may lead to the new one
         )
+        try:
+            # It connects to nothing, but is given the options of the URL.
+            self._redis.connection_pool.make_connection()  # type: ignore[no-untyped-call]
+        except TypeError as error:
+            raise ValueError(f"an option behind its ? is not known: {error}") from error
         self._has_replicas = False
         """Redis has one that keeps up, and appends wait for it."""
 
