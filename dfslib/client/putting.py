@@ -175,6 +175,10 @@ class Uploader:
             self._operations.symlink(target, remote)
         self._give(remote, found)
 
+    def _has_made_link(self, remote: bytes) -> bool:
+        """A source's link may have been refused: what was in its way is to stay. Raises OSError."""
+        return remote in self._links and self._operations.attributes(remote, follow=False).is_symlink
+
     def _put_file(self, item: _File) -> None:
         try:
             with special_files.open_special(item.local, "rb") as source:
@@ -185,8 +189,8 @@ class Uploader:
                     options = WriteOptions(mode=self._mode(found), mtime_ns=found.st_mtime_ns, uid=uid, gid=gid)
                 whole = stat.S_ISREG(found.st_mode) and not found.st_size  # empty, or one of /proc, which tells no size
                 body = Body(source.read() if whole else source, lambda count: self._tally.add(count, item.local))
-                if item.replaces_link or item.remote in self._links:
-                    with suppress(FileNotFoundError):
+                with suppress(FileNotFoundError):
+                    if item.replaces_link or self._has_made_link(item.remote):
                         self._operations.delete(item.remote)
                 self._operations.write(item.remote, body, options)
             if not found.st_size:

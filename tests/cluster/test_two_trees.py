@@ -339,6 +339,19 @@ def test_nothing_is_written_through_a_link_that_another_source_brings(
     assert [(tmp_path / "outside/x").read_text(), dfs.read_text("/outside/x")] == ["kept", "kept"]
 
 
+def test_put_keeps_a_directory_that_is_in_the_way_of_a_file_and_of_a_link(
+    run: Run, dfs: HttpNameNode, tmp_path: Path
+) -> None:
+    for name in "ab":
+        (tmp_path / name / "top").mkdir(parents=True)
+    (tmp_path / "a/top/x").write_text("new")
+    (tmp_path / "b/top/x").symlink_to("elsewhere")
+    dfs.mkdir("/top")
+    dfs.mkdir("/top/x")
+    assert run("put", "-r", "a/top", "b/top", "/").status == 1
+    assert dfs.stat("/top/x").is_dir
+
+
 def test_sync_copies_what_a_link_at_the_top_leads_to(run: Run, dfs: HttpNameNode, tmp_path: Path) -> None:
     (tmp_path / "v2").write_text("second")
     (tmp_path / "latest").symlink_to("v2")
