@@ -110,7 +110,7 @@ COMMAND = Command(
   dfs cp -r 'dfs:/projects/*' backup      to a local disk
 
 Paths that begin with dfs: are of DFS, and the others beside them local ones. Without any all are of DFS. A symbolic
-link inside a tree that is there is not followed: a file takes its place, and a directory is refused.""",
+link inside the destination is not followed: a file replaces it, and a directory is not copied there.""",
     configure=_configure,
     run=_run,
 )
