@@ -183,7 +183,7 @@ class _Connection:
             except (DuplicateTable, DuplicateObject) as error:  # in spite of IF NOT EXISTS
                 raise Away(f"another namenode makes the tables at this moment: {error}") from error
             except (ProgrammingError, DataError) as error:  # tables that are not ours, or that we may not have
-                raise InputOutput(f"PostgreSQL refuses this namenode: {error}") from error
+                raise InputOutput(f"PostgreSQL refuses this namenode: {error.diag.message_primary or error}") from error
             except TimeoutError as error:
                 await self._drop()
                 raise Away(f"no answer in {_ANSWER_S:g} s from it, or from a synchronous standby") from error
