@@ -14,7 +14,8 @@ import requests
 
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import Server, free_ports, wait_until
-from tests.contract.databases import PostgresServer, RedisServer
+from tests.contract.databases import PostgresServer, RedisServer, listens
+from tests.deadline import DEADLINE_S
 
 
 @pytest.fixture
@@ -53,14 +54,18 @@ def test_what_was_acknowledged_survives_each_leader_and_its_folder(group: Group)
             assert {f"/{entry.name}": dfs.cat(f"/{entry.name}") for entry in dfs.ls("/")} == written
 
 
-def test_without_database_and_folders_the_datanodes_have_a_copy(group: Group, database: RedisServer) -> None:
-    with group.client() as dfs:
-        dfs.tee("/kept", b"by datanodes")
+def wait_until_copied(group: Group) -> None:
     written_s = time.time()
     copied = f"{group.leader().url}/cluster"
     wait_until(
         lambda: (requests.get(copied, timeout=5).json()["metadata"]["copied_until"] or 0) > written_s, "it is copied"
     )
+
+
+def test_without_database_and_folders_the_datanodes_have_a_copy(group: Group, database: RedisServer) -> None:
+    with group.client() as dfs:
+        dfs.tee("/kept", b"by datanodes")
+    wait_until_copied(group)
     for server in group.namenodes:
         server.kill()
         shutil.rmtree(server.env["DFS_DB_PATH"])
@@ -71,6 +76,47 @@ def test_without_database_and_folders_the_datanodes_have_a_copy(group: Group, da
     restored.start()
     with group.client(restored) as dfs:
         assert dfs.cat("/kept") == b"by datanodes"
+
+
+def test_an_older_database_is_not_served_where_no_folder_knows_better(group: Group, database: RedisServer) -> None:
+    with group.client() as dfs:
+        dfs.tee("/old", b"old")
+        database.stop()
+        older = database.copy()
+        database.start()
+        dfs.tee("/new", b"new")
+    wait_until_copied(group)
+    for server in group.servers:
+        server.kill()
+    for server in group.namenodes:
+        shutil.rmtree(server.env["DFS_DB_PATH"])
+    database.stop()
+    database.put_back(older)
+    database.start()
+    first = group.namenodes[0]
+    first.start()
+
+    def has_decided() -> bool:
+        answer = requests.get(f"{first.url}/fs/new", timeout=DEADLINE_S)
+        assert answer.status_code == 503
+        return "may be an old copy" in answer.text
+
+    wait_until(lambda: listens(first.port) and has_decided(), "it waits for its datanode")
+    group.datanodes[0].start()
+    with group.client(first) as dfs:
+        assert dfs.cat("/new") == b"new"
+
+
+def test_who_has_followed_a_leader_takes_over_without_datanodes(group: Group) -> None:
+    group.wait_ready()
+    leader, follower = group.leader(), group.follower()
+    with group.client() as dfs:
+        dfs.mkdir("/made")
+        wait_until(lambda: [one.lag for one in dfs.namenodes()] == [0, 0], "the other one has read that")
+    group.datanodes[0].kill()
+    leader.kill()
+    with group.client(follower) as dfs:
+        assert dfs.stat("/made").is_dir
 
 
 def refusal_of(server: Server) -> str:

@@ -71,16 +71,19 @@ class Keeper:
         disk: Disk,
         *,
         new_cluster: bool,
+        has_others: bool = False,
         is_newest: bool = False,
         on_open: Callable[[], None] = lambda: None,
     ) -> None:
         """`folder` is the metadata's; what is set aside and downloaded goes there, too. `new_cluster`: an empty store
-        begins a cluster at once. `is_newest`: that is known of the metadata without any datanode. `on_open` is called
-        when the metadata is there, before anything is served, and when another epoch begins with it."""
+        begins a cluster at once. `has_others`: a group's log has the metadata, too. `is_newest`: that is known of it
+        without any datanode. `on_open` is called when the metadata is there, before anything is served, and when
+        another epoch begins with it."""
         self._disk = disk
         self.cluster = Cluster()
         self.safe_mode = SafeMode(engine, clock.monotonic_s)
         self.ending = Ending(engine, gate, self.cluster, folder)
+        self._has_others = has_others
         self._is_newest = is_newest
         self._on_open = on_open
         self._session = session
@@ -114,7 +117,7 @@ class Keeper:
 
     async def _load(self) -> None:
         if self._gate.remnant is not None:
-            if self._is_newest:  # the others have all of it, and datanodes' copies are older
+            if self._has_others:  # the others have all of it, and datanodes' copies are older
                 raise StartAgain(f"the metadata is to be taken from the other namenodes: {self._gate.remnant.reason}")
             await mark(self._engine, self._gate.remnant.cluster_id)
         unwhole = self._engine.read(unfinished)

@@ -9,7 +9,8 @@ begins, so that who was paused and wakes up appends nothing.
 
 A database can come back without its last commits. Then a store has more than the log, or another past than the log's
 last commits (metadata/lineage.py): this is refused until an operator says whose metadata is right. Who has led last
-leaves a mark in the database, so that the others refuse it, too.
+leaves a mark in the database, so that the others refuse it, too. Where no store is left that has more, only the
+datanodes can tell (`is_newest`).
 """
 
 from __future__ import annotations
@@ -113,6 +114,8 @@ class DatabaseLog:
         """Appended since the last checkpoint."""
         self.standbys: dict[str, int] = {}
         """Of who leads: the last commit that each of them has, by their URLs."""
+        self.is_newest = False
+        """True once this process has stood by a leader that lived. Else the database may be an older state of itself."""
         self._is_away = False
         self._absences = 0
         """Of the database, until now."""
@@ -236,6 +239,7 @@ class DatabaseLog:
             if found is None:
                 raise InputOutput(f"the database has lost the log: {_HOW_TO_MEND}")
             seat = found
+            self.is_newest |= seat[:2] == last[:2] and seat.beat > last.beat
             # where nobody could renew anything, who leads has the first word once the database is back
             if seat[:3] != last[:3] or self._absences != absences:
                 seen_s = self._clock.monotonic_s()

@@ -117,6 +117,11 @@ class SharedLog(Protocol):
         ...
 
     @property
+    def is_newest(self) -> bool:
+        """Whether who leads knows that the log lacks nothing. Else the datanodes are asked before anything is served."""
+        ...
+
+    @property
     def may_answer(self) -> bool:
         """Whether this process leads, and nobody else can at this moment: what it reads is the newest there is."""
         ...

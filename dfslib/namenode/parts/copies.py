@@ -63,7 +63,8 @@ class Copies:
             disk,
             # an empty log is a new cluster's, unless an operator has said that it was lost
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
-            is_newest=shared is not None,
+            has_others=shared is not None,
+            is_newest=shared is not None and shared.is_newest,
             on_open=go_on,
         )
         self.shipper: Final = Shipper(

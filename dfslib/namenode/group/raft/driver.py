@@ -49,6 +49,8 @@ _TOO_FEW: Final = "not enough namenodes of the group answer"
 
 
 class RaftLog:
+    is_newest = True
+
     def __init__(
         self,
         folder: Path,
