@@ -115,7 +115,7 @@ class DatabaseLog:
         self.standbys: dict[str, int] = {}
         """Of who leads: the last commit that each of them has, by their URLs."""
         self.is_newest = False
-        """True once this process has stood by a leader that lived. Else the database may be an older state of itself."""
+        """True once it has stood by a living leader. Else the database may be an older state of itself."""
         self._is_away = False
         self._absences = 0
         """Of the database, until now."""

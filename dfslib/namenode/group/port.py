@@ -118,7 +118,7 @@ class SharedLog(Protocol):
 
     @property
     def is_newest(self) -> bool:
-        """Whether who leads knows that the log lacks nothing. Else the datanodes are asked before anything is served."""
+        """Whether who leads knows that the log lacks nothing. Else nothing is served before datanodes agree."""
         ...
 
     @property
