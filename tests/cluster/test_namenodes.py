@@ -4,7 +4,9 @@ of who leads."""
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
+import signal
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -186,3 +188,14 @@ def test_who_knows_only_the_leader_can_go_on_behind_a_transfer(group: Group) -> 
     metrics = requests.get(f"{leader.url}/metrics", timeout=DEADLINE_S)
     assert "X-DFS-Leader" not in metrics.headers, "the process that has led passes all on until it ends"
     assert "dfs_group_leads 0.0" in metrics.text
+
+
+def test_who_watches_through_a_follower_holds_up_no_stop_of_it(group: Group) -> None:
+    for server in group.namenodes:
+        server.env["DFS_STOP_TIMEOUT"] = "3600"
+    group.start()
+    follower = group.follower()
+    with requests.get(f"{follower.url}/events", stream=True, timeout=DEADLINE_S) as events:
+        assert events.headers["Content-Type"] == "text/event-stream"
+        os.kill(follower.pid, signal.SIGTERM)
+        wait_until(lambda: not follower.running(), "it ends")

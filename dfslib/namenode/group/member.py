@@ -161,13 +161,13 @@ class GroupMember:
         app = web.Application(middlewares=[errors_as_json])
         app.router.add_route("*", r"/{path:[\s\S]*}", self._answer, expect_handler=decide_later)
         app.on_response_prepare.append(self._part)
-        app.on_shutdown.append(self._end_sockets)
+        app.on_shutdown.append(self._end_the_endless)
         app.cleanup_ctx.append(self._life)
         return app
 
-    async def _end_sockets(self, _: web.Application) -> None:
+    async def _end_the_endless(self, _: web.Application) -> None:
         """Else they were waited for as requests are, and nobody is answered meanwhile."""
-        await self._relay.close_sockets()
+        await self._relay.end_the_endless()
 
     async def _life(self, _: web.Application) -> AsyncIterator[None]:
         await self._group.open(self._folder)
@@ -234,7 +234,7 @@ class GroupMember:
         await asyncio.to_thread(self._replica.close)  # which waits for the disk, and the others for this one's beats
         self._leader = self._lead(Leadership(shared, self._group.members, self._disk_watch))
         app = self._leader.app()
-        app.on_shutdown.append(self._end_sockets)
+        app.on_shutdown.append(self._end_the_endless)
         app.middlewares.insert(0, known_again(self._keys))
         app.middlewares.insert(0, self._first)
         self._leads.set()

@@ -93,7 +93,8 @@ class Relay:
         )
         self._asked: dict[_Asked, None] = {}
         self._sockets: dict[web.WebSocketResponse, None] = {}
-        """Both in the order of their coming: that of a set differs between two runs of a simulated seed."""
+        self._streams: dict[aiohttp.ClientResponse, None] = {}
+        """All three in the order of their coming: that of a set differs between two runs of a simulated seed."""
         self._is_stopping = False
         self._ends_s = math.inf
         """From then on nothing waits for a leader."""
@@ -109,9 +110,12 @@ class Relay:
         may be about to."""
         self._ends_s = asyncio.get_running_loop().time() + (_LAST_S if self._leader_url() is not None else 0)
 
-    async def close_sockets(self) -> None:
-        """This namenode stops: mounts look for the next one. Nothing would be read of a socket that is made later."""
+    async def end_the_endless(self) -> None:
+        """This namenode stops: mounts, and those who watch events, look for the next one. Whoever comes later is
+        refused: nothing would be read of a socket, and a stream would be waited for."""
         self._is_stopping = True
+        for stream in list(self._streams):
+            stream.close()
         await asyncio.gather(*(socket.close() for socket in self._sockets), return_exceptions=True)
 
     async def _look_for_others(self) -> None:
@@ -180,7 +184,21 @@ class Relay:
         async with answer:
             if answer.status == 503 and answer.headers.get(routes.HEADER_LEADER) == "":
                 raise _NotYet("it does not lead any more")
+            if request.path == routes.EVENTS:
+                return await self._pass_events_on(request, answer, url)
             return await self._pass_on(request, answer, url)
+
+    async def _pass_events_on(
+        self, request: web.Request, answer: aiohttp.ClientResponse, url: str
+    ) -> web.StreamResponse:
+        """As `_pass_on`, until this namenode stops."""
+        if self._is_stopping:
+            return _nobody_leads(_STOPS)
+        self._streams[answer] = None
+        try:
+            return await self._pass_on(request, answer, url)
+        finally:
+            del self._streams[answer]
 
     async def _pass_on(self, request: web.Request, answer: aiohttp.ClientResponse, url: str) -> web.StreamResponse:
         """Raises ConnectionError where either side ends before its time: the head has gone out, and the client sees

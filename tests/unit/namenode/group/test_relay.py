@@ -151,7 +151,7 @@ def test_one_that_stops_sends_mounts_elsewhere() -> None:
         members.leader = await members.serve(listen)
         async with client.ws_connect(members.url) as socket:
             assert await socket.receive_str() == "welcome"
-            closing = asyncio.create_task(members.relay.close_sockets())
+            closing = asyncio.create_task(members.relay.end_the_endless())
             assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
             await closing
 
@@ -191,7 +191,7 @@ def test_a_socket_that_is_made_while_a_namenode_stops_is_refused() -> None:
 
     async def scenario(members: Members, client: aiohttp.ClientSession) -> None:
         async def accept(request: web.Request) -> web.StreamResponse:
-            await members.relay.close_sockets()
+            await members.relay.end_the_endless()
             theirs = web.WebSocketResponse()
             await theirs.prepare(request)
             await theirs.receive()
