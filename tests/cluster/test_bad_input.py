@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -140,13 +141,13 @@ def test_a_wrong_content_length_is_refused(cluster: Cluster, unchanged: None, le
 
 
 def test_what_a_cut_off_upload_left_is_deleted(cluster: Cluster, unchanged: None) -> None:
-    def blocks() -> int:
-        return sum(node["blocks"] for node in call(cluster.url, "GET", "/cluster").json()["nodes"])
+    def have_only_blocks_of_files() -> bool:
+        """By their disks: what they have told the namenode may be a heartbeat old."""
+        used = call(cluster.url, "GET", "/cluster/fsck").json()["blocks"]
+        return all(len(list(Path(one.env["DFS_FS_ROOT"]).glob("blocks/*/*"))) <= used for one in cluster.datanodes)
 
-    wait_until(lambda: blocks() > 0, "the datanodes have told their blocks")
-    before = blocks()
     send_raw(cluster, "PUT /fs/bad/file HTTP/1.1\nHost: x\nContent-Length: 150000000\n\n", b"x" * 140_000_000)
-    wait_until(lambda: blocks() <= before, "the blocks of the upload are gone")
+    wait_until(have_only_blocks_of_files, "the blocks of the upload are gone")
 
 
 def test_one_of_many_clients_creates_a_name(cluster: Cluster) -> None:
