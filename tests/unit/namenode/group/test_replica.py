@@ -314,13 +314,13 @@ def test_a_suspect_store_is_opened_on_a_full_disk(
     replica.close()
     suspect = Marker(begun=True, suspect="a bad page")
     write_marker(folder, suspect, DISK)
-    with patch.object(type(DISK), "replace_file", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+    with patch.object(DISK, "replace_file", side_effect=OSError(errno.ENOSPC, "No space left on device")):
         replica_of(folder, has_log=False).close()  # beside a log, a store needs room for its fixed commit
     assert "is not noted" in caplog.text
     assert read_marker(folder) == suspect
     replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=False)
     with (
-        patch.object(type(DISK), "replace_file", side_effect=OSError(errno.EIO, "Input/output error")),
+        patch.object(DISK, "replace_file", side_effect=OSError(errno.EIO, "Input/output error")),
         pytest.raises(OSError, match=rf"Errno {errno.EIO}\]"),
     ):
         asyncio.run(replica.open())
