@@ -209,7 +209,16 @@ def jump(stage: Stage) -> None:
 def hand_over(stage: Stage) -> None:
     server = stage.random.choice(stage.group.namenodes)
     stage.say("hand over to", [server])
-    requests.post(f"{server.url}/cluster/namenodes/transfer?namenode={server.env['DFS_NODE_ID']}", timeout=DEADLINE_S)
+    address = f"{server.url}/cluster/namenodes/transfer?namenode={server.env['DFS_NODE_ID']}"
+
+    def is_answered() -> bool:
+        try:
+            requests.post(address, timeout=DEADLINE_S)
+        except requests.ConnectionError:  # it has led until the last harm, and begins anew only now
+            return False
+        return True
+
+    wait_until(is_answered, "the namenode that is to lead answers")
 
 
 def harms_of_any_group(means: Means) -> list[Harm]:
