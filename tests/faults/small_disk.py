@@ -57,6 +57,12 @@ class SmallDisk:
         """Once the server has ended: it is mounted anew, when the processes that the server has begun are gone, too."""
         umount = ["umount", str(self._mount)]
         wait_until(lambda: subprocess.run(umount, capture_output=True).returncode == 0, "nobody uses the disk")
+        # A mount namespace that anybody has made meanwhile keeps the failed file system, and `mount` would give that
+        # one again. It is taken from there with its mount point (mount_namespaces(7)).
+        self._mount.rmdir()
+        self._mount.mkdir()
+        devices = ["losetup", "--associated", str(self._image)]
+        wait_until(lambda: not subprocess.check_output(devices), "the failed file system is gone")
         self._attach()
 
     def _attach(self) -> None:
