@@ -39,6 +39,7 @@ class Trial:
         self.mounts = mounts
         self.files: dict[bytes, bytearray] = {}
         self.down: Server | None = None
+        self.harmed: set[Path] = set()
 
     async def opened(self, vfs: VFS, name: bytes, flags: int) -> Handle:
         if name in self.files:
@@ -79,12 +80,16 @@ class Trial:
             self.files[over] = self.files.pop(name)
 
     async def harm(self) -> None:
-        """The disk of one datanode changes some bytes of one block, or loses it."""
-        server = self.chance.choice(self.cluster.datanodes[1:])
-        blocks = [path for path in Path(server.env["DFS_FS_ROOT"]).glob("blocks/*/*") if path.is_file()]
+        """The disk of one datanode changes some bytes of one block, or loses it. The two others have that block
+        as it was written: one of them may be away."""
+        roots = [Path(server.env["DFS_FS_ROOT"]) for server in self.cluster.datanodes]
+        held = [{path.relative_to(root) for path in root.glob("blocks/*/*")} for root in roots]
+        blocks = sorted(set.intersection(*held) - self.harmed)
         if not blocks:
             return
-        path = self.chance.choice(blocks)
+        block = self.chance.choice(blocks)
+        self.harmed.add(block)
+        path = self.chance.choice(roots) / block
         try:
             if self.chance.random() < 0.3:
                 path.unlink()
