@@ -56,6 +56,8 @@ def test_shell_and_python_examples(cluster: Cluster, checkout: Path, document: P
     for language in ("sh", "python"):
         for text in blocks(document, language):
             text = text.replace(DEFAULT_URL, cluster.url).replace("localhost:8180", urlsplit(cluster.url).netloc)
+            if "fsck" in text:  # what was stored while an earlier example drained a datanode lacks a copy for a moment
+                cluster.wait_healthy()
             command = ["bash", "-eux", "-c", text] if language == "sh" else [sys.executable, "-P", "-c", text]
             done = subprocess.run(
                 command, cwd=checkout, env=environment(cluster.url), capture_output=True, text=True, timeout=DEADLINE_S
