@@ -320,6 +320,18 @@ def test_an_emptied_database_is_not_taken_for_a_new_one(one_server: RedisServer,
     assert asyncio.run(start(begin_anew=True)) == {b"a"}
 
 
+def test_who_leads_says_that_the_database_was_emptied(one_server: RedisServer, tmp_path: Path) -> None:
+    async def run() -> None:
+        async with Member(tmp_path / "a", one_server.connect()) as member:
+            engine = await member.lead()
+            with redis.Redis.from_url(one_server.url) as client:
+                client.flushall()
+            with pytest.raises(Unavailable, match="the database has lost the log"):
+                await put(engine, b"a")
+
+    asyncio.run(run())
+
+
 def test_a_redis_that_may_lose_what_it_has_said_to_have_is_refused(tmp_path: Path) -> None:
     server = RedisServer(tmp_path / "database", "--appendfsync", "everysec")
 
@@ -371,6 +383,12 @@ def test_a_replica_of_redis_has_all(tmp_path: Path) -> None:
     primary = RedisServer(tmp_path / "primary")
     replica = RedisServer(tmp_path / "replica", "--replicaof", "127.0.0.1", str(primary.port))
 
+    def has_its_file() -> bool:
+        """A new replica writes it in the background, and has nothing on its disk until then."""
+        with redis.Redis.from_url(replica.url) as client:
+            told = client.info("persistence")
+        return bool(told["aof_enabled"] and not told["aof_rewrite_in_progress"] and not told["aof_rewrite_scheduled"])
+
     def fail_over() -> None:
         """The replica answers at the primary's address."""
         primary.stop()
@@ -382,7 +400,7 @@ def test_a_replica_of_redis_has_all(tmp_path: Path) -> None:
         database = RedisDatabase(primary.url)
         async with Member(tmp_path / "a", database) as member:
             await member.lead()
-            await until(lambda: database._has_replicas)
+            await until(lambda: database._has_replicas and has_its_file())
             await commit_past_a_failover(member, fail_over)
 
     try:

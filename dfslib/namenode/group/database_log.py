@@ -448,6 +448,8 @@ class DatabaseLog:
             if seat.url.startswith(_LOST) or await self._mark_loss(seat, last):
                 self._depose(f"the database has lost commits: the log ends with {seat.number}, and not {last}")
                 return
+        if seat is None:
+            self._depose("the database has lost the log")
 
     async def _mark_loss(self, seat: Seat, number: int) -> bool:
         """Keep all others from leading: one that lacks the same commits cannot know of them. As `Database.take`."""
