@@ -19,8 +19,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Coroutine
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Coroutine
+from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import Any, Final, NamedTuple, Protocol
 
 from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable, WouldBlock
@@ -88,7 +88,9 @@ class Locks:
         return generation in self._lost
 
     async def get(self, ino: InodeId, owner: LockOwner, lock: Lock) -> Lock | None:
-        answer = await self._session.call(wire.GetLock(ino, owner, lock.kind is LockKind.WRITE, lock.start, lock.end))
+        request = wire.GetLock(ino, owner, lock.kind is LockKind.WRITE, lock.start, lock.end)
+        async with self._in_time():
+            answer = await self._session.call(request, patient=True)
         assert isinstance(answer, wire.LockAnswer)
         if not answer.held:
             return None
@@ -103,18 +105,35 @@ class Locks:
             if not await self._tell(holder, lock):
                 raise Unavailable("the namenode has not heard yet that the lock is given up")
             return
+        async with nullcontext() if wait else self._in_time():
+            await self._until_given_up(holder)
+            self._through.add(handle, holder)
+            if lock.kind is LockKind.READ and self._held.writes_within(holder, lock):
+                await self._downgrade(holder, lock, wait=wait)
+            elif holder.flock and wait and self._held.holds(holder):
+                await self._convert(holder, lock)
+            else:
+                await self._ask(holder, lock, wait=wait)
+
+    @asynccontextmanager
+    async def _in_time(self) -> AsyncIterator[None]:
+        """Raises Unavailable after `timeout_s`. A namenode that is there by then gets its grace time on top: one that
+        has started anew says nothing of locks while a mount of before may still claim them."""
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+
+        def set_limit() -> None:
+            limit.reschedule(loop.time() + (self._session.grace_s if self._session.connected else 0))
+
         try:
-            async with asyncio.timeout(None if wait else self._timeout_s):
-                await self._until_given_up(holder)
-                self._through.add(handle, holder)
-                if lock.kind is LockKind.READ and self._held.writes_within(holder, lock):
-                    await self._downgrade(holder, lock, wait=wait)
-                elif holder.flock and wait and self._held.holds(holder):
-                    await self._convert(holder, lock)
-                else:
-                    await self._ask(holder, lock, wait=wait)
+            async with asyncio.timeout(None) as limit:
+                setting = loop.call_later(self._timeout_s, set_limit)
+                try:
+                    yield
+                finally:
+                    setting.cancel()
         except TimeoutError:
-            raise Unavailable(f"no answer from the namenode for {self._timeout_s:g} s") from None
+            raise Unavailable(f"no answer from the namenode for {loop.time() - began_s:.0f} s") from None
 
     async def _until_given_up(self, holder: Holder) -> None:
         """What is on its way to be given up would take a new lock along."""

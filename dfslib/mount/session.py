@@ -171,6 +171,8 @@ class SessionClient:
         """Whether the token allows no more."""
         self.reserve: int | None = None
         """Bytes that this mount may count on (reserve.py), as it was told last."""
+        self.grace_s = 0.0
+        """How long the namenode waits for a mount that is away."""
         self._leave_s = 0.0
         self._has_leave_until_s = 0.0
         self._reading: asyncio.Task[str] | None = None
@@ -408,7 +410,7 @@ class SessionClient:
         self._socket, self._cluster_id = socket, first.cluster_id
         self.level, self.namenode_features = first.level, frozenset(first.features)
         self.read_only = first.rights is Rights.READ
-        self.reserve = first.reserve
+        self.reserve, self.grace_s = first.reserve, first.grace_s
         self._leave_s, self._has_leave_until_s = first.leave_s, 0.0
         if self.refusal is not None:
             self.refusal = None

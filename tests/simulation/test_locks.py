@@ -34,6 +34,9 @@ class Program:
         asking = self.mount.vfs.set_lock(self._handle, OWNER, Lock(kind, start, end, 1), flock=False, wait=waits)
         return self._world.start(self.mount.process, asking)
 
+    def look(self, kind: LockKind) -> Task[Lock | None]:
+        return self._world.start(self.mount.process, self.mount.vfs.get_lock(self._handle, OWNER, Lock(kind, 0, 9, 1)))
+
     def flock(self, kind: LockKind) -> Task[None]:
         asking = self.mount.vfs.set_lock(self._handle, OWNER, Lock(kind, 0, LOCK_END, 1), flock=True, wait=True)
         return self._world.start(self.mount.process, asking)
@@ -167,14 +170,55 @@ async def test_a_request_that_is_interrupted_takes_no_other_lock_along(scene: Sc
 
 @scenario(1)
 async def test_a_lock_that_is_granted_when_its_call_has_failed_is_given_back(scene: Scene) -> None:
-    """The namenode waits for a dead mount's claims for longer than a program waits for the namenode."""
+    """The namenode waits for a dead mount's claims for longer than a program waits for one that it cannot reach."""
     one, other, dead = await programs(scene, 3)
     scene.world.network.lose(dead.mount.process, silently=False)
     dead.mount.process.end()
     await scene.stop(scene.namenode)
     scene.namenode.start()
     await sleep(5)
+    locking = one.lock(WRITE)
+    await sleep(1)
+    scene.cluster.cut_off(one.mount)
     with pytest.raises(Unavailable):
-        await one.lock(WRITE)
+        await locking
+    scene.world.network.mend()
     await sleep(60)
     await other.lock(WRITE)
+
+
+async def lock_beside_a_mount_that_ends_with(namenode: Server, scene: Scene) -> None:
+    """As when one host had both. The grace time is longer than a program waits for a namenode that is away."""
+    gone, staying = await programs(scene)
+    await gone.lock(WRITE)
+    scene.cluster.cut_off(gone.mount)
+    scene.kill(namenode)
+    namenode.start()
+    await sleep(5)
+    looking, locking = staying.look(WRITE), staying.lock(WRITE)
+    await sleep(40)
+    assert not looking.done()
+    assert not locking.done()
+    assert await looking is None
+    await locking
+
+
+@scenario(1)
+async def test_locks_wait_for_a_mount_that_does_not_come_back(scene: Scene) -> None:
+    await lock_beside_a_mount_that_ends_with(scene.namenode, scene)
+
+
+@scenario(1, namenodes=3)
+async def test_locks_wait_for_a_mount_that_does_not_come_to_the_next_leader(scene: Scene) -> None:
+    leader, *_ = await members(scene)
+    await lock_beside_a_mount_that_ends_with(leader, scene)
+
+
+@scenario(1)
+async def test_locks_do_not_wait_the_grace_time_for_a_namenode_that_is_away(scene: Scene) -> None:
+    (program,) = await programs(scene, 1)
+    scene.kill(scene.namenode)
+    calls: list[Task[object]] = [program.look(WRITE), program.lock(WRITE)]
+    await sleep(25)
+    assert [type(call.exception()) for call in calls] == [Unavailable, Unavailable]
+    scene.namenode.start()

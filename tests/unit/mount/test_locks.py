@@ -38,6 +38,7 @@ class Namenode:
 
     def __init__(self) -> None:
         self.asked: list[Any] = []
+        self.connected, self.grace_s = True, 0.05
         self.generation = 3
         self.hears = asyncio.Event()
         self.hears.set()
