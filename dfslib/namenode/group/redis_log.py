@@ -11,8 +11,10 @@ What compares and writes is a script: Redis runs one at a time, and its append-o
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Awaitable
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import msgspec
 from redis.asyncio import Redis
@@ -35,6 +37,7 @@ from dfslib.runtime.tasks import staying_cancelled
 
 log = logging.getLogger("dfs.group")
 
+_DATABASE: Final = re.compile(r"(/[0-9]*)?/?")
 _STATE: Final = "dfs:state"
 _LOG: Final = "dfs:log"
 _PARTS: Final = "dfs:checkpoint:"
@@ -95,6 +98,9 @@ class RedisDatabase:
 
     def __init__(self, url: str) -> None:
         """`url` as redis-py has it: redis://, rediss:// or unix://. Raises ValueError."""
+        parts = urlsplit(url)
+        if parts.scheme != "unix" and not _DATABASE.fullmatch(parts.path):  # redis-py would take database 0
+            raise ValueError("a database of Redis has a number, as in redis://host:6379/0")
         self._redis = Redis.from_url(
             url,
             socket_timeout=_ANSWER_S,
