@@ -35,6 +35,42 @@ class _Suspicion:
         self.names: set[Name] = set()
 
 
+class _Forgotten:
+    """Names that were forgotten a moment ago: a program may have passed one just before."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._led_to: OrderedDict[Name, tuple[InodeId, float]] = OrderedDict()
+        """With the time until which that counts; the first ones first."""
+        self._parents: dict[InodeId, InodeId] = {}
+
+    def add(self, name: Name, ino: InodeId) -> None:
+        self._expire()
+        self._take(name)
+        self._led_to[name] = ino, self._monotonic() + _FORGOTTEN_S
+        self._parents[ino] = name[0]
+
+    def pop(self, name: Name) -> InodeId | None:
+        """Where it led."""
+        self._expire()
+        return self._take(name)
+
+    def parent_of(self, ino: InodeId) -> InodeId | None:
+        """In which its last one was."""
+        self._expire()
+        return self._parents.get(ino)
+
+    def _take(self, name: Name) -> InodeId | None:
+        ino, _ = self._led_to.pop(name, (None, 0.0))
+        if ino is not None and self._parents.get(ino) == name[0]:
+            del self._parents[ino]
+        return ino
+
+    def _expire(self) -> None:
+        while self._led_to and self._led_to[first := next(iter(self._led_to))][1] <= self._monotonic():
+            self._take(first)
+
+
 class Names:
     """`monotonic`: seconds. `limit`: of names."""
 
@@ -51,6 +87,7 @@ class Names:
         self._moving: Counter[InodeId] = Counter()
         self._all_until_s = 0.0
         self._forgot_until_s = 0.0
+        self._forgotten = _Forgotten(monotonic)
 
     # What the kernel knows.
 
@@ -99,6 +136,7 @@ class Names:
         """The kernel is to look up those in a directory before it uses them again: others are going to change them."""
         names = [(directory, name) for name in self._below.get(directory, ())]
         for one in names:
+            self._forgotten.add(one, self._leads_to[one])
             self.remove(*one)
         self._forgot_until_s = self._monotonic() + _FORGOTTEN_S
         return names
@@ -193,7 +231,8 @@ class Names:
     def changed(self, parent: InodeId, name: bytes) -> InodeId | None:
         """Others have changed the name. What it led to is suspect until `dropped` is told the same, and a moment
         longer."""
-        ino = self.remove(parent, name)
+        forgotten = self._forgotten.pop((parent, name))
+        ino = self.remove(parent, name) or forgotten
         if ino is not None or self._evicted:
             suspicion = self._suspicions.setdefault(ino, _Suspicion())
             suspicion.dropping += 1
@@ -242,6 +281,8 @@ class Names:
                 seen.add(one)
                 yield one
                 pending += [parent for parent, _ in self.of(one)]
+                if (parent := self._forgotten.parent_of(one)) is not None:
+                    pending.append(parent)
 
     def _forget_settled(self, now_s: float) -> None:
         for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:

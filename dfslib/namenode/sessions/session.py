@@ -110,6 +110,8 @@ class Session:
         self.asked: dict[Name, None] = {}
         """Names that a user's mount may have cached without that, the first ones first: he hears of them also where he
         may list no others."""
+        self._forgetting: list[InodeId] = []
+        """Directories that it was told to forget, once for each time. Until it says that it has, it knows them."""
 
     @property
     def relies_until_s(self) -> float:
@@ -236,13 +238,15 @@ class Session:
         if self._told_before:
             return True
         if isinstance(told, tuple):
-            return told[0] in (self.pages if is_new else self.directories)
+            # In this order: another thread asks, and a directory is noted as being forgotten before it is taken out.
+            return told[0] in (self.pages if is_new else self.directories) or told[0] in self._forgetting
         return told in self.files
 
     async def forget_directory(self, directory: InodeId) -> None:
         """Have it know nothing of a directory, nor of names there, but for what it is told from here on; return when it
         has said so."""
         known = [one for one in (self.inodes, self.directories, self.listed, self.pages) if directory in one]
+        self._forgetting.append(directory)
         for cached in known:
             cached.discard(directory)
         try:
@@ -253,6 +257,8 @@ class Session:
             for cached in known:
                 cached.add(directory)
             raise
+        finally:
+            self._forgetting.remove(directory)
 
     def has_reserved(self, ino: InodeId) -> bool:
         return any(ino in numbers for numbers in self.reserved)
@@ -261,7 +267,7 @@ class Session:
         """Whether it may have the directory cached, or names in it."""
         if self.connection is None:
             return self._told_before
-        return any(directory in cached for cached in (self.inodes, self.directories, self.pages))
+        return any(directory in cached for cached in (self.inodes, self.directories, self.pages, self._forgetting))
 
     async def give_back(self, files: list[InodeId], names: list[Name]) -> None:
         """Have it rely on these no more; return when it has said so."""
@@ -308,14 +314,14 @@ class Session:
         for key, value in writes.items():
             kind = key[:1]
             if kind == keys.INODES:
-                if (ino := keys.inode_of(key)) in self.inodes:
+                if (ino := keys.inode_of(key)) in self.inodes or ino in self._forgetting:
                     attributes.append(ino)
                 if ino in self.listed and value is not None:
                     self._require_list(records.decode_attr(value))
             elif kind == keys.CHUNKS:
                 if (ino := InodeId(keys.owner(key))) in self.inodes and ino not in contents:
                     contents.append(ino)
-            elif kind == keys.DENTRIES and (parent := keys.parent_of(key)) in self.directories:
+            elif kind == keys.DENTRIES and self._may_have_names_of(parent := keys.parent_of(key)):
                 names.append((parent, keys.name_of(key)))
         told = list(heard_by(self.who, names, self.asked)) if names else []
         if attributes or contents or told:
@@ -324,6 +330,9 @@ class Session:
             self.inodes.difference_update(closed, contents)
             self.files.difference_update(attributes, contents)
             self.send(Invalidate([ino for ino in attributes if ino not in contents], contents, told))
+
+    def _may_have_names_of(self, directory: InodeId) -> bool:
+        return directory in self.directories or directory in self._forgetting
 
     def _require_list(self, directory: Attr) -> None:
         """Else it drops all that it has cached: nobody tells it of these names any more."""
