@@ -1,0 +1,77 @@
+"""A mount that is told to forget a directory opens nothing by a name that others have changed meanwhile."""
+
+from __future__ import annotations
+
+import os
+from asyncio import Event, create_task, sleep
+from unittest.mock import patch
+
+import pytest
+
+from dfslib.errors import Stale
+from dfslib.model import ROOT, InodeId
+from dfslib.namenode.sessions.session import Session
+from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
+from tests.simulation.own_directories import Program
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+
+
+async def open_behind_a_rename(scene: Scene, path: str, renamed: str, *, has_leave: bool) -> None:
+    """The directory `top/given` is going to be one mount's. The other one knows the path, and hears of that late."""
+    world = scene.world
+    assert (await scene.call("POST", "/fs/top/given/below?op=mkdir&parents=true")).status == 201
+    await scene.write(f"/{path}", b"old")
+    taking, knowing = Mount(world, 4, completes=True), Mount(world, 5, completes=False)
+    for mount in (taking, knowing):
+        await mount.start()
+    await sleep(6)
+    way = [ROOT]
+    for name in path.encode().split(b"/"):
+        way.append((await world.run(knowing.process, knowing.vfs.lookup(caller(), way[-1], name))).ino)
+    opened = await world.run(knowing.process, knowing.vfs.open(caller(), way[-1], os.O_RDONLY))
+    await world.run(knowing.process, knowing.vfs.release(opened.handle))
+    await sleep(0.1 if has_leave else 2)
+    scene.world.network.cut(scene.namenode.process, knowing.process)
+    await until_asked_to_forget(Program(world, taking, way[2]))
+    assert (await scene.call("POST", f"/fs/{renamed}?op=rename&to=/moved")).status < 300
+    opening = world.start(knowing.process, knowing.vfs.open(caller(), way[-1], os.O_RDONLY))
+    await sleep(0.1)
+    world.network.mend()
+    with pytest.raises(Stale):
+        await opening
+
+
+async def until_asked_to_forget(program: Program) -> None:
+    """It makes files until its mount wants their directory."""
+    is_asked, forget = Event(), Session.forget_directory
+
+    async def watched(session: Session, directory: InodeId) -> None:
+        is_asked.set()
+        await forget(session, directory)
+
+    async def make() -> None:
+        for number in range(100):
+            if not is_asked.is_set():
+                await program.make(b"%d" % number, 1)
+
+    with patch.object(Session, "forget_directory", watched):
+        making = create_task(make())
+        await is_asked.wait()
+    making.cancel()
+
+
+@scenario(1)
+async def test_a_name_in_the_directory(scene: Scene) -> None:
+    await open_behind_a_rename(scene, "top/given/file", "top/given/file", has_leave=False)
+
+
+@scenario(1)
+async def test_a_name_above_the_directory(scene: Scene) -> None:
+    await open_behind_a_rename(scene, "top/given/file", "top", has_leave=False)
+
+
+@scenario(1)
+async def test_a_name_on_the_way_to_a_file_that_is_opened_without_asking(scene: Scene) -> None:
+    await open_behind_a_rename(scene, "top/given/below/file", "top/given/below", has_leave=True)

@@ -1,0 +1,26 @@
+"""A name that the kernel was told to forget is suspect all the same where others change it a moment later."""
+
+from __future__ import annotations
+
+import pytest
+
+from dfslib.model import ROOT, InodeId
+from dfslib.mount.names import Names
+
+DIRECTORY, FILE, BESIDE = InodeId(5), InodeId(6), InodeId(7)
+
+
+@pytest.mark.parametrize(("later_s", "is_suspect"), [(0.1, True), (60, False)])
+@pytest.mark.parametrize("changed", [(DIRECTORY, b"file"), (ROOT, b"directory")])
+def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspect: bool) -> None:
+    now_s = 0.0
+    names = Names(lambda: now_s)
+    names.learn(ROOT, b"directory", DIRECTORY)
+    names.learn(DIRECTORY, b"file", FILE)
+    names.learn(ROOT, b"beside", BESIDE)
+    names.forget_below(DIRECTORY)
+    assert not names.are_suspect(FILE)
+    now_s = later_s
+    names.changed(*changed)
+    assert names.are_suspect(FILE) == is_suspect
+    assert not names.are_suspect(BESIDE)
