@@ -50,8 +50,14 @@ class Small(Cluster):
 
     def free(self) -> int:
         """As `room`, of the disks themselves: what the namenode has heard is some time old."""
-        disks = [os.statvfs(server.env["DFS_FS_ROOT"]) for server in self.datanodes]
-        return min(disk.f_bavail * disk.f_frsize for disk in disks) - RESERVED_MIB * MIB
+        return min(disk.f_bavail * disk.f_frsize for disk in self._disks()) - RESERVED_MIB * MIB
+
+    def taken(self) -> int:
+        """Bytes of the fuller disk. Deleted blocks count for some seconds, while a mount has them open."""
+        return max((disk.f_blocks - disk.f_bfree) * disk.f_frsize for disk in self._disks())
+
+    def _disks(self) -> list[os.statvfs_result]:
+        return [os.statvfs(server.env["DFS_FS_ROOT"]) for server in self.datanodes]
 
 
 @pytest.fixture(scope="module")
@@ -349,7 +355,7 @@ def test_what_follows_what_does_not_fit_does_not_happen(
     mount = make_mount(small.url)
     for datanode in small.datanodes:  # all of it is taken before anything fails
         datanode.pause()
-    small.resize(8)
+    small.resize(small.taken() // MIB + 7)  # tmpfs refuses a size below what is taken
     with program(mount.path, STEPS, what) as steps:
         assert steps.stdout is not None
         assert steps.stdout.readline() == "written\n"
