@@ -14,6 +14,8 @@ from tests.simulation.cluster import Cluster, World
 
 _SHIPPED_S: Final = 15.0
 """By then datanodes have what was committed last."""
+_AGREED_S: Final = 3.0
+"""By then all members of a group have it."""
 _LOOKS: Final = 30
 
 
@@ -32,9 +34,9 @@ class Copies:
         self._world.later(delay_s, lambda: self.namenode.copy(self._backup))
 
     async def put_back(self) -> None:
-        """The namenode finds its folder as it was; the datanodes know more."""
-        await asyncio.sleep(_SHIPPED_S)
-        self._world.tell("the namenode's folder is set back to an old copy")
+        """The namenode finds its folder as it was; the datanodes know more, or the others of its group."""
+        await asyncio.sleep(_AGREED_S if self._cluster.is_group else _SHIPPED_S)
+        self._world.tell(f"the folder of {self.namenode.name} is set back to an old copy")
         self.namenode.set_back(self._backup)
         await asyncio.sleep(1)
 

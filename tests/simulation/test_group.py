@@ -303,6 +303,20 @@ async def test_a_change_that_the_next_leader_commits_is_not_said_to_have_changed
     assert (answer.status, await scene.read("/file")) == (502, b"old+")
 
 
+@scenario(namenodes=3)
+async def test_a_follower_on_an_older_copy_of_its_folder_catches_up(scene: Scene) -> None:
+    leader, restored, other = await members(scene)
+    scene.namenode = leader
+    restored.copy(scene.world.folder / "backup")
+    await scene.write("/before", b"content")
+    await sleep(1)
+    restored.set_back(scene.world.folder / "backup")
+    await sleep(5)
+    assert any("gone back to an older state" in warning for warning in scene.world.warnings)
+    scene.kill(other)
+    assert (await scene.call("POST", "/fs/after?op=mkdir")).status == 201
+
+
 async def change(scene: Scene, leader: Server, what: str, member: Server) -> int:
     """`what`: add or remove."""
     number = scene.cluster.namenodes.index(member) + 1

@@ -88,10 +88,12 @@ class Trial:
         if (turns := self._simulation.chance("orders")).random() < _ORDERS:
             await Orders(world, cluster, turns).run(_TURNS)
             await _until(lambda: _is_whole(operator, replication), "the cluster is whole behind the turns", _HEAL_S)
-        if chance.random() < _COPIES and not cluster.is_group:  # of a group, the others have what is missing
+        if chance.random() < _COPIES:
             await copies.put_back()
             await _until(lambda: _is_open(operator), "the newest metadata is served", 120)
             await self._read_all(world, workload, operator)
+            if cluster.is_group:
+                await _until(lambda: _have_caught_up(operator), "all namenodes have all changes", 120)
         if chance.random() < _COPIES and not world.outages:  # else what the work goes on with was deleted
             if not cluster.is_group:
                 await _until(lambda: _is_followed(operator), "a datanode follows the log", 120)
@@ -157,6 +159,16 @@ async def _is_followed(operator: HttpFiles) -> str:
     except Unknown:
         return "no answer"
     return "" if metadata["log_copy"] else "no datanode has all of it"
+
+
+async def _have_caught_up(operator: HttpFiles) -> str:
+    """Which namenodes of a group lack changes."""
+    try:
+        namenodes = json.loads((await operator.ask("GET", "cluster/namenodes", top=""))[1])["namenodes"]
+    except Unknown:
+        return "no answer"
+    behind = [one["id"] for one in namenodes if one["lag"] != 0]
+    return f"namenodes {behind} are behind" if behind else ""
 
 
 async def _is_sound(cluster: Cluster) -> str:

@@ -343,8 +343,7 @@ class Core:
             case Append():
                 self._append(message)
             case Beat(sent_s=sent_s, committed=committed):
-                if not self.state.is_damaged:  # else it has other entries than who leads believes
-                    self.log.committed = max(self.log.committed, min(committed, self.log.last))
+                self._learn_committed(committed)
                 # It says nothing of the log, and does not wait for a slow disk.
                 is_known = self._durable.term == self.term
                 (self._messages if is_known else self._answers).append(
@@ -360,6 +359,14 @@ class Core:
             case Last(index=index, life=life):
                 if life == self._life:
                     self._regained = min(self._regained, index)
+
+    def _learn_committed(self, committed: int) -> None:
+        """A beat names only entries that this member has confirmed. A folder that was put back to an older copy lacks
+        them, or has an earlier leader's in their place. A log that ends in this term has none of those."""
+        if committed > self.log.last:
+            self.state = HardState(self.term, self.state.vote, is_damaged=True)
+        elif not self.state.is_damaged and self.log.last_term == self.term:
+            self.log.committed = max(self.log.committed, committed)
 
     def _append(self, message: Append) -> None:
         log = self.log

@@ -294,10 +294,13 @@ class RaftLog:
             await asyncio.sleep(BEAT_S / 2)
 
     def _receive(self, peer: Peer, messages: Sequence[AnyMessage]) -> None:
+        was_damaged = self._core.state.is_damaged
         for message in messages:
             if log.isEnabledFor(logging.DEBUG) and not isinstance(message, Beat | Heard):
                 log.debug(event("heard", id=peer.id, message=described(message)))
             self._core.step(message, self._clock())
+        if self._core.state.is_damaged and not was_damaged:
+            log.warning(event("this folder has gone back to an older state", action="no vote until it has caught up"))
         self._turn()
 
     def _turn(self) -> None:

@@ -73,6 +73,8 @@ class Progress:
                 self.probe(self.match + 1)
                 self.next = max(self.next, min(following, index))
         elif self.mode is Mode.PROBE and index == self.next - 1:
+            if index <= self.match:  # it has lost entries that it had confirmed
+                self.match = 0
             self.probe(max(min(following, index), self.match + 1))
 
     def probe(self, following: int) -> None:

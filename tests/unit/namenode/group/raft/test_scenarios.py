@@ -14,6 +14,7 @@
 | `put 1 text` | an entry |
 | `hold 1`, `sync 1` | its disk keeps it waiting; goes on |
 | `crash 1`, `start 1`, `damage 1 3` | what is not synced is lost; damaged behind entry 3 |
+| `back_up 1`, `put_back 1` | its disk is copied; it starts anew on that copy |
 | `add 1 4`, `remove 1 3`, `hand 1 2` | as member 1, which leads |
 | `forget 1 4`, `snapshot 2` | the log's beginning goes; a snapshot of who leads is taken |
 | `show` | all members |
@@ -21,6 +22,7 @@
 
 from __future__ import annotations
 
+import copy
 import itertools
 import os
 from collections.abc import Callable
@@ -42,6 +44,7 @@ class Scenario:
     def __init__(self) -> None:
         self.now_s = 100.0
         self.disks: dict[str, Disk] = {}
+        self.backups: dict[str, Disk] = {}
         self.cores: dict[str, Core] = {}
         self.messages: list[AnyMessage] = []
         self.held: dict[str, Write | None] = {}
@@ -89,6 +92,14 @@ class Scenario:
 
     def damage(self, name: str, last: str) -> None:
         self.disks[name].damage(int(last))
+
+    def back_up(self, name: str) -> None:
+        self.backups[name] = copy.deepcopy(self.disks[name])
+
+    def put_back(self, name: str) -> None:
+        self.crash(name)
+        self.disks[name] = self.backups.pop(name)
+        self.start(name)
 
     def put(self, name: str, text: str) -> None:
         core = self.cores[name]
@@ -172,6 +183,7 @@ class Scenario:
                 self._hear(message)
             return
         while self.messages:
+            assert len(self.said) < 1000, f"members never fall silent: {self.said[-4:]}"
             self._hear(self.messages.pop(0))
 
     def lose(self, way: str) -> None:
