@@ -128,8 +128,9 @@ class Administration:
         return group.add(self.transport, number, url)
 
     def remove_namenode(self, number: int) -> list[NamenodeInfo]:
-        """Have a namenode belong to the group no more: its process ends, if it runs. Raises FileNotFoundError,
-        OSError(EINVAL) where it is the last one."""
+        """Have a namenode belong to the group no more: its process ends, if it runs. Returns the others; as they were
+        before, where this client's only address answers no more. Raises FileNotFoundError, OSError(EINVAL) where it is
+        the last one."""
         from dfslib.client import group
 
         return group.remove(self.transport, number)

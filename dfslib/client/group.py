@@ -7,7 +7,8 @@ from typing import Final
 
 from dfslib.client.operations import query
 from dfslib.client.results import NamenodeInfo, namenodes_of_body
-from dfslib.client.transport import CHANGE_ANSWER_S, HttpAnswer, HttpRequest, Transport
+from dfslib.client.transport import CHANGE_ANSWER_S, HttpAnswer, HttpRequest, NoAnswer, Transport
+from dfslib.errors import Unavailable
 from dfslib.wire import routes
 from dfslib.wire.group import GroupBody
 
@@ -27,8 +28,14 @@ def add(transport: Transport, number: int, url: str) -> list[NamenodeInfo]:
 
 def remove(transport: Transport, number: int) -> list[NamenodeInfo]:
     """See `Administration.remove_namenode`."""
+    others = [one for one in namenodes(transport) if one.id != number]
     _change(transport, routes.CLUSTER_NAMENODES_REMOVE, str(number), frozenset({"ENOENT"}))
-    return namenodes(transport)
+    if len(transport.urls) > 1:
+        return namenodes(transport)
+    try:
+        return _listed(transport, transport.attempt(_LIST))
+    except (NoAnswer, Unavailable):  # the only address may be that of the removed one, which never comes back
+        return others
 
 
 def transfer(transport: Transport, number: int) -> list[NamenodeInfo]:

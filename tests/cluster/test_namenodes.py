@@ -179,6 +179,28 @@ def test_whom_one_leader_has_removed_no_other_one_expects(group: Group) -> None:
         assert {one.id for one in client.namenodes()} == {1, 2}
 
 
+def test_an_emptied_member_that_is_told_to_begin_anew_begins_no_second_group(group: Group) -> None:
+    group.start()
+    group.wait_ready()
+    emptied = group.follower()
+    emptied.kill()
+    shutil.rmtree(emptied.env["DFS_DB_PATH"])
+    emptied.env["DFS_NEW_CLUSTER"] = "true"
+    emptied.start()
+    wait_until(lambda: "dfs namenode add" in emptied.log.read_text(), "it says how it is taken in")
+
+
+@pytest.mark.parametrize("choose", [Group.leader, Group.follower])
+def test_a_namenode_is_removed_at_its_own_address(group: Group, choose: Callable[[Group], Server]) -> None:
+    group.start()
+    group.wait_ready()
+    removed = choose(group)
+    number = int(removed.env["DFS_NODE_ID"])
+    with group.client(removed) as client:
+        assert {one.id for one in client.remove_namenode(number)} == {1, 2, 3} - {number}
+    wait_until(lambda: not removed.running(), "it has ended")
+
+
 def test_who_knows_only_the_leader_can_go_on_behind_a_transfer(group: Group) -> None:
     """That one begins anew then, and a command does not wait for a namenode that takes no connection."""
     group.start()

@@ -75,7 +75,8 @@ class Forming:
     ) -> None:
         """`peers`: all members, this one among them, as the operator names them. `keys`: None where there is no secret.
         `accept` makes the directory one of that group's, durably; it raises OSError. `is_alone`: begin a group of one,
-        whoever else there is. `is_open`: what is not signed is taken from other machines, too."""
+        unless another one answers that it is in a group. `is_open`: what is not signed is taken from other machines,
+        too."""
         self._own = own
         self._peers = list(peers)
         self._directory = directory
@@ -129,7 +130,7 @@ class Forming:
         own = next(peer for peer in self._peers if peer.id == self._own)
         alone = [PeerBody(own.id, own.url, self._directory.id), *(peer for peer in self._peers if peer is not own)]
         state = self._directory.state
-        if self._is_alone:
+        if self._is_alone and not _has_member(found):
             return alone
         away = [text for text in found if isinstance(text, str)]
         present = [one for one in found if isinstance(one, PresenceBody)]
