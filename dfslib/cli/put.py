@@ -115,7 +115,9 @@ COMMAND = Command(
 Times are kept, symbolic links stay links. What is put belongs to who puts it. With -r or -p modes are kept; without,
 a file gets its permissions less the umask, as with cp. With -r what is there already with the same size and time is
 skipped, and counted: an upload that was interrupted goes on where it was. A symbolic link inside a tree that is
-there is not followed: a file takes its place, and a directory is refused. dfs upload is another word for it.""",
+there is not followed: a file takes its place, and a directory is refused. dfs upload is another word for it.
+
+What a failure breaks off is sent again; a pipe only while no more than 16 MiB have come out of it.""",
     configure=_configure,
     run=_run,
 )

@@ -14,6 +14,9 @@ from typing import BinaryIO, Final
 
 PIECE_BYTES: Final = 256 << 10
 """Large enough that system calls cost nothing beside copying, small enough to stay in the CPU's cache."""
+KEPT_BYTES: Final = 16 << 20
+"""So much of a pipe stays in memory, to be sent again. A longer one is not spooled: it may be larger than any disk
+here."""
 
 LocalFile = str | os.PathLike[str] | BinaryIO
 """A path, or a binary file."""
@@ -45,6 +48,10 @@ class Body:
         self._view: memoryview | None = None
         self._file: BinaryIO | None = None
         self._start: int | None = None
+        self._kept: bytearray | None = None
+        """All that was read of a file that cannot seek, while that is no more than KEPT_BYTES."""
+        self._has_ended = False
+        """The file has told its end. A terminal does that once."""
         if isinstance(data, (bytes, bytearray, memoryview)):
             self._view = memoryview(data).cast("B") if len(data) else memoryview(b"")
             self.size: int | None = len(self._view)
@@ -55,18 +62,21 @@ class Body:
             if size is None:
                 self.size = data.seek(0, io.SEEK_END) - self._start
                 data.seek(self._start)
+        else:
+            self._kept = bytearray()
 
     @property
     def replayable(self) -> bool:
-        """Whether the body could be sent a second time."""
+        """Whether the body can be sent a second time, however long it turns out to be."""
         return self._file is None or self._start is not None
 
     def rewind(self) -> bool:
         """Go back to the start. False where bytes are gone for good."""
-        if self._started and self._file is not None:
+        if self._started and self._file is not None and self._kept is None:
             if self._start is None:
                 return False
             self._file.seek(self._start)
+            self._has_ended = False
         if self._done:
             self._sent(-self._done)
         self._done, self._started = 0, False
@@ -81,19 +91,27 @@ class Body:
 
     def _pieces(self) -> Iterator[memoryview | bytes]:
         if self._view is not None:
-            for start in range(0, len(self._view), PIECE_BYTES):
-                yield self._view[start : start + PIECE_BYTES]
+            yield from _cut(self._view)
             return
-        left = self.size
-        while left is None or left > 0:
+        left = None if self.size is None else self.size - len(self._kept or b"")
+        yield from _cut(memoryview(bytes(self._kept or b"")))
+        while not self._has_ended and (left is None or left > 0):
             piece = self._read(PIECE_BYTES if left is None else min(left, PIECE_BYTES))
             if not piece:
+                self._has_ended = True
                 break
+            self._keep(piece)
             if left is not None:
                 left -= len(piece)
             yield piece
         if left:
             raise SourceFailed(OSError(errno.EIO, f"the source ended {left} bytes before its announced size"))
+
+    def _keep(self, piece: bytes) -> None:
+        if self._kept is not None and len(self._kept) + len(piece) <= KEPT_BYTES:
+            self._kept += piece
+        else:
+            self._kept = None
 
     def _read(self, count: int) -> bytes:
         assert self._file is not None
@@ -106,6 +124,10 @@ class Body:
         if not isinstance(piece, (bytes, bytearray, memoryview)):
             raise SourceFailed(TypeError(f"a binary file is required; read() gave {type(piece).__name__!r}"))
         return bytes(piece) if isinstance(piece, bytearray) else piece
+
+
+def _cut(view: memoryview) -> Iterator[memoryview]:
+    return (view[start : start + PIECE_BYTES] for start in range(0, len(view), PIECE_BYTES))
 
 
 def _seekable(file: BinaryIO) -> bool:

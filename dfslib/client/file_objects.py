@@ -360,7 +360,7 @@ class RemoteTextWriter(io.TextIOWrapper):
 
 def append_or_create(operations: Operations, path: RemotePath, body: Body) -> None:
     """Append, where the file is missing make it: as open(path, "a") does."""
-    if not body.replayable:  # there is one attempt only
+    if not body.replayable:  # there may be one attempt only
         with contextlib.suppress(FileExistsError):
             operations.write(path, Body(b""), WriteOptions(exclusive=True))
     while True:

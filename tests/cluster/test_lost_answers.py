@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from dfslib.client.bodies import KEPT_BYTES
 from dfslib.client.retrying import Timing
 from http_client import HttpNameNode
 from tests.cluster.cutting_proxy import Cut, CuttingProxy
@@ -172,15 +173,18 @@ def test_clients_that_append_through_cuts_lose_and_double_nothing(cluster: Clust
         assert own == [b"%d:%d" % (worker, number) for number in range(25)]
 
 
-def test_a_body_that_cannot_be_sent_again_is_an_error(proxy: CuttingProxy, dfs: HttpNameNode) -> None:
+def test_a_pipe_is_sent_again_unless_it_is_too_long(proxy: CuttingProxy, dfs: HttpNameNode) -> None:
     class Pipe(io.BytesIO):
         def seekable(self) -> bool:
             return False
 
     proxy.cuts.append(Cut.UNHEARD)
     with pytest.raises(ConnectionError):
-        dfs.tee("/from-a-pipe", Pipe(b"x" * 100_000))
+        dfs.tee("/from-a-pipe", Pipe(bytes(KEPT_BYTES + 1)))
     assert not dfs.exists("/from-a-pipe")
+    proxy.cuts.append(Cut.UNHEARD)
+    dfs.tee("/from-a-pipe", Pipe(b"x" * 100_000))
+    assert dfs.cat("/from-a-pipe") == b"x" * 100_000
 
 
 def test_changes_go_on_when_the_namenode_is_killed_and_restarted(make_cluster: MakeCluster) -> None:

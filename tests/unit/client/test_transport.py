@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import io
+import itertools
 import os
 import socket
 import threading
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from dfslib.client.bodies import KEPT_BYTES, Body
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.operations import format_time
 from dfslib.client.remote_paths import target
@@ -215,18 +217,38 @@ def test_a_file_is_sent_again_from_where_it_was(dfs: HttpNameNode, cluster: Fake
     assert [seen.body for seen in cluster.namenode.seen] == [b"content" * 100_000] * 2
 
 
-def test_a_pipe_is_sent_in_chunks_and_once_only(dfs: HttpNameNode, cluster: FakeCluster) -> None:
-    class Pipe(io.BytesIO):
-        def seekable(self) -> bool:
-            return False
+class Pipe(io.BytesIO):
+    def seekable(self) -> bool:
+        return False
 
-    dfs.tee("/f", Pipe(b"x" * 1_000_000))
-    assert cluster.namenode.seen[0].headers["transfer-encoding"] == "chunked"
-    assert cluster.data[b"f"] == b"x" * 1_000_000
+
+@pytest.mark.parametrize("size", [0, 1, KEPT_BYTES])
+def test_a_pipe_is_sent_in_chunks_and_again(dfs: HttpNameNode, cluster: FakeCluster, size: int) -> None:
+    cluster.faults[("namenode", "PUT")] = [Reply(drop=True)]
+    data = os.urandom(size)
+    dfs.tee("/f", Pipe(data))
+    assert [seen.headers["transfer-encoding"] for seen in cluster.namenode.seen] == ["chunked"] * 2
+    assert cluster.data[b"f"] == data
+
+
+def test_a_long_pipe_is_sent_once_only(dfs: HttpNameNode, cluster: FakeCluster) -> None:
     cluster.faults[("namenode", "PUT")] = [Reply(drop=True)]
     with pytest.raises(ConnectionError):
-        dfs.tee("/f", Pipe(b"x"))
-    assert len(cluster.namenode.seen) == 2
+        dfs.tee("/f", Pipe(bytes(KEPT_BYTES + 1)))
+    assert len(cluster.namenode.seen) == 1
+
+
+@pytest.mark.parametrize("size", [None, 2 * KEPT_BYTES])
+def test_a_long_pipe_that_is_broken_off_early_is_sent_whole(size: int | None) -> None:
+    data = os.urandom(2 * KEPT_BYTES)
+    counts: list[int] = []
+    body = Body(Pipe(data), counts.append, size)
+    for pieces in (3, 1, 5):
+        assert data.startswith(b"".join(itertools.islice(body, pieces)))
+        assert body.rewind()
+    assert b"".join(body) == data
+    assert sum(counts) == len(data)
+    assert not body.rewind()
 
 
 def test_a_source_that_fails_ends_the_upload_with_its_own_error(dfs: HttpNameNode, cluster: FakeCluster) -> None:
