@@ -78,7 +78,8 @@ def test_without_database_and_folders_the_datanodes_have_a_copy(group: Group, da
         assert dfs.cat("/kept") == b"by datanodes"
 
 
-def test_an_older_database_is_not_served_where_no_folder_knows_better(group: Group, database: RedisServer) -> None:
+def put_an_older_database_back(group: Group, database: RedisServer) -> None:
+    """Only the datanode knows of `/new` then, and no node runs."""
     with group.client() as dfs:
         dfs.tee("/old", b"old")
         database.stop()
@@ -93,17 +94,41 @@ def test_an_older_database_is_not_served_where_no_folder_knows_better(group: Gro
     database.stop()
     database.put_back(older)
     database.start()
-    first = group.namenodes[0]
-    first.start()
 
+
+def wait_until_it_doubts(server: Server) -> None:
     def has_decided() -> bool:
-        answer = requests.get(f"{first.url}/fs/new", timeout=DEADLINE_S)
+        answer = requests.get(f"{server.url}/fs/new", timeout=DEADLINE_S)
         assert answer.status_code == 503
         return "may be an old copy" in answer.text
 
-    wait_until(lambda: listens(first.port) and has_decided(), "it waits for its datanode")
+    wait_until(lambda: listens(server.port) and has_decided(), "it waits for its datanode")
+
+
+def test_an_older_database_is_not_served_where_no_folder_knows_better(group: Group, database: RedisServer) -> None:
+    put_an_older_database_back(group, database)
+    first = group.namenodes[0]
+    first.start()
+    wait_until_it_doubts(first)
     group.datanodes[0].start()
     with group.client(first) as dfs:
+        assert dfs.cat("/new") == b"new"
+
+
+def test_who_has_followed_a_leader_in_doubt_doubts_too(group: Group, database: RedisServer) -> None:
+    put_an_older_database_back(group, database)
+    first, second = group.namenodes
+    for server in (first, second):
+        server.start()
+        wait_until_it_doubts(server)
+    with redis.Redis.from_url(database.url) as client:
+        for _ in range(3):  # the leader renews its lease between them
+            client.delete("dfs:standbys")
+            wait_until(lambda: client.exists("dfs:standbys"), "the second one has looked again")
+    first.kill()
+    wait_until_it_doubts(second)
+    group.datanodes[0].start()
+    with group.client(second) as dfs:
         assert dfs.cat("/new") == b"new"
 
 

@@ -115,7 +115,8 @@ class DatabaseLog:
         self.standbys: dict[str, int] = {}
         """Of who leads: the last commit that each of them has, by their URLs."""
         self.is_newest = False
-        """True once it has stood by a living leader. Else the database may be an older state of itself."""
+        """True once it has seen a leader commit. Else the database may be an older state of itself: a leader that still
+        waits for the datanodes renews its lease, too."""
         self._is_away = False
         self._absences = 0
         """Of the database, until now."""
@@ -239,7 +240,7 @@ class DatabaseLog:
             if found is None:
                 raise InputOutput(f"the database has lost the log: {_HOW_TO_MEND}")
             seat = found
-            self.is_newest |= seat[:2] == last[:2] and seat.beat > last.beat
+            self.is_newest |= seat[:2] == last[:2] and seat.number > last.number
             # where nobody could renew anything, who leads has the first word once the database is back
             if seat[:3] != last[:3] or self._absences != absences:
                 seen_s = self._clock.monotonic_s()
