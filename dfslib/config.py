@@ -147,7 +147,10 @@ def _log_url(value: str) -> str:
     if urlsplit(value).scheme not in ("redis", "rediss", "unix", "postgresql", "postgres"):
         raise ValueError("must be a URL such as redis://host:6379/0 or postgresql://user@host/name")
     if _is_torn(value):
-        raise ValueError("has a wrong host or port; in a password write %2F for /, %40 for @, %23 for #, %3F for ?")
+        raise ValueError(
+            "has a wrong password, host or port; in a password write %2F for /, %40 for @, %23 for #, %3F for ?, "
+            "%25 for %, %20 for a space"
+        )
     return value
 
 
@@ -155,7 +158,9 @@ def _is_torn(url: str) -> bool:
     """Whether the database's package may take a part of the password for a host or port, and show it in an error."""
     parts = urlsplit(url)
     if parts.scheme.startswith("postgres"):
-        return parts.netloc.count("@") > 1
+        login = url.partition("://")[2].partition("?")[0].rpartition("@")[0]
+        has_bare_percent = re.search(r"%(?![0-9A-Fa-f]{2})", url)  # the password may be in the query, too
+        return parts.netloc.count("@") > 1 or bool(has_bare_percent or re.search("[/ ]", login.partition(":")[2]))
     try:
         _ = parts.port
     except ValueError:

@@ -279,7 +279,15 @@ def test_a_file_that_has_others_is_refused(tmp_path: Path, data: bytes) -> None:
         load({"DFS_SECRET_FILE": str(tmp_path / "secret")}, "DFS_SECRET_FILE")
 
 
-@pytest.mark.parametrize("url", ["redis://:abc/xyz@h:1/0", "rediss://:abc#xyz@h/0", "postgresql://u:abc@xyz@h/n"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "redis://:abc/xyz@h:1/0",
+        "rediss://:abc#xyz@h/0",
+        *(f"postgresql://u:abc{one}xyz@h/n" for one in "@/% "),
+        "postgresql://h/n?password=abc%xyz",
+    ],
+)
 def test_a_password_that_breaks_its_url_is_not_shown(url: str) -> None:
     """The databases' packages take a part of it for the port or the host, and name that in their errors."""
     with pytest.raises(ConfigError, match="%2F") as refused:
