@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import stat
 from collections.abc import Callable
 
@@ -14,6 +15,7 @@ from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.lookups import Lookups
 from dfslib.mount.open_files import OpenFiles
+from dfslib.mount.opening import Opening
 from dfslib.runtime.clocks import Clock
 from dfslib.wire import session as wire
 
@@ -28,6 +30,7 @@ class ChangingAttributes:
         kernel: KernelCache,
         invalidations: Invalidations,
         lookups: Lookups,
+        opening: Opening,
         has_changed: Callable[[], None],
     ) -> None:
         self._clock = clock
@@ -35,10 +38,21 @@ class ChangingAttributes:
         self._kernel = kernel
         self._invalidations = invalidations
         self._lookups = lookups
+        self._opening = opening
         self._has_changed = has_changed
 
     async def set(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
         """See FileSystem.setattr."""
+        if update.size is None or handle is not None:
+            return await self._set(caller, ino, update, handle)
+        # truncate(2) comes by a cached name, and must not cut a file that others have just renamed or replaced.
+        opened = await self._opening.open_if_current(caller, ino, os.O_WRONLY, kill_privileges=False)
+        try:
+            return await self._set(caller, ino, update, None)
+        finally:
+            self._files.release(opened)
+
+    async def _set(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
         now_ns = self._clock.wall_ns()
         atime_ns = now_ns if update.now_atime else update.atime_ns
         mtime_ns = now_ns if update.now_mtime else update.mtime_ns

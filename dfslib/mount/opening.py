@@ -11,7 +11,7 @@ from functools import partial
 from dfslib.errors import DfsError, NotFound, Stale
 from dfslib.model import Attr, InodeId
 from dfslib.mount.ahead import Ahead
-from dfslib.mount.filesystem import Caller, Opened
+from dfslib.mount.filesystem import Caller, Handle, Opened
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
@@ -65,6 +65,18 @@ class Opening:
         """As `FileSystem.open`."""
         if (known := self.find(caller, ino, flags)) is not None:
             return known
+        number = await self.open_if_current(caller, ino, flags, kill_privileges=kill_privileges)
+        if self._session.gives_leave and not flags & (os.O_ACCMODE | os.O_TRUNC):
+            self._ahead.opened(ino, was_known=False)
+        try:
+            await self._kernel.has_been_told(ino)
+        except asyncio.CancelledError:
+            self._files.release(number)
+            raise
+        return self._passthrough.answer(number, flags)
+
+    async def open_if_current(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool) -> Handle:
+        """Raises Stale where the caller's path may lead elsewhere by now: the kernel walks it once more."""
         is_moving = self._kernel.names.is_moving(ino)  # that may have ended when the answer comes
         try:
             _, number = await self._files.open(
@@ -74,14 +86,7 @@ class Opening:
             self._retries.refuse(caller, ino, OPEN_S)
             raise Stale from None
         self._retries.done(caller)
-        if self._session.gives_leave and not flags & (os.O_ACCMODE | os.O_TRUNC):
-            self._ahead.opened(ino, was_known=False)
-        try:
-            await self._kernel.has_been_told(ino)
-        except asyncio.CancelledError:
-            self._files.release(number)
-            raise
-        return self._passthrough.answer(number, flags)
+        return number
 
     def _refuse(self, caller: Caller, was_moving: bool, attr: Attr) -> bool:
         if not was_moving and not self._kernel.names.are_suspect(attr.ino, 1 if attr.is_dir else attr.nlink):

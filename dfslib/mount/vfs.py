@@ -148,7 +148,7 @@ class VFS:
         self._strange = StrangeDirectories(self._session, self._tree, self._files, self._invalidations, self._kernel)
         self._xattrs = Xattrs(self._lookups.attribute)
         self._attributes = ChangingAttributes(
-            clock, self._files, self._kernel, self._invalidations, self._lookups, self._has_changed
+            clock, self._files, self._kernel, self._invalidations, self._lookups, self._opening, self._has_changed
         )
         self._tell_accesses_s = 0.0
         self._changes = 0

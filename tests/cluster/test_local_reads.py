@@ -17,7 +17,7 @@ from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import SYSTEM
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster, MakeCluster, Server
-from tests.cluster.vfs_and_directory import CALLER, OWNER, Silent
+from tests.cluster.vfs_and_directory import CALLER, OWNER, Silent, remote
 from tests.deadline import until
 
 NAMES = (b"a", b"b", b"c")
@@ -70,7 +70,11 @@ class Trial:
             name = self.chance.choice(list(self.files))
             size = self.chance.randint(0, len(self.files[name]))
             vfs = self.chance.choice(self.mounts)
-            await vfs.setattr(CALLER, (await vfs.lookup(CALLER, ROOT, name)).ino, AttrUpdate(size=size), None)
+
+            async def cut() -> None:
+                await vfs.setattr(CALLER, (await vfs.lookup(CALLER, ROOT, name)).ino, AttrUpdate(size=size), None)
+
+            assert await remote(cut) is None
             del self.files[name][size:]
 
     async def rename_over(self) -> None:
