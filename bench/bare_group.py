@@ -1,7 +1,7 @@
-"""The most that three Python processes commit over aiohttp here: the limit for a group of namenodes on this machine.
+"""The most that Python processes commit over aiohttp here: the limit for namenodes on this machine.
 
-The leader sends the bodies that wait to the two others, syncs them to a file, and answers once one of those has, too.
-There are no names, no store, no checksums, no elections and no threads. As a program this is one of the three.
+The leader sends the bodies that wait to the others, syncs them to a file, and answers once one of those has, too.
+There are no names, no store, no checksums, no elections and no threads. As a program this is one of them.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ _LENGTH_BYTES: Final = 4
 
 
 class BareGroup:
-    def __init__(self, folder: Path) -> None:
-        self._port, *others = free_ports(3)
+    def __init__(self, folder: Path, members: int = 3) -> None:
+        self._port, *others = free_ports(members)
         self._processes: list[subprocess.Popen[bytes]] = []
         for ports in [*([port] for port in others), [self._port, *others]]:
             command = [*command_of(__name__), str(folder / f"bare{ports[0]}"), *map(str, ports)]
