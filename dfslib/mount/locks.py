@@ -117,17 +117,23 @@ class Locks:
 
     @asynccontextmanager
     async def _in_time(self) -> AsyncIterator[None]:
-        """Raises Unavailable after `timeout_s`. A namenode that is there by then gets its grace time on top: one that
-        has started anew says nothing of locks while a mount of before may still claim them."""
+        """Raises Unavailable once it has waited `timeout_s` for a namenode that is away. One that is there gets its
+        grace time on top: one that has started anew says nothing of locks while a mount of before may claim them."""
         loop = asyncio.get_running_loop()
         began_s = loop.time()
+        setting: asyncio.TimerHandle
 
-        def set_limit() -> None:
-            limit.reschedule(loop.time() + (self._session.grace_s if self._session.connected else 0))
+        def set_limit(waited_from_s: float) -> None:
+            nonlocal setting
+            from_s = min(self._session.last_connected_s, began_s + self._session.grace_s)
+            if from_s > waited_from_s:
+                setting = loop.call_at(from_s + self._timeout_s, set_limit, from_s)
+            else:
+                limit.reschedule(loop.time())
 
         try:
             async with asyncio.timeout(None) as limit:
-                setting = loop.call_later(self._timeout_s, set_limit)
+                setting = loop.call_later(self._timeout_s, set_limit, began_s)
                 try:
                     yield
                 finally:

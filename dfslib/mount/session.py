@@ -160,6 +160,7 @@ class SessionClient:
         self._http: aiohttp.ClientSession | None = None
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._ready = False
+        self._ready_until_s = float("-inf")
         self._task: asyncio.Task[None] | None = None
         self._recovery: asyncio.Task[None] | None = None
         self._closing = False
@@ -186,6 +187,11 @@ class SessionClient:
     def connected(self) -> bool:
         """Whether changes of others are heard of."""
         return self._ready
+
+    @property
+    def last_connected_s(self) -> float:
+        """When it was `connected` last, by the loop's clock."""
+        return asyncio.get_running_loop().time() if self._ready else self._ready_until_s
 
     @property
     def gives_leave(self) -> bool:
@@ -465,6 +471,7 @@ class SessionClient:
             await asyncio.wait([reading])
             return True
         finally:
+            self._ready_until_s = self.last_connected_s
             self._ready, self._socket, self._outbox = False, None, None
             reading.cancel()
             writing.cancel()

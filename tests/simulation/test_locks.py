@@ -222,3 +222,19 @@ async def test_locks_do_not_wait_the_grace_time_for_a_namenode_that_is_away(scen
     await sleep(25)
     assert [type(call.exception()) for call in calls] == [Unavailable, Unavailable]
     scene.namenode.start()
+
+
+@scenario(1)
+async def test_locks_wait_on_where_the_mount_connects_again_just_when_their_time_is_up(scene: Scene) -> None:
+    gone, staying = await programs(scene)
+    scene.cluster.cut_off(gone.mount)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await sleep(5)
+    looking, locking = staying.look(WRITE), staying.lock(WRITE)
+    await sleep(10)
+    scene.cluster.cut_off(staying.mount)
+    await sleep(12)
+    scene.world.network.mend()
+    assert await looking is None
+    await locking

@@ -38,7 +38,7 @@ class Namenode:
 
     def __init__(self) -> None:
         self.asked: list[Any] = []
-        self.connected, self.grace_s = True, 0.05
+        self.last_connected_s, self.grace_s = float("inf"), 0.05
         self.generation = 3
         self.hears = asyncio.Event()
         self.hears.set()
