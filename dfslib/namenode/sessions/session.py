@@ -112,6 +112,8 @@ class Session:
         may list no others."""
         self._forgetting: list[InodeId] = []
         """Directories that it was told to forget, once for each time. Until it says that it has, it knows them."""
+        self._forgetting_listed: list[InodeId] = []
+        """Those of them that were `listed`."""
 
     @property
     def relies_until_s(self) -> float:
@@ -246,7 +248,9 @@ class Session:
         """Have it know nothing of a directory, nor of names there, but for what it is told from here on; return when it
         has said so."""
         known = [one for one in (self.inodes, self.directories, self.listed, self.pages) if directory in one]
-        self._forgetting.append(directory)
+        pending = [self._forgetting, self._forgetting_listed] if directory in self.listed else [self._forgetting]
+        for directories in pending:
+            directories.append(directory)
         for cached in known:
             cached.discard(directory)
         try:
@@ -258,7 +262,8 @@ class Session:
                 cached.add(directory)
             raise
         finally:
-            self._forgetting.remove(directory)
+            for directories in pending:
+                directories.remove(directory)
 
     def has_reserved(self, ino: InodeId) -> bool:
         return any(ino in numbers for numbers in self.reserved)
@@ -316,7 +321,7 @@ class Session:
             if kind == keys.INODES:
                 if (ino := keys.inode_of(key)) in self.inodes or ino in self._forgetting:
                     attributes.append(ino)
-                if ino in self.listed and value is not None:
+                if (ino in self.listed or ino in self._forgetting_listed) and value is not None:
                     self._require_list(records.decode_attr(value))
             elif kind == keys.CHUNKS:
                 if (ino := InodeId(keys.owner(key))) in self.inodes and ino not in contents:
