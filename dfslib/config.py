@@ -143,29 +143,31 @@ def _urls(value: str) -> str:
     return ",".join(urls)
 
 
+_LOGIN: Final = re.compile(r"([^/?#\[\]@%\s]|%[0-9A-Fa-f]{2})*")
+"""A user and a password in which nothing delimits the parts of a URL (RFC 3986, 2.2)."""
+
+
 def _log_url(value: str) -> str:
-    if urlsplit(value).scheme not in ("redis", "rediss", "unix", "postgresql", "postgres"):
+    if not value.startswith(("redis://", "rediss://", "unix://", "postgresql://", "postgres://")):
         raise ValueError("must be a URL such as redis://host:6379/0 or postgresql://user@host/name")
-    if _is_torn(value):
+    if not _has_one_reading(value):
         raise ValueError(
-            "has a wrong password, host or port; in a password write %2F for /, %40 for @, %23 for #, %3F for ?, "
-            "%25 for %, %20 for a space"
+            "has a wrong password, host or port; in a password write %2F for /, %3F for ?, %23 for #, %5B for [, "
+            "%5D for ], %25 for %, %20 for a space; write %40 for each @ but the one before the host"
         )
     return value
 
 
-def _is_torn(url: str) -> bool:
-    """Whether the database's package may take a part of the password for a host or port, and show it in an error."""
-    parts = urlsplit(url)
-    if parts.scheme.startswith("postgres"):
-        login = url.partition("://")[2].partition("?")[0].rpartition("@")[0]
-        has_bare_percent = re.search(r"%(?![0-9A-Fa-f]{2})", url)  # the password may be in the query, too
-        return parts.netloc.count("@") > 1 or bool(has_bare_percent or re.search("[/ ]", login.partition(":")[2]))
+def _has_one_reading(url: str) -> bool:
+    """Whether every parser takes all before the last @ for the login. Else one may take a part of the password for a
+    host, a port or a database, and show it in an error."""
     try:
-        _ = parts.port
-    except ValueError:
-        return True
-    return False
+        parts = urlsplit(url)
+        if not parts.scheme.startswith("postgres"):  # which may have several
+            _ = parts.port
+    except ValueError:  # its text quotes the URL
+        return False
+    return _LOGIN.fullmatch(url.partition("://")[2].rpartition("@")[0]) is not None
 
 
 class Peer(msgspec.Struct, frozen=True):

@@ -285,7 +285,6 @@ def test_a_file_that_has_others_is_refused(tmp_path: Path, data: bytes) -> None:
         "redis://:abc/xyz@h:1/0",
         "rediss://:abc#xyz@h/0",
         *(f"postgresql://u:abc{one}xyz@h/n" for one in "@/% "),
-        "postgresql://h/n?password=abc%xyz",
     ],
 )
 def test_a_password_that_breaks_its_url_is_not_shown(url: str) -> None:

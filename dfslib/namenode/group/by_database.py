@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
@@ -25,6 +27,8 @@ _BY_ITSELF: Final = (
     "this is for groups with --peers, and the log of this one is in a database (DFS_LOG_URL): start another namenode "
     "and it stands by, stop the one that leads and another one does"
 )
+_SECRETS: Final = re.compile(r"(?<=://).*@|[?&]\w*password=.*", re.DOTALL)
+"""Of a URL. Nobody knows where a password ends that is an option, and has a bare & in it."""
 
 
 class DatabaseMembers:
@@ -132,7 +136,22 @@ def _hosts_in(url: str) -> list[str]:
 
 
 def _database_at(url: str) -> Database:
-    """Raises ConfigError."""
+    """Raises ConfigError. The packages quote what they do not understand, so only their words about the URL without its
+    secrets are passed on."""
+    with suppress(ValueError):
+        return _by_scheme(url)
+    try:
+        _by_scheme(_SECRETS.sub("", url))
+    except ValueError as error:
+        raise ConfigError(f"DFS_LOG_URL cannot be used: {error}") from error
+    raise ConfigError(
+        "DFS_LOG_URL has a wrong password, or a wrong option behind it; in a password write %25 for %, %26 for &, "
+        "%3D for =, %20 for a space"
+    )
+
+
+def _by_scheme(url: str) -> Database:
+    """Connects to nothing. Raises ValueError, ConfigError where the package is missing."""
     kind = urlsplit(url).scheme
     try:
         if kind in ("postgresql", "postgres"):
@@ -145,5 +164,3 @@ def _database_at(url: str) -> Database:
     except ImportError as error:
         extra = "postgres" if kind.startswith("postgres") else "redis"
         raise ConfigError(f"DFS_LOG_URL needs a package that is not installed: pip install 'dfs[{extra}]'") from error
-    except ValueError as error:
-        raise ConfigError(f"DFS_LOG_URL cannot be used: {error}") from error
