@@ -532,3 +532,25 @@ def test_large_commits_are_not_kept_before_a_checkpoint(
         await database.close()
 
     asyncio.run(run())
+
+
+def test_who_stands_by_is_listed_from_the_next_look_on_and_for_some_more(
+    one_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The leader looks more often than the others say that they are there."""
+    database = one_server.connect()
+    leader = Member(tmp_path / "a", database)
+    notes = iter([{"b": 1}, {}, {"b": 2}])
+    listed: list[int | None] = []
+
+    async def noted() -> dict[str, int]:
+        listed.append(leader.log.standbys.get("b"))
+        return next(notes, {})
+
+    async def run() -> None:
+        async with leader:
+            await until(lambda: 2 in listed and listed[-1] is None)
+
+    monkeypatch.setattr(database, "noted", noted)
+    asyncio.run(run())
+    assert listed[:5] == [None, 1, 1, 2, 2]

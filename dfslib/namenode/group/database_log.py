@@ -19,7 +19,9 @@ import asyncio
 import logging
 import math
 import zlib
+from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -47,8 +49,10 @@ _LOOK_S: Final = 0.1
 """Between two looks of who stands by: so long it takes over later than it could."""
 _NOTE_S: Final = 1.0
 """Who stands by says so this often."""
-_NOTED_S: Final = 3.0
-"""Who leads looks this often who has."""
+_NOTED_S: Final = 0.25
+"""Who leads looks this often who has: an operator lists the namenodes right after he has started one."""
+_NOTED_LOOKS: Final = 12
+"""Who has said nothing for so many looks is gone: it has missed three turns."""
 _PATIENCE_S: Final = 10.0
 """So long a commit waits for a database that is away; then those who wait for it are told to come again."""
 _AGAIN_S: Final = 0.2
@@ -359,9 +363,11 @@ class DatabaseLog:
             await asyncio.sleep(_RENEW_S)
 
     async def _look_for_standbys(self) -> None:
+        looks: deque[dict[str, int]] = deque(maxlen=_NOTED_LOOKS)
         while True:
-            found = await self._patiently(self._database.noted)
-            self.standbys = {url: number for url, number in found.items() if url != self._url}
+            with suppress(Away):  # `_renew` tells of that
+                looks.append(await self._database.noted())
+            self.standbys = {url: number for found in looks for url, number in found.items() if url != self._url}
             await asyncio.sleep(_NOTED_S)
 
     async def _serve(self) -> None:
