@@ -456,3 +456,35 @@ async def test_a_leader_tells_no_index_of_a_member_that_it_has_never_heard(scene
     found = (await scene.call("GET", "/cluster/namenodes", server=other)).json()["namenodes"]
     unknown = [scene.cluster.namenodes[one["id"] - 1] for one in found if (one["index"], one["lag"]) == (None, None)]
     assert unknown == [dead]
+
+
+async def add_anew(scene: Scene, leader: Server, added: Server) -> int:
+    """With an empty folder; its number."""
+    number = scene.cluster.namenodes.index(added) + 1
+    scene.kill(added)
+    assert (await scene.call("POST", f"/cluster/namenodes/remove?namenode={number}", server=leader)).status == 204
+    shutil.rmtree(added.folder)
+    added.start()
+    await sleep(3)
+    target = f"/cluster/namenodes/add?namenode={number}@{added.process.ip}:{PORT}"
+    assert (await scene.call("POST", target, server=leader)).status == 204
+    return number
+
+
+@scenario(namenodes=3)
+async def test_a_transfer_waits_for_one_that_was_just_added(scene: Scene) -> None:
+    leader, _, added = await members(scene)
+    number = await add_anew(scene, leader, added)
+    answer = await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}", server=leader)
+    assert answer.status == 204, answer
+    assert (await members(scene))[0] is added
+
+
+@scenario(namenodes=3)
+async def test_a_transfer_gives_up_on_one_that_does_not_catch_up(scene: Scene) -> None:
+    leader, _, added = await members(scene)
+    number = await add_anew(scene, leader, added)
+    scene.kill(added)
+    answer = await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}", server=leader)
+    assert answer.status == 503, answer
+    assert (await scene.call("PUT", "/fs/file", b"content", server=leader)).status == 201

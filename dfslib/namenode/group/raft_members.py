@@ -85,6 +85,7 @@ class RaftMembers:
         log.info(event("namenode removed", id=id))
 
     async def transfer(self, id: int) -> None:
+        await self._log.until_voting(id)
         async with self._leaving_if(id, "follower"):
             await self._log.transfer(id)
 

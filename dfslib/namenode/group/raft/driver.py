@@ -225,6 +225,16 @@ class RaftLog:
         except TimeoutError:
             raise Unavailable(_TOO_FEW) from None
 
+    async def until_voting(self, id: int) -> None:
+        """Return once this member is no learner; changes nothing. Raises Unavailable."""
+        try:
+            async with asyncio.timeout(_CHANGE_S):
+                while any(one.peer.id == id and not one.votes for one in self._core.log.members):
+                    self._require_leading()
+                    await self._turn_of_core()
+        except TimeoutError:
+            raise Unavailable(f"namenode {id} is not ready to lead: it has not caught up since it was added") from None
+
     async def transfer(self, id: int) -> None:
         """Have this member lead. Raises InvalidArgument where it is no follower, Unavailable where it has not caught up
         in time: then this one leads on."""
