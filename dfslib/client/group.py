@@ -28,14 +28,15 @@ def add(transport: Transport, number: int, url: str) -> list[NamenodeInfo]:
 
 def remove(transport: Transport, number: int) -> list[NamenodeInfo]:
     """See `Administration.remove_namenode`."""
-    others = [one for one in namenodes(transport) if one.id != number]
+    has_one_address = len(transport.urls) == 1
+    before = namenodes(transport) if has_one_address else []
     _change(transport, routes.CLUSTER_NAMENODES_REMOVE, str(number), frozenset({"ENOENT"}))
-    if len(transport.urls) > 1:
+    if not has_one_address:
         return namenodes(transport)
     try:
         return _listed(transport, transport.attempt(_LIST))
     except (NoAnswer, Unavailable):  # the only address may be that of the removed one, which never comes back
-        return others
+        return [one for one in before if one.id != number]
 
 
 def transfer(transport: Transport, number: int) -> list[NamenodeInfo]:
