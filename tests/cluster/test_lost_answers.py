@@ -18,6 +18,7 @@ from dfslib.client.retrying import Timing
 from http_client import HttpNameNode
 from tests.cluster.cutting_proxy import Cut, CuttingProxy
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
+from tests.pipe import Pipe
 
 Change = Callable[[HttpNameNode, str], object]
 
@@ -174,10 +175,6 @@ def test_clients_that_append_through_cuts_lose_and_double_nothing(cluster: Clust
 
 
 def test_a_pipe_is_sent_again_unless_it_is_too_long(proxy: CuttingProxy, dfs: HttpNameNode) -> None:
-    class Pipe(io.BytesIO):
-        def seekable(self) -> bool:
-            return False
-
     proxy.cuts.append(Cut.UNHEARD)
     with pytest.raises(ConnectionError):
         dfs.tee("/from-a-pipe", Pipe(bytes(KEPT_BYTES + 1)))

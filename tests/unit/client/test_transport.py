@@ -21,6 +21,7 @@ from dfslib.client.remote_paths import target
 from dfslib.errors import DfsError, IncompleteBody, NotEnoughDatanodes, NotFound, Unavailable
 from dfslib.wire import routes
 from dfslib.wire.messages import encode_error
+from tests.pipe import Pipe
 from tests.unit.client.fake_cluster import FakeCluster, Fault
 from tests.unit.client.fake_server import FakeServer, Reply, Seen, Serve
 from tests.unit.client.fake_time import Connect, FakeTime
@@ -215,11 +216,6 @@ def test_a_file_is_sent_again_from_where_it_was(dfs: HttpNameNode, cluster: Fake
     file.seek(7)
     dfs.tee("/f", file)
     assert [seen.body for seen in cluster.namenode.seen] == [b"content" * 100_000] * 2
-
-
-class Pipe(io.BytesIO):
-    def seekable(self) -> bool:
-        return False
 
 
 @pytest.mark.parametrize("size", [0, 1, KEPT_BYTES])
