@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.errors import Stale
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate, Handle
 from dfslib.mount.options import Options
@@ -19,6 +18,7 @@ from dfslib.runtime.system import SYSTEM
 from tests.cluster.real_cluster import LOCAL_SOCKETS, Cluster, MakeCluster, Server
 from tests.cluster.vfs_and_directory import CALLER, OWNER, Silent, remote
 from tests.deadline import until
+from tests.stale import again_where_stale
 
 NAMES = (b"a", b"b", b"c")
 LONG = 3 << 20
@@ -42,11 +42,11 @@ class Trial:
         self.harmed: set[Path] = set()
 
     async def opened(self, vfs: VFS, name: bytes, flags: int) -> Handle:
+        async def by_name() -> Handle:
+            return (await vfs.open(CALLER, (await vfs.lookup(CALLER, ROOT, name)).ino, flags)).handle
+
         if name in self.files:
-            try:
-                return (await vfs.open(CALLER, (await vfs.lookup(CALLER, ROOT, name)).ino, flags)).handle
-            except Stale:  # then the kernel comes again
-                return (await vfs.open(CALLER, (await vfs.lookup(CALLER, ROOT, name)).ino, flags)).handle
+            return await again_where_stale(by_name)
         self.files[name] = bytearray()
         return (await vfs.create(CALLER, ROOT, name, 0o644, flags | os.O_CREAT))[1].handle
 

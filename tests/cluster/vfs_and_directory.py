@@ -15,11 +15,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple, ParamSpec, TypeVar
 
-from dfslib.errors import DfsError, IsADirectory, NotADirectory, NotFound, NotPermitted, Stale
+from dfslib.errors import DfsError, IsADirectory, NotADirectory, NotFound, NotPermitted
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Caller, Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.wire import session as wire
+from tests.stale import again_where_stale
 
 CALLER = Caller(0, 0, 1)
 OWNER = LockOwner(1)
@@ -59,12 +60,9 @@ def local(call: Callable[P, T], *args: P.args, **named: P.kwargs) -> T | str:
 
 
 async def remote(call: Callable[[], Awaitable[T]]) -> T | str:
-    """As `local`. Where the answer is ESTALE, the kernel walks the path again, and asks once more."""
+    """As `local`."""
     try:
-        try:
-            return await call()
-        except Stale:
-            return await call()
+        return await again_where_stale(call)
     except DfsError as error:
         return errno.errorcode[error.errno]
 

@@ -7,19 +7,20 @@ import itertools
 import os
 import uuid
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol, TypeVar
 from urllib.parse import quote
 
 import aiohttp
 
-from dfslib.errors import DfsError, InvalidArgument, NotFound, Stale
+from dfslib.errors import DfsError, InvalidArgument, NotFound
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from tests.simulation.cluster import Died, Mount, World
 from tests.simulation.kernel import caller
 from tests.simulation.processes import Process
+from tests.stale import again_where_stale
 
 T = TypeVar("T")
 _TRIES_S: Final = 20.0
@@ -230,11 +231,3 @@ async def close(vfs: VFS, handle: Handle, owner: LockOwner = _OWNER) -> None:
         await vfs.flush(handle, owner)
     finally:
         await vfs.release(handle)
-
-
-async def again_where_stale(call: Callable[[], Awaitable[T]]) -> T:
-    """The kernel looks a name up anew, and asks once more."""
-    try:
-        return await call()
-    except Stale:
-        return await call()

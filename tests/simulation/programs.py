@@ -12,9 +12,10 @@ from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.wire.session import LOCK_END
-from tests.simulation.clients import Broken, Files, Missing, MountFiles, Unknown, again_where_stale, close
+from tests.simulation.clients import Broken, Files, Missing, MountFiles, Unknown, close
 from tests.simulation.cluster import World
 from tests.simulation.kernel import caller
+from tests.stale import again_where_stale
 
 _PAUSE_S: Final = 2.0
 _LENGTHS: Final = (10, 10, 10, 3000, 30_000)

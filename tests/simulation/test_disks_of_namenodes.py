@@ -15,13 +15,13 @@ from unittest.mock import AsyncMock, patch
 from dfslib.model import ROOT
 from dfslib.namenode.group import disk_watch
 from dfslib.namenode.group.disk_probe import HANGS_S
-from tests.simulation.clients import again_where_stale
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_group import change, members, upload
+from tests.stale import again_where_stale
 
 HANGING = 1e12
 """A slowness with which no sync ends."""

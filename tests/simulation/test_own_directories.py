@@ -15,13 +15,13 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.sessions.session import Session
 from tests.simulation import threads
-from tests.simulation.clients import again_where_stale
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.orders import Orders
 from tests.simulation.own_directories import Program, part
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.stale import again_where_stale
 
 _EXCHANGE = 2
 """RENAME_EXCHANGE of rename(2)."""

@@ -6,11 +6,11 @@ from asyncio import sleep
 
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate
-from tests.simulation.clients import again_where_stale
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.stale import again_where_stale
 
 
 @scenario(1)

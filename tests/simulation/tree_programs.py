@@ -13,9 +13,10 @@ from typing import Final, NamedTuple
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.mount.vfs import VFS
-from tests.simulation.clients import Broken, HttpFiles, again_where_stale, close
+from tests.simulation.clients import Broken, HttpFiles, close
 from tests.simulation.cluster import Mount, World
 from tests.simulation.kernel import caller
+from tests.stale import again_where_stale
 
 TOP: Final = "ordered"
 _NAMES: Final = "abcde"

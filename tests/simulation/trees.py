@@ -18,11 +18,12 @@ from typing import Final, NamedTuple
 from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown, again_where_stale
+from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown
 from tests.simulation.cluster import World
 from tests.simulation.kernel import caller
 from tests.simulation.linearizability import Operation, first_wrong
 from tests.simulation.registers import describe, explain
+from tests.stale import again_where_stale
 
 FOLDER: Final = "tree"
 DIRECTORIES: Final = ("x", "y", "z")

@@ -18,13 +18,14 @@ from dfslib.errors import SessionLost
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
 from tests.simulation import registers
-from tests.simulation.clients import Broken, Files, HttpFiles, Missing, MountFiles, Unknown, again_where_stale, close
+from tests.simulation.clients import Broken, Files, HttpFiles, Missing, MountFiles, Unknown, close
 from tests.simulation.cluster import World
 from tests.simulation.kernel import caller
 from tests.simulation.linearizability import Operation, doubt
 from tests.simulation.programs import Counter, Log
 from tests.simulation.registers import MISSING, NAMES, Histories
 from tests.simulation.trees import DIRECTORIES, Trees
+from tests.stale import again_where_stale
 
 _SIZES: Final = (40, 5000, 70_000, 150_000)
 """With the commit, packed with others, in blocks."""

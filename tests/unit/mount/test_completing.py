@@ -21,6 +21,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.namespace import records
 from dfslib.namenode.sessions import delegated, delegations
 from tests.cluster.vfs_and_directory import OWNER
+from tests.stale import again_where_stale
 from tests.unit.mount.in_process import InProcess
 from tests.unit.mount.test_leaves import PROGRAM, counted, read, with_mounts
 
@@ -220,10 +221,7 @@ class Programs:
         ])  # fmt: skip
         paths = [self._path(), self._path()]
         self.done.append(f"{mount} {operation.__name__} {paths}")
-        try:
-            await operation(self._mounts[mount], *paths)
-        except Stale:  # the kernel looks the path up again, once
-            await operation(self._mounts[mount], *paths)
+        await again_where_stale(lambda: operation(self._mounts[mount], *paths))
 
     def _path(self) -> tuple[bytes, ...]:
         return tuple(self._chance.choice(NAMES) for _ in range(self._chance.choice((1, 2, 2, 2, 3))))

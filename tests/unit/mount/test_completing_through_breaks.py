@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-from collections.abc import Awaitable, Callable
 from functools import partial
 
 import pytest
 
-from dfslib.errors import Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount import own_directories, untold_steps
 from dfslib.mount.filesystem import AttrUpdate, Handle
@@ -18,6 +16,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.namespace.unlink import free_orphans
 from dfslib.namenode.sessions import delegated, delegations
 from tests.cluster.vfs_and_directory import OWNER
+from tests.stale import again_where_stale
 from tests.unit.mount.in_process import InProcess
 from tests.unit.mount.test_completing import File, Programs, compare
 from tests.unit.mount.test_leaves import PROGRAM, with_mounts
@@ -46,19 +45,13 @@ class InterruptedPrograms(Programs):
             self.done.append("break")
             await self._chance.choice(self._namenode.doors).all_out()
         elif number < 0.1:
-            await self._again(partial(self._open_one, self._mounts[self._mount], self._path()))
+            await again_where_stale(partial(self._open_one, self._mounts[self._mount], self._path()))
         elif number < 0.2 and self._open:
             await self._read_open()
         elif number < 0.25:
-            await self._again(partial(self._cut, self._mounts[self._mount], self._path()))
+            await again_where_stale(partial(self._cut, self._mounts[self._mount], self._path()))
         else:
             await super().step()
-
-    async def _again(self, doing: Callable[[], Awaitable[None]]) -> None:
-        try:
-            await doing()
-        except Stale:
-            await doing()
 
     async def _open_one(self, vfs: VFS, path: tuple[bytes, ...]) -> None:
         if not self._is_reached(path) or (file := self.tree.get(path)) is None:
