@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import pytest
 
-from dfslib.errors import DfsError, NotPermitted
+from dfslib.errors import DfsError, NotPermitted, Unavailable
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
@@ -23,6 +23,7 @@ from dfslib.namenode.operations.names import Create, Link, MakeDirectories, Remo
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, file_or_new
 from dfslib.namenode.operations.queries import GetAttr
+from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.operations.requested import Follow, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import parse_target
@@ -84,6 +85,22 @@ class Refusing:
         return query.read(txn)
 
 
+class Keeping:
+    """Others rely on all, and give nothing back."""
+
+    def __init__(self) -> None:
+        self.ended: list[Change] = []
+
+    def require_free(self, txn: Txn, change: Change) -> None:
+        raise Held({})
+
+    async def recall(self, held: Held, change: Change) -> None:
+        raise Unavailable
+
+    def over(self, change: Change) -> None:
+        self.ended.append(change)
+
+
 async def prepared() -> MemoryEngine:
     engine = MemoryEngine(EXECUTOR)
     await engine.transact(lambda txn: make_root(txn, 1))
@@ -115,6 +132,20 @@ def test_what_is_refused_has_changed_nothing(operation: Operation, passed: int) 
         outcome = await Service(engine, lambda: 5000, lambda: 2, Refusing(2)).run(operation, Context(identity=identity))
         assert not outcome.repeated
         assert all_of(engine) != before
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("operation", EXAMPLES.values(), ids=[kind.__name__ for kind in EXAMPLES])
+def test_what_fails_in_a_recall_has_changed_nothing(operation: Operation) -> None:
+    async def scenario() -> None:
+        engine, recalls = await prepared(), Keeping()
+        before = all_of(engine)
+        service = Service(engine, lambda: 5000, lambda: 2, recalls=recalls)
+        with pytest.raises(Unavailable):
+            await service.run(operation, Context(identity=Identity(b"once")))
+        assert all_of(engine) == before
+        assert len(recalls.ended) == 1
 
     asyncio.run(scenario())
 
