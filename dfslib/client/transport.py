@@ -156,9 +156,13 @@ def _foreign_protocol(error: BaseException) -> str:
 
 
 def _innermost(error: BaseException) -> BaseException:
-    """The exception at the bottom of a chain of causes, arguments and contexts."""
+    """The exception at the bottom of a chain of causes, arguments and contexts.
+
+    Only what urllib3 wraps around another exception has that one as its context. The context of the first exception
+    is whatever the caller was handling when it made the request."""
     for _ in range(10):
-        below = error.__cause__ or error.__context__
+        wraps = isinstance(error, urllib3.exceptions.HTTPError) and not isinstance(error, http.client.HTTPException)
+        below = error.__cause__ or (error.__context__ if wraps else None)
         if below is None:
             below = next((arg for arg in error.args if isinstance(arg, BaseException)), None)
         if below is None:

@@ -115,6 +115,24 @@ def test_a_server_that_starts_late_is_waited_for(connect: Connect, fake_time: Fa
     assert [seen.method for seen in servers[0].seen] == ["DELETE"]
 
 
+@pytest.mark.parametrize("reply", [None, Reply(drop=True), Reply(body=b"12345", cut=2)], ids=["nobody", "drop", "cut"])
+def test_an_error_that_the_caller_is_handling_is_not_taken_for_the_reason(
+    connect: Connect, serve: Serve, reply: Reply | None
+) -> None:
+    url = f"http://127.0.0.1:{free_port()}/" if reply is None else serve(lambda _: reply).url
+
+    def failure() -> str:
+        with pytest.raises(ConnectionError) as raised:
+            connect(url).df()
+        return repr(raised.value)
+
+    alone = failure()
+    try:
+        raise FileNotFoundError(errno.ENOENT, "the caller's own")
+    except FileNotFoundError:
+        assert failure() == alone
+
+
 def test_nobody_there_is_a_connection_error_after_the_time(connect: Connect, fake_time: FakeTime) -> None:
     url = f"http://127.0.0.1:{free_port()}/"
     with pytest.raises(ConnectionRefusedError, match=url):
