@@ -42,9 +42,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         raise SystemExit(2)
     before = invocation.namenode.status()
     _tell(invocation, before)
-    invocation.line(
-        f"cluster {before.cluster_id}: {sum(node.state == 'alive' for node in before.nodes)} datanodes alive"
-    )
+    if before.cluster_id:  # an empty namenode has none, and counts no datanode as alive however many have come
+        alive = sum(node.state == "alive" for node in before.nodes)
+        invocation.line(f"cluster {before.cluster_id}: {alive} datanodes alive")
     if args.file is not None:
         backup = invocation.namenode.check_backup(args.file)
         invocation.line(f"{invocation.name(args.file)}: {described(backup)}")

@@ -129,6 +129,7 @@ def test_all_metadata_is_lost_and_the_blocks_are_there(make_cluster: MakeCluster
     wait_until(lambda: "datanodes of cluster" in detail(cluster), "the datanodes have come")
     told = done(cluster, "restore", backup, "--yes")
     assert "have no copy of them" in told
+    assert "0 datanodes alive" not in told
     assert "restored to" in told
     cluster.wait_alive(2)
     log = dfs.read_bytes("/log")
