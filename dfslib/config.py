@@ -143,8 +143,10 @@ def _urls(value: str) -> str:
     return ",".join(urls)
 
 
-_LOGIN: Final = re.compile(r"([^/?#\[\]@%\s]|%[0-9A-Fa-f]{2})*")
+_POSTGRES_LOGIN: Final = re.compile(r"([^/?#\[\]@%\s]|%[0-9A-Fa-f]{2})*")
 """A user and a password in which nothing delimits the parts of a URL (RFC 3986, 2.2)."""
+_REDIS_LOGIN: Final = re.compile(r"[^/?#\[\]]*")
+"""Its package ends the login at the last @, and takes a bare % or space as it is."""
 
 
 def _log_url(value: str) -> str:
@@ -161,13 +163,16 @@ def _log_url(value: str) -> str:
 def _has_one_reading(url: str) -> bool:
     """Whether every parser takes all before the last @ for the login. Else one may take a part of the password for a
     host, a port or a database, and show it in an error."""
+    is_postgres = url.startswith("postgres")
     try:
         parts = urlsplit(url)
-        if not parts.scheme.startswith("postgres"):  # which may have several
+        if not is_postgres:  # which may have several
             _ = parts.port
     except ValueError:  # its text quotes the URL
         return False
-    return _LOGIN.fullmatch(url.partition("://")[2].rpartition("@")[0]) is not None
+    login = url.partition("://")[2].rpartition("@")[0]
+    has_no_password = ":" not in login and "password=" not in login
+    return has_no_password or (_POSTGRES_LOGIN if is_postgres else _REDIS_LOGIN).fullmatch(login) is not None
 
 
 class Peer(msgspec.Struct, frozen=True):

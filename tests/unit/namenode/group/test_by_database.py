@@ -63,3 +63,15 @@ def test_an_escaped_password_arrives(form: str, password: str) -> None:
 def test_what_is_wrong_beside_a_password_is_named(url: str) -> None:
     with pytest.raises(ConfigError, match="foo"):
         understood(url)
+
+
+@pytest.mark.parametrize(
+    ("url", "part", "value"),
+    [
+        ("redis://:p@ss 100%@h:1/0", "password", "p@ss 100%"),
+        ("unix:///run/redis@dfs.sock", "path", "/run/redis@dfs.sock"),
+        ("postgresql://h/n?user=u@server", "user", "u@server"),
+    ],
+)
+def test_what_has_one_reading_needs_no_escape(url: str, part: str, value: str) -> None:
+    assert understood(url)[part] == value
