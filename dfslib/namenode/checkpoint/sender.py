@@ -1,7 +1,7 @@
 """Brings files of metadata to the datanodes, to each one at its own pace: one that hangs holds up no other.
 
 For each datanode there is a task that sends journals, and one that sends a checkpoint, so that a large checkpoint
-does not hold up the journals either. What a datanode has is asked when it joins and after each failure.
+does not hold up the journals either. What a datanode has is asked when it joins, after each failure, and now and then.
 """
 
 from __future__ import annotations
@@ -30,6 +30,8 @@ _DEADLINE_S: Final = 60.0
 _LIST_S: Final = 10.0
 _SLOWEST_BYTES: Final = 1 << 20
 """A second; a datanode that takes less is given up until the next round."""
+_LIST_EVERY: Final = 12
+"""Rounds, a minute as a rule: a datanode tells nobody of a copy that has gone to its quarantine, or was deleted."""
 
 
 class Sender:
@@ -49,6 +51,7 @@ class Sender:
         self._held: dict[NodeId, set[FileName]] = {}
         """What datanodes are known to have; those that are missing here are asked."""
         self._joins: Counter[NodeId] = Counter()
+        self._rounds: Counter[NodeId] = Counter()
         self._times_ns: dict[FileName, int] = {}
         """When checkpoints were made, as their headers tell."""
         self._running: dict[tuple[NodeId, bool], asyncio.Task[None]] = {}
@@ -117,11 +120,20 @@ class Sender:
                 files = await list_files(self._session, node.url)
         self._held[node.id] = {name for file in files if (name := parse_name(file.name)) is not None}
 
+    async def _strike_lost(self, node: Datanode, held: set[FileName]) -> None:
+        asked = set(held)  # a checkpoint may arrive meanwhile
+        async with asyncio.timeout(_LIST_S):
+            files = await list_files(self._session, node.url)
+        held -= asked.difference(parse_name(file.name) for file in files)
+
     async def _bring_journals(self, node: Datanode) -> None:
         """Those as well that are made meanwhile."""
         if node.id not in self._held:
             await self._list(node)
         held = self._held[node.id]
+        self._rounds[node.id] += 1
+        if self._rounds[node.id] % _LIST_EVERY == 0:
+            await self._strike_lost(node, held)
         while True:
             for name in self._journals():
                 await self._put(node, name, held)
@@ -164,7 +176,7 @@ class Sender:
             log.info(event("datanode has a copy of the metadata again", node=node.id, url=node.url))
         self._on_complete(chain)
         await self._find_times(node, held)
-        if self._held.get(node.id) is not held:
+        if self._held.get(node.id) is not held or not held.issuperset(chain.files):
             return
         kept = to_keep(held, chain, self._times_ns, self._wall_ns())
         for name in sorted(held - kept - self._folder.files.keys()):

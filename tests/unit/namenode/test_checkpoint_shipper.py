@@ -286,6 +286,20 @@ def test_what_one_that_joins_anew_had_before_is_not_believed(tmp_path: Path) -> 
     run(tmp_path, 1, scenario)
 
 
+@pytest.mark.parametrize("kind", ["checkpoint", "journal"])
+def test_a_copy_that_a_datanode_has_lost_is_brought_again(tmp_path: Path, kind: str) -> None:
+    async def scenario(made: Shipped) -> None:
+        (node,) = made.nodes
+        for number in range(15):
+            await made.commit(a=f"{number}")
+            await made.shipper.run_once()
+            if number == 1:
+                del node.files[next(name for name in node.files if name.startswith(kind))]
+        assert made.reach(node) == made.number()
+
+    run(tmp_path, 1, scenario)
+
+
 def test_journals_go_on_while_a_checkpoint_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shipper_module, "_JOURNALS_MAX", 2)
 
