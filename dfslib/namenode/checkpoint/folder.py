@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
+from dfslib.errors import InputOutput
 from dfslib.namenode.checkpoint.format import Commit, FileName, Header, name_of, write_journal
 from dfslib.wire.positions import Position
 
@@ -34,6 +35,8 @@ class Folder:
         """`path` is this object's own."""
         self._path = path
         self.files: dict[FileName, Made] = {}
+        self.damaged: set[FileName] = set()
+        """Those of the files that were found not to be what was written: a new checkpoint takes their place."""
 
     def begin(self) -> None:
         """Delete what an earlier process left. Raises OSError."""
@@ -75,19 +78,42 @@ class Folder:
     def enter(self, made: Made) -> None:
         """It is to be shipped."""
         self.files[made.name] = made
+        self.damaged.discard(made.name)
+
+    def require_size(self, made: Made) -> None:
+        """Raises InputOutput where the file is gone, or has another size; OSError."""
+        path = self.path(made.name)
+        if not path.exists() or path.stat().st_size != made.size:
+            raise self._note_damage(made)
+
+    async def require_checksum(self, made: Made) -> None:
+        """Raises InputOutput where the file has other bytes; OSError."""
+        if await asyncio.to_thread(_size_and_checksum, self.path(made.name)) != (made.size, made.crc32c):
+            raise self._note_damage(made)
+
+    def _note_damage(self, made: Made) -> InputOutput:
+        if self.files.get(made.name) is made:
+            self.damaged.add(made.name)
+        return InputOutput("it is damaged or gone here, and a new checkpoint is made", str(self.path(made.name)))
 
     def keep_only(self, names: Iterable[FileName]) -> None:
         """Give up all other files."""
         for name in self.files.keys() - set(names):
             del self.files[name]
+            self.damaged.discard(name)
             self.path(name).unlink(missing_ok=True)
 
     def _named(self, temporary: Path, header: Header) -> Made:
         name = name_of(header)
-        checksum = size = 0
-        with temporary.open("rb") as file:
-            while piece := file.read(_PIECE_BYTES):
-                checksum = crc32c(piece, checksum)
-                size += len(piece)
+        size, checksum = _size_and_checksum(temporary)
         temporary.rename(self.path(name))
         return Made(name, size, checksum, header.position, header.time_ns)
+
+
+def _size_and_checksum(path: Path) -> tuple[int, int]:
+    checksum = size = 0
+    with path.open("rb") as file:
+        while piece := file.read(_PIECE_BYTES):
+            checksum = crc32c(piece, checksum)
+            size += len(piece)
+    return size, checksum

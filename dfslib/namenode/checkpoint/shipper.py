@@ -174,7 +174,7 @@ class Shipper:
     def _is_due(self) -> bool:
         """Whether a whole checkpoint is to be made."""
         chain, files = self._chain, self._folder.files
-        if chain is None or self._has_gap():
+        if chain is None or self._has_gap() or self._folder.damaged:
             return True
         allowed = max(_JOURNAL_BYTES_MIN, files[chain.checkpoint].size // 2)
         return len(chain.journals) >= _JOURNALS_MAX or sum(files[name].size for name in chain.journals) > allowed

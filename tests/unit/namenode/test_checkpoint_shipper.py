@@ -300,6 +300,31 @@ def test_a_copy_that_a_datanode_has_lost_is_brought_again(tmp_path: Path, kind: 
     run(tmp_path, 1, scenario)
 
 
+@pytest.mark.parametrize("harm", ["flipped", "cut", "deleted"])
+@pytest.mark.parametrize("kind", ["checkpoint", "journal"])
+def test_a_file_that_is_damaged_before_it_is_sent_is_replaced(tmp_path: Path, kind: str, harm: str) -> None:
+    async def scenario(made: Shipped) -> None:
+        (node,) = made.nodes
+        node.refuses = True
+        for number in range(1 if kind == "checkpoint" else 2):
+            await made.commit(a=f"{number}")
+            await made.shipper.run_once()
+        (path,) = made.folder.glob(f"{kind}-*")
+        data = path.read_bytes()
+        path.write_bytes(data[:-1] + (bytes([data[-1] ^ 1]) if harm == "flipped" else b""))
+        if harm == "deleted":
+            path.unlink()
+        node.refuses = False
+        for _ in range(2):
+            await made.shipper.run_once()
+        assert made.reach(node) == made.number()
+        await made.commit(a="last")
+        await made.shipper.run_once()
+        assert sum(name.startswith("checkpoint") for name in node.files) == 1
+
+    run(tmp_path, 1, scenario)
+
+
 def test_journals_go_on_while_a_checkpoint_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shipper_module, "_JOURNALS_MAX", 2)
 
