@@ -7,6 +7,7 @@ import os
 import random
 import shutil
 import time
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -207,6 +208,30 @@ def test_touched_while_it_runs(make_cluster: MakeCluster) -> None:
         (cluster.folder / "namenode" / "data.mdb").touch()
         assert client.cat("/file") == b"content"
     assert aside(cluster) == []
+
+
+@pytest.mark.parametrize("how", ["the folder is moved", "the store is replaced"])
+def test_taken_away_while_it_runs(make_cluster: MakeCluster, how: str) -> None:
+    """Nothing is acknowledged into files that no start finds."""
+    cluster = make_cluster(2, DFS_CHECKPOINT_EVERY="1")
+    folder, other = cluster.folder / "namenode", cluster.folder / "other"
+    put(cluster, "/file", b"content")
+    wait_copied(cluster)
+    if how == "the folder is moved":
+        folder.rename(other)
+    else:
+        other.touch()
+        other.rename(folder / "data.mdb")
+    with suppress(requests.ConnectionError):  # a commit of its own has come first
+        assert not requests.post(f"{cluster.url}fs/late?op=mkdir", timeout=DEADLINE_S).ok
+    wait_until(lambda: not cluster.namenode.running(), "it ends")
+    said = cluster.namenode.log.read_text()
+    assert "data.mdb was deleted, moved or replaced" in said.splitlines()[-1]
+    assert "Traceback" not in said
+    del cluster.namenode.env["DFS_NEW_CLUSTER"]
+    cluster.namenode.start()
+    wait_open(cluster)
+    require_everything(cluster, {"/file": b"content"})
 
 
 def test_cut_off_while_it_runs(make_cluster: MakeCluster) -> None:

@@ -149,6 +149,8 @@ class LmdbEngine:
         self._readers = 0
         self._file = -1
         """The store, opened to ask when it was written last."""
+        self._name = str(path / DATA)
+        self._inode = 0
         self._written_ns: int | None = None
         """When this engine has written last; None while it writes, and once somebody else has."""
         self._listeners = Listeners()
@@ -177,6 +179,7 @@ class LmdbEngine:
             if self._memtable.writes:
                 sync_log(self._path, self._ports.disk)
             self._file = os.open(self._path / DATA, os.O_RDONLY | os.O_CLOEXEC)
+            self._inode = os.fstat(self._file).st_ino
             self._written_ns = os.fstat(self._file).st_mtime_ns
         except BaseException as error:
             if self._env is not None:
@@ -257,6 +260,20 @@ class LmdbEngine:
             return
         if self._written_ns == written_ns:  # else this engine has begun to write meanwhile
             raise _WrittenByOthers(f"somebody else has written into {DATA}")
+
+    def _require_in_place(self) -> None:
+        """As `_require_untouched`, and with one call of the system, too. An open file takes commits that no start would
+        find, where it has lost its name: then this engine ends."""
+        try:
+            status = os.stat(self._name)  # noqa: PTH116 - before each commit
+        except FileNotFoundError:
+            status = None
+        if status is None or status.st_ino != self._inode:
+            error = OSError(f"{DATA} was deleted, moved or replaced")
+            self._fail(error, logging.CRITICAL)
+            raise error
+        if status.st_mtime_ns != self._written_ns:
+            self._require_untouched()
 
     @contextlib.contextmanager
     def _writing(self) -> Iterator[None]:
@@ -414,7 +431,7 @@ class LmdbEngine:
             if self._fixed is not None and self._on_fixed is not None:
                 self._fixed.go_on()
                 self._on_fixed(self._fixed.number)
-            self._require_untouched()
+            self._require_in_place()
             with Reader(self._env) as txn:
                 store = self._cache.over(txn)
                 if not self._recorder.has_head(self._memtable.over(store.store)):

@@ -44,7 +44,7 @@ class Crashes:
         """This process ends in order."""
         if self._file is not None:
             faulthandler.disable()
-            self._file.close()
-            self._file = None
-            if self._path.stat().st_size:  # else a disk that takes no writes needs none
-                os.truncate(self._path, 0)
+            with self._file as file:
+                self._file = None
+                if os.fstat(file.fileno()).st_size:  # else a disk that takes no writes needs none
+                    file.truncate(0)
