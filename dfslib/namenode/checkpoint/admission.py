@@ -13,7 +13,7 @@ from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.checkpoint.comparing import Comparing
 from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.quorum import HOW_TO_OPEN, Known, Outdated, Quorum, Serve, Verdict
+from dfslib.namenode.checkpoint.quorum import HOW_TO_OPEN, Known, Outdated, Quorum, Serve, Undecided, Verdict
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship
 from dfslib.namenode.namespace import records
@@ -25,6 +25,8 @@ log = logging.getLogger("dfs.checkpoint")
 
 _COMES_S: Final = 10.0
 """Datanodes try to join every half second: one that has not come for so long is gone, or was taken elsewhere."""
+_OTHERS_S: Final = 2.0
+"""Once half of them agree, the others have this long: time for four attempts to join."""
 _LAST_BLOCKS: Final = 20
 """A datanode that was there got one of so many blocks, unless each lies on few of a great many."""
 
@@ -43,6 +45,9 @@ class Admission:
         self._comparing = Comparing(session, engine, cluster)
         self._monotonic = monotonic
         self._quorum: Quorum | None = None
+        self._others_s = 0.0
+        self._agreed_s: float | None = None
+        """Since when half of the datanodes agree."""
         self._refused: dict[NodeId, _Refused] = {}
         """Datanodes that came after the store was opened, and have what it has not and could not have."""
 
@@ -61,15 +66,23 @@ class Admission:
         refused = [one.detail for one in self._refused.values() if now_s - one.at_s < _COMES_S]
         return f"{'; '.join(refused)}; {HOW_TO_OPEN}" if refused else ""
 
-    def begin(self) -> None:
-        """For a store that has just been opened: `decide` tells whom it waits for, if anybody."""
+    def begin(self, *, has_log_copy: bool) -> None:
+        """For a store that has just been opened: `decide` tells whom it waits for, if anybody. `has_log_copy`: a single
+        datanode may have the last commits that were acknowledged, and need not be among the first to come."""
+        self._others_s = _OTHERS_S if has_log_copy else 0.0
         writes_deaths = self._engine.history.head.run != UNKNOWN_RUN
         self._quorum = Quorum(self._engine.read(lambda txn: _counted(txn, writes_deaths=writes_deaths)))
 
     def decide(self) -> Verdict:
         """Whether a store that waits may be served now."""
         assert self._quorum is not None
-        return self._quorum.decide()
+        verdict = self._quorum.decide()
+        if isinstance(verdict, Serve) and not self._quorum.has_heard_all:
+            if self._agreed_s is None:
+                self._agreed_s = self._monotonic()
+            if self._monotonic() - self._agreed_s < self._others_s:
+                return Undecided("half of the datanodes have come; one with later changes may be on its way")
+        return verdict
 
     def opened(self) -> None:
         """The store is served, and with it whoever was refused before that."""

@@ -73,18 +73,20 @@ class Keeper:
         new_cluster: bool,
         has_others: bool = False,
         is_newest: bool = False,
+        has_log_copy: bool = False,
         on_open: Callable[[], None] = lambda: None,
     ) -> None:
         """`folder` is the metadata's; what is set aside and downloaded goes there, too. `new_cluster`: an empty store
         begins a cluster at once. `has_others`: a group's log has the metadata, too. `is_newest`: that is known of it
         without any datanode. `on_open` is called when the metadata is there, before anything is served, and when
-        another epoch begins with it."""
+        another epoch begins with it. `has_log_copy`: see `Admission.begin`."""
         self._disk = disk
         self.cluster = Cluster()
         self.safe_mode = SafeMode(engine, clock.monotonic_s)
         self.ending = Ending(engine, gate, self.cluster, folder)
         self._has_others = has_others
         self._is_newest = is_newest
+        self._has_log_copy = has_log_copy
         self._on_open = on_open
         self._session = session
         self._engine = engine
@@ -134,7 +136,7 @@ class Keeper:
         if self._is_newest:
             self._open()
             return
-        self._admission.begin()
+        self._admission.begin(has_log_copy=self._has_log_copy)
         self._follow(self._admission.decide())
 
     async def _empty(self, unwhole: RestoringRecord) -> None:

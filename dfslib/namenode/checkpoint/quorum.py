@@ -65,6 +65,10 @@ class Quorum:
         """What was found out of a datanode of the cluster, which may be one that the store does not know."""
         self._heard[joiner.node] = heard
 
+    @property
+    def has_heard_all(self) -> bool:
+        return self._known.keys() <= self._heard.keys()
+
     def decide(self) -> Verdict:
         for heard in self._heard.values():
             if heard.place is Kinship.LATER:

@@ -65,6 +65,7 @@ class Copies:
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             has_others=shared is not None,
             is_newest=shared is not None and shared.is_newest,
+            has_log_copy=shared is None and settings["DFS_LOG_COPIES"] != 0,
             on_open=go_on,
         )
         self.shipper: Final = Shipper(
