@@ -175,7 +175,7 @@ def test_the_namenodes_disk_is_full(full_namenode: Cluster) -> None:
 
 
 def leave_free_pages(cluster: Cluster) -> None:
-    """A store that was in use has some. Without any, datanodes could not join where the disk is full."""
+    """A store that was in use has some."""
 
     def has_deferred() -> bool:
         with reading(database(cluster)) as txn:

@@ -6,7 +6,10 @@ import shutil
 import time
 from asyncio import sleep
 from pathlib import Path
+from unittest.mock import patch
 
+from dfslib.errors import NoSpace
+from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.wire.messages import MetadataBody
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
@@ -245,3 +248,14 @@ async def test_an_operator_names_the_datanode(scene: Scene) -> None:
     assert answer.status == 200, answer
     await begun_again(scene)
     assert await scene.read("/file") == b"content"
+
+
+@scenario()
+async def test_files_are_read_behind_a_start_without_room_for_any_commit(scene: Scene) -> None:
+    await scene.write("/file", bytes(100_000))
+    await sleep(_COPIED_S)
+    scene.kill(scene.namenode)
+    with patch.object(LmdbEngine, "_make_durable", side_effect=NoSpace("the namenode's disk is full")):
+        scene.namenode.start()
+        await begun_again(scene)
+        assert await scene.read("/file") == bytes(100_000)

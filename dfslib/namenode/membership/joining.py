@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import Fenced, ForeignVolume, InvalidArgument, Unavailable, Unproven
+from dfslib.errors import Fenced, ForeignVolume, InvalidArgument, NoSpace, Unavailable, Unproven
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.checkpoint.keeper import Keeper
@@ -23,7 +23,7 @@ from dfslib.namenode.membership.incarnations import Decision, Verdict, admit_new
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
-from dfslib.namenode.metadata.engine import MetadataEngine, Txn
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
 from dfslib.namenode.repair.worker import Repair
@@ -109,7 +109,11 @@ class Joining:
         self._repair.joined(node.id)
         self._on_joined(node.id)
         record, standing = node.record(), self._acceptance.joined(node.id)
-        await self._engine.transact(lambda txn: _enter(txn, record, admitted, standing))
+        try:
+            await self._engine.transact(lambda txn: _enter(txn, record, admitted, standing))
+        except NoSpace:  # reading goes on, which takes datanodes
+            if standing is not None or not self._engine.read(lambda txn: _is_entered(txn, admitted)):
+                raise
         log.info(event("datanode joined", node=node.id, url=node.url, public_url=node.public_url, blocks=node.blocks))
         features = named(Role.NAMENODE)
         node.answered_s = self._monotonic()
@@ -155,6 +159,12 @@ def _enter(
         put_standing(txn, standing)
     if admitted.incarnation or admitted.root:
         records.put_admitted(txn, admitted)
+
+
+def _is_entered(txn: ReadTxn, admitted: records.AdmittedRecord) -> bool:
+    """Whether the store knows this very process, and counts its datanode."""
+    counts = any(node.node_id == admitted.node_id and not node.dead for node in records.scan_nodes(txn))
+    return counts and admitted in records.scan_admitted(txn)
 
 
 def _node_id(text: str) -> NodeId:
