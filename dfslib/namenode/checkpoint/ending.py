@@ -49,8 +49,7 @@ class Ending:
         """The store's disk has failed: the process is to end, and who comes next finds out what the disk has. From any
         thread."""
         self._error = InputOutput(
-            f"the metadata cannot be written: {reason}. What was acknowledged is on disk; look at the disk, and start "
-            "the namenode again",
+            f"the metadata cannot be written: {reason}. Look at the disk, and start the namenode again",
             str(self._folder),
         )
         if self._loop is not None:
