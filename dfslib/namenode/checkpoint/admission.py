@@ -25,8 +25,8 @@ log = logging.getLogger("dfs.checkpoint")
 
 _COMES_S: Final = 10.0
 """Datanodes try to join every half second: one that has not come for so long is gone, or was taken elsewhere."""
-_OTHERS_S: Final = 2.0
-"""Once half of them agree, the others have this long: time for four attempts to join."""
+_OTHERS_S: Final = 3.0
+"""Once half of them agree, the others have this long. One that calls a host which was down pauses for up to 2.5 s."""
 _LAST_BLOCKS: Final = 20
 """A datanode that was there got one of so many blocks, unless each lies on few of a great many."""
 
