@@ -40,14 +40,20 @@ class Copies:
         self.namenode.set_back(self._backup)
         await asyncio.sleep(1)
 
-    async def lose(self) -> None:
-        """A namenode's folder is gone, with its disk, at any moment."""
-        await asyncio.sleep(self._chance.random() * _SHIPPED_S)
-        self._world.tell(f"the folder of {self.namenode.name} is lost")
-        empty = self._world.folder / "empty"
-        empty.mkdir()
+    async def lose(self, within_s: float) -> None:
+        """A namenode's folder is gone, with its disk, at any moment. A single one may lose its last moments instead, as
+        on a disk that has lied about its syncs."""
+        await asyncio.sleep(self._chance.random() * within_s)
+        left = self._world.folder / "left"
+        if self._cluster.is_group or self._chance.choice((True, False)):
+            left.mkdir()
+            self._world.tell(f"the folder of {self.namenode.name} is lost")
+        else:
+            self.namenode.copy(left)
+            await asyncio.sleep(lost_s := self._chance.expovariate(1))
+            self._world.tell(f"the folder of {self.namenode.name} goes back by {lost_s:.2f} s")
         self.namenode.set("DFS_NEW_CLUSTER", "false")
-        self.namenode.set_back(empty)
+        self.namenode.set_back(left)
         await asyncio.sleep(1)
 
     async def start_clone(self, operator: HttpFiles) -> None:

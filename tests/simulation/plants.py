@@ -15,6 +15,7 @@ from dfslib.mount import completing
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import SessionClient
 from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.checkpoint import admission
 from dfslib.namenode.checkpoint.comparing import Comparing
 from dfslib.namenode.checkpoint.second_log import SecondLog
 from dfslib.namenode.group.raft import leading
@@ -98,6 +99,11 @@ def stale_backup() -> None:
     Comparing.place = lambda self, position: Kinship.PAST  # type: ignore[method-assign]
 
 
+def early_opening() -> None:
+    """A namenode serves as soon as half of the datanodes agree, without the one that has followed its log."""
+    vars(admission)["_OTHERS_S"] = 0.0
+
+
 def second_clone() -> None:
     """Whoever comes with a datanode's id takes its place."""
 
@@ -165,6 +171,7 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "dropped-push": dropped_push,
     "early-answer": early_answer,
     "early-grant": early_grant,
+    "early-opening": early_opening,
     "early-return": early_return,
     "endless-lease": endless_lease,
     "false-sync": false_sync,

@@ -98,7 +98,7 @@ class Trial:
             if not cluster.is_group:
                 await _until(lambda: _is_followed(operator), "a datanode follows the log", 120)
             end_s = loop.time() + _WORK_S / 2
-            await asyncio.gather(workload.run(end_s), copies.lose())
+            await asyncio.gather(workload.run(end_s), copies.lose(_WORK_S * 2 / 3))
             if cluster.is_group:
                 await _until(lambda: person.replace(copies.namenode), "all namenodes belong to the group", 120)
             await _until(lambda: _is_open(operator), "the metadata is restored", 120)
