@@ -170,8 +170,10 @@ def _has_one_reading(url: str) -> bool:
             _ = parts.port
     except ValueError:  # its text quotes the URL
         return False
+    if "password=" in parts.path:
+        return False
     login = url.partition("://")[2].rpartition("@")[0]
-    has_no_password = ":" not in login and "password=" not in login
+    has_no_password = ":" not in login and "passw" not in login.lower()
     return has_no_password or (_POSTGRES_LOGIN if is_postgres else _REDIS_LOGIN).fullmatch(login) is not None
 
 

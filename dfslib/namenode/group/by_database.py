@@ -27,7 +27,7 @@ _BY_ITSELF: Final = (
     "this is for groups with --peers, and the log of this one is in a database (DFS_LOG_URL): start another namenode "
     "and it stands by, stop the one that leads and another one does"
 )
-_SECRETS: Final = re.compile(r"(?<=://).*@|[?&]\w*password=.*", re.DOTALL)
+_SECRETS: Final = re.compile(r"(?<=://).*@|\W\w*passw\w*=.*", re.DOTALL | re.IGNORECASE)
 """Of a URL. Nobody knows where a password ends that is an option, and has a bare & in it."""
 
 

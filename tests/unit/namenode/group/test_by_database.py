@@ -28,6 +28,10 @@ FORMS = [
     "postgresql://h?password={}",
     "postgresql://u@h/n?password={}&sslmode=require",
 ]
+MISTYPED = [
+    "postgresql://u:{}@[::1]x/n",
+    *(f"postgresql://h/n{option}={{}}" for option in (" password", "&password", "?Password", "?passwd")),
+]
 
 
 def understood(url: str) -> dict[str, Any]:
@@ -37,7 +41,7 @@ def understood(url: str) -> dict[str, Any]:
     return {**found, "hosts": _hosts_in(url)}
 
 
-@pytest.mark.parametrize("form", [*FORMS, "postgresql://u:{}@[::1]x/n"])
+@pytest.mark.parametrize("form", [*FORMS, *MISTYPED])
 @settings(max_examples=300, deadline=None)
 @given(password=PASSWORDS)
 @example(password=f"{MARK}?{MARK}@{MARK}")
