@@ -27,14 +27,19 @@ async def list_files(session: PeerSession, url: str) -> list[MetadataFileBody]:
 
 
 async def put_file(
-    session: PeerSession, url: str, name: str, path: Path, size: int, checksum: int, position: Position | None
+    session: PeerSession,
+    url: str,
+    name: str,
+    pieces: AsyncIterator[bytes],
+    size: int,
+    checksum: int,
+    position: Position | None,
 ) -> None:
-    """`path` has `size` bytes of this CRC32C, and leads to `position`. Durable on the datanode when it returns; OSError
-    where it cannot be read."""
+    """The file has `size` bytes of this CRC32C, and leads to `position`. Durable on the datanode when it returns."""
     headers = {routes.HEADER_CRC32C: f"{checksum:08x}", "Content-Length": str(size)}
     if position is not None:
         headers[routes.HEADER_POSITION] = str(position)
-    async with _request(session, "PUT", _address(url, name), data=_pieces(path), headers=headers) as answer:
+    async with _request(session, "PUT", _address(url, name), data=pieces, headers=headers) as answer:
         await answer.read()
 
 
@@ -83,12 +88,6 @@ async def get_log(session: PeerSession, url: str, name: str, path: Path) -> None
 
 def _address(url: str, name: str = "") -> str:
     return url.rstrip("/") + routes.METADATA + (f"/{name}" if name else "")
-
-
-async def _pieces(path: Path) -> AsyncIterator[bytes]:
-    with path.open("rb") as file:
-        while piece := file.read(_PIECE_BYTES):
-            yield piece
 
 
 @asynccontextmanager

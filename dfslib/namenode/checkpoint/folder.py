@@ -7,15 +7,19 @@ A datanode that lacks one is sent it from here. Losing them loses no metadata: t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+import errno
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
-from dfslib.errors import InputOutput
 from dfslib.namenode.checkpoint.format import Commit, FileName, Header, name_of, write_journal
+from dfslib.runtime.logs import event
 from dfslib.wire.positions import Position
+
+log = logging.getLogger("dfs.checkpoint")
 
 _PIECE_BYTES: Final = 1 << 20
 
@@ -80,21 +84,22 @@ class Folder:
         self.files[made.name] = made
         self.damaged.discard(made.name)
 
-    def require_size(self, made: Made) -> None:
-        """Raises InputOutput where the file is gone, or has another size; OSError."""
-        path = self.path(made.name)
-        if not path.exists() or path.stat().st_size != made.size:
-            raise self._note_damage(made)
-
-    async def require_checksum(self, made: Made) -> None:
-        """Raises InputOutput where the file has other bytes; OSError."""
-        if await asyncio.to_thread(_size_and_checksum, self.path(made.name)) != (made.size, made.crc32c):
-            raise self._note_damage(made)
-
-    def _note_damage(self, made: Made) -> InputOutput:
-        if self.files.get(made.name) is made:
-            self.damaged.add(made.name)
-        return InputOutput("it is damaged or gone here, and a new checkpoint is made", str(self.path(made.name)))
+    async def read(self, made: Made) -> AsyncIterator[bytes]:
+        """Its bytes; the last ones only where all are right. Raises OSError, and then the file counts as damaged."""
+        left, checksum = made.size, 0
+        try:
+            with self.path(made.name).open("rb") as file:
+                while left:
+                    piece = file.read(min(left, _PIECE_BYTES))
+                    left, checksum = left - len(piece), crc32c(piece, checksum)
+                    if not piece or (not left and checksum != made.crc32c):
+                        raise OSError(errno.EIO, "it has changed since it was written")
+                    yield piece
+        except OSError as error:
+            if self.files.get(made.name) is made and made.name not in self.damaged:
+                self.damaged.add(made.name)
+                log.warning(event("copy is damaged here", name=made.name, reason=error, action="making a checkpoint"))
+            raise
 
     def keep_only(self, names: Iterable[FileName]) -> None:
         """Give up all other files."""
@@ -105,15 +110,10 @@ class Folder:
 
     def _named(self, temporary: Path, header: Header) -> Made:
         name = name_of(header)
-        size, checksum = _size_and_checksum(temporary)
+        checksum = size = 0
+        with temporary.open("rb") as file:
+            while piece := file.read(_PIECE_BYTES):
+                checksum = crc32c(piece, checksum)
+                size += len(piece)
         temporary.rename(self.path(name))
         return Made(name, size, checksum, header.position, header.time_ns)
-
-
-def _size_and_checksum(path: Path) -> tuple[int, int]:
-    checksum = size = 0
-    with path.open("rb") as file:
-        while piece := file.read(_PIECE_BYTES):
-            checksum = crc32c(piece, checksum)
-            size += len(piece)
-    return size, checksum

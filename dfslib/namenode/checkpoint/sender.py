@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final
 
-from dfslib.errors import ChecksumMismatch, DfsError, InputOutput, NotFound
+from dfslib.errors import DfsError, InputOutput, NotFound
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.chains import Chain
 from dfslib.namenode.checkpoint.folder import Folder
@@ -156,14 +156,11 @@ class Sender:
         if name in held or made is None:
             return
         try:
-            self._folder.require_size(made)  # the datanode would wait for the rest
             async with asyncio.timeout(_DEADLINE_S + made.size / _SLOWEST_BYTES):
                 await put_file(
-                    self._session, node.url, str(name), self._folder.path(name), made.size, made.crc32c, made.position
+                    self._session, node.url, str(name), self._folder.read(made), made.size, made.crc32c, made.position
                 )
-        except (DfsError, OSError) as error:
-            if isinstance(error, ChecksumMismatch) and name in self._folder.files:
-                await self._folder.require_checksum(made)
+        except (DfsError, OSError):
             if name in self._folder.files:
                 raise
             return  # meanwhile a newer checkpoint took its place, and the file was deleted here

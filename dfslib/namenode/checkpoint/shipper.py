@@ -144,6 +144,8 @@ class Shipper:
 
     def _has_gap(self) -> bool:
         """Whether what is committed is not to be reached by the journals that datanodes are brought."""
+        if self._folder.damaged:
+            return True
         if self._chain is None:
             return self._cluster.begins_epoch or self._journal.begins_uncopied
         return self._chain.reach[1] < self._reached
@@ -174,7 +176,7 @@ class Shipper:
     def _is_due(self) -> bool:
         """Whether a whole checkpoint is to be made."""
         chain, files = self._chain, self._folder.files
-        if chain is None or self._has_gap() or self._folder.damaged:
+        if chain is None or self._has_gap():
             return True
         allowed = max(_JOURNAL_BYTES_MIN, files[chain.checkpoint].size // 2)
         return len(chain.journals) >= _JOURNALS_MAX or sum(files[name].size for name in chain.journals) > allowed

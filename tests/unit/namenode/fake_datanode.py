@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 from crc32c import crc32c
 
-from dfslib.errors import ChecksumMismatch
 from dfslib.wire import messages, routes
 from dfslib.wire.messages import MetadataFileBody, MetadataListBody
 
@@ -67,8 +66,7 @@ class FakeDatanode:
         name = request.match_info["name"]
         if request.method == "PUT":
             data = await request.read()
-            if request.headers[routes.HEADER_CRC32C] != f"{crc32c(data):08x}":
-                return web.Response(status=400, body=messages.encode_error(ChecksumMismatch("other bytes", name)))
+            assert request.headers[routes.HEADER_CRC32C] == f"{crc32c(data):08x}"
             self.files[name] = data
             self.positions[name] = request.headers.get(routes.HEADER_POSITION, "")
             return web.Response(status=201, body=b"{}")

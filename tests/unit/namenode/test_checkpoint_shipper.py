@@ -300,7 +300,7 @@ def test_a_copy_that_a_datanode_has_lost_is_brought_again(tmp_path: Path, kind: 
     run(tmp_path, 1, scenario)
 
 
-@pytest.mark.parametrize("harm", ["flipped", "cut", "deleted"])
+@pytest.mark.parametrize("harm", ["flipped", "cut", "deleted", "unreadable"])
 @pytest.mark.parametrize("kind", ["checkpoint", "journal"])
 def test_a_file_that_is_damaged_before_it_is_sent_is_replaced(tmp_path: Path, kind: str, harm: str) -> None:
     async def scenario(made: Shipped) -> None:
@@ -312,8 +312,10 @@ def test_a_file_that_is_damaged_before_it_is_sent_is_replaced(tmp_path: Path, ki
         (path,) = made.folder.glob(f"{kind}-*")
         data = path.read_bytes()
         path.write_bytes(data[:-1] + (bytes([data[-1] ^ 1]) if harm == "flipped" else b""))
-        if harm == "deleted":
+        if harm in ("deleted", "unreadable"):
             path.unlink()
+        if harm == "unreadable":
+            path.symlink_to("/proc/self/mem")  # whose first page gives EIO
         node.refuses = False
         for _ in range(2):
             await made.shipper.run_once()
