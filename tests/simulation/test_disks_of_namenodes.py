@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import shutil
 import tempfile
 from asyncio import create_task, sleep, timeout
 from collections.abc import Iterator
@@ -162,3 +163,12 @@ async def test_a_namenode_leads_whose_disk_has_failed_a_probe_long_ago(scene: Sc
     await sleep(5)
     assert mended.leads
     assert not any("disk is not fit" in line for line in scene.world.warnings)
+
+
+@scenario(namenodes=3)
+async def test_a_follower_whose_folder_is_deleted_makes_no_majority(scene: Scene) -> None:
+    leader, bereft, other = await members(scene)
+    scene.kill(other)
+    await sleep(1)
+    shutil.rmtree(bereft.folder / "db")
+    assert await status_of_a_change(scene, leader) in (502, 503)

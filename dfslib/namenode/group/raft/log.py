@@ -184,6 +184,7 @@ class LogFiles:
             written = os.pwrite(self._fd, data, at)
             data, at = data[written:], at + written
         self._disk.sync_data(self._fd)
+        self._files[-1].path.stat()  # a file that has lost its name takes writes that no start would find
         if record.base is not None:
             self._disk.sync_directory(self._folder)
         self._end, self._number = end, record.number
