@@ -5,6 +5,7 @@
     the last end tells of damage       the whole check comes first, whatever the size, and nothing is served before
     one of a group, to lead            had all that before it followed: it is opened, and the whole check runs beside
     a damaged store                    is moved to `damaged-*`: what is left is a known cluster's folder, empty
+    one of a later level               is refused, and its folder stays as it is
 
 While a store is open it is checked again and again. What a process meets that serves it makes the next start check it
 first.
@@ -13,6 +14,7 @@ first.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable
 from pathlib import Path
@@ -20,12 +22,14 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from dfslib.errors import Unavailable
 from dfslib.namenode.checkpoint.format import Damaged, FileName, Header, parse_name, read_header
 from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.checkpoint.recent import as_journals, last_kept
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.local_log import LOG
+from dfslib.namenode.upgrade.level import too_late
 from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.marker import NO_COMMIT, Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, set_aside
@@ -132,7 +136,7 @@ class Guard:
 
     async def admit(self) -> bool:
         """Look at the store, and open it, unless it has to be checked by `check_first` before; whether it is open.
-        Raises OSError, CheckFailed."""
+        Raises OSError, CheckFailed; Unavailable for a store of a later level."""
         marker = read_marker(self._folder)
         self._marker = self._guessed() if marker is None else marker
         size = self._size()
@@ -148,8 +152,11 @@ class Guard:
             reason = self._marker.suspect or self._crash
             if not reason and self._marker.starts >= _STARTS_MAX:
                 reason = f"it was opened {self._marker.starts} times, and no check of it has come to its end"
-            self._save(suspect=reason)
-            if not reason:
+            if reason:
+                with contextlib.suppress(CheckFailed):  # `check_first` tells that, and is tried again
+                    _require_known_level(await self._checker.check(whole=False, in_turn=False))
+                self._save(suspect=reason)
+            else:
                 await self._admit_ordinary(size)
         if self._marker.suspect:
             return False
@@ -158,10 +165,11 @@ class Guard:
 
     async def _admit_ordinary(self, size: int) -> None:
         if size <= SMALL_BYTES:
-            self._judge(check_store(self._folder, self._disk, at_rest=True))
-            return
-        verdict = await self._checker.check(whole=False, in_turn=False)
-        if self._fault(verdict):
+            verdict = check_store(self._folder, self._disk, at_rest=True)
+        else:
+            verdict = await self._checker.check(whole=False, in_turn=False)
+        _require_known_level(verdict)
+        if size <= SMALL_BYTES or self._fault(verdict):
             self._judge(verdict)
         else:
             self._save(absolved="", starts=self._marker.starts + 1)
@@ -449,3 +457,8 @@ class Guard:
             self._is_saved = False
         else:
             self._is_saved = True
+
+
+def _require_known_level(verdict: Verdict) -> None:
+    if verdict.later_level is not None:
+        raise Unavailable(too_late("the metadata", verdict.later_level))

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from dfslib.errors import DfsError
 from dfslib.model import ROOT
@@ -55,7 +56,8 @@ class Verdict(msgspec.Struct, frozen=True):
     """`damage` says what is wrong with the store; empty where nothing is. `epoch` is its cluster's where it is whole
     and of a known level, `number` that of its last commit, `keys` how many it has; `is_summed`: they add up to what the
     commits say, rather than that nothing is known of it. `faults` are invariants that the commits themselves have
-    broken. `header` is that of the checkpoint that was written, and `files` how many it has."""
+    broken. `header` is that of the checkpoint that was written, and `files` how many it has. `later_level` is
+    that of a store at rest, where this build does not know it: what it takes for damage may be right then."""
 
     damage: str = ""
     cluster_id: str = ""
@@ -66,6 +68,7 @@ class Verdict(msgspec.Struct, frozen=True):
     faults: tuple[str, ...] = ()
     header: Header | None = None
     files: int = 0
+    later_level: int | None = None
 
 
 class _Summed:
@@ -116,13 +119,15 @@ def check_store(
         if error.errno not in UNREADABLE:
             raise
         return Verdict(f"{DATA} cannot be read: {error.strerror}")
+    later_level = None
     try:
         if at_rest:
             verify_at_rest(folder)
+            later_level = _later_level(folder)
         with reading(folder, undo, with_log=at_rest) as txn:
-            return _check(txn, progress, checkpoint, disk)
+            return replace(_check(txn, progress, checkpoint, disk), later_level=later_level)
     except DamagedStore as error:
-        return Verdict(str(error))
+        return Verdict(str(error), later_level=later_level)
 
 
 def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda _: None) -> Verdict:
@@ -146,6 +151,20 @@ def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda
 def look_at_store(folder: Path) -> Verdict:
     """Read what opening a store reads. No more is known of the rest afterwards than before; for the process, see
     `reading`."""
+    return replace(_look(folder), later_level=_later_level(folder))
+
+
+def _later_level(folder: Path) -> int | None:
+    """Without the log, whose form may be another one: LMDB is given a change of the level at once."""
+    try:
+        with reading(folder, with_log=False) as txn:
+            level = records.get_level(txn)
+    except (DamagedStore, *_UNREADABLE_RECORD):
+        return None
+    return level if level > NEWEST_LEVEL else None
+
+
+def _look(folder: Path) -> Verdict:
     try:
         with reading(folder) as txn:
             record, restoring = records.get_cluster(txn), records.get_restoring(txn)

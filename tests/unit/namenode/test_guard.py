@@ -12,9 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from dfslib.errors import Unavailable
 from dfslib.namenode.checkpoint.format import Encoder, Header, name_of
 from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.local_log import LOG
 from dfslib.namenode.verification import guard as guards
 from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.crashes import NAME as CRASH
@@ -26,6 +29,7 @@ from dfslib.namenode.verification.set_aside import PREFIX, REASON
 from dfslib.namenode.verification.store_check import Verdict
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import DISK, SYSTEM
+from dfslib.wire.features import NEWEST_LEVEL
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store, open_store
 
@@ -99,6 +103,26 @@ def test_a_good_store_is_opened(store: Store) -> None:
     guard = store.admit()
     assert (guard.remnant, store.aside, store.opened) == (None, [], 1)
     assert guard.marker.checked_ns == TIME_NS
+
+
+@pytest.mark.parametrize("log", [b"", b"of a form to come"])
+@pytest.mark.parametrize("kind", ["small", "large", "often started"])
+def test_a_store_of_a_later_level_is_refused_before_anything_is_changed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, log: bytes
+) -> None:
+    def contents() -> dict[str, bytes]:
+        return {path.name: path.read_bytes() for path in tmp_path.iterdir() if path.name != LOCKS}
+
+    make_store(tmp_path, 8, level=NEWEST_LEVEL + 1)
+    write_marker(tmp_path, Marker(CLUSTER, begun=True, starts=9 if kind == "often started" else 0), DISK)
+    if log:
+        (tmp_path / LOG).write_bytes(log)
+    if kind == "large":
+        monkeypatch.setattr(guards, "SMALL_BYTES", 0)
+    store, before = Store(tmp_path), contents()
+    with pytest.raises(Unavailable, match="start the version"):
+        store.admit()
+    assert (store.opened, contents()) == (0, before)
 
 
 @pytest.mark.parametrize("harm", ["zero_the_metas", "cut_off", "change_names", "swap_metas"])
