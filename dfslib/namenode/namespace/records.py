@@ -12,7 +12,7 @@ from dfslib.errors import Exported, NotADirectory, NotFound
 from dfslib.model import ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
-from dfslib.wire.features import CHECKED_VALUES, OLDEST_LEVEL
+from dfslib.wire.features import CHECKED_VALUES, NEWEST_LEVEL, OLDEST_LEVEL
 
 
 class Dentry(msgspec.Struct, frozen=True, array_like=True):
@@ -301,6 +301,8 @@ def decode_cluster(data: bytes) -> ClusterRecord:
     match fields:
         case [_, _, _, _, bytes(checksum), *_] if checksum != _checksum_of(record):
             raise DamagedMetadata("the cluster's record is not what was written")
+        case [_, _, _] | [_, _, _, _] if record.level > NEWEST_LEVEL:  # each later build writes one
+            raise DamagedMetadata(f"the cluster's record has level {record.level}, and no checksum")
     return record
 
 

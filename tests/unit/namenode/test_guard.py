@@ -10,6 +10,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
+import lmdb
 import pytest
 
 from dfslib.errors import Unavailable
@@ -18,6 +19,8 @@ from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.local_log import LOG
+from dfslib.namenode.namespace import keys
+from dfslib.namenode.namespace.records import ClusterRecord, encode
 from dfslib.namenode.verification import guard as guards
 from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.crashes import NAME as CRASH
@@ -29,7 +32,7 @@ from dfslib.namenode.verification.set_aside import PREFIX, REASON
 from dfslib.namenode.verification.store_check import Verdict
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import DISK, SYSTEM
-from dfslib.wire.features import NEWEST_LEVEL
+from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store, open_store
 
@@ -440,3 +443,11 @@ def test_checks_go_on_behind_one_whose_outcome_could_not_be_noted(
     monkeypatch.setattr(guards, "write_marker", refuse)
     asyncio.run(asyncio.wait_for(guard.watch(), DEADLINE_S))
     assert guard.has_met_damage
+
+
+def test_a_bit_in_the_level_of_a_first_release_s_store_is_damage_and_no_later_version(tmp_path: Path) -> None:
+    make_store(tmp_path, 8, level=OLDEST_LEVEL)
+    with lmdb.open(str(tmp_path)) as env, env.begin(write=True) as txn:
+        txn.put(keys.CLUSTER, encode(ClusterRecord(CLUSTER, 1, OLDEST_LEVEL ^ 64)))
+    store = Store(tmp_path)
+    require_set_aside(store, store.admit(), "no checksum", cluster_id="")
