@@ -88,9 +88,11 @@ def place_of_history(other: History, history: History) -> Kinship:
 
 def place_of_unknown(number: int, history: History) -> Kinship:
     """Of a commit of which only the number is known, and that a release made which kept no lineage: it is one of the
-    history's where that has commits of such a release there."""
+    history's where that has commits of such a release there, or later. For that release restores the records of the
+    lineage like any key, and counts anew: the runs before its own may be those of an earlier epoch."""
     head, runs = history
     if number > head.number:
         return Kinship.LATER if head.run == UNKNOWN_RUN else Kinship.APART
     run = next((one for one in reversed(runs) if one.first <= number), None)
-    return Kinship.PAST if run is None or run.id == UNKNOWN_RUN else Kinship.APART
+    is_past = run is None or any(one.id == UNKNOWN_RUN and one.first >= run.first for one in runs)
+    return Kinship.PAST if is_past else Kinship.APART

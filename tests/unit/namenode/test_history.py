@@ -136,20 +136,20 @@ def test_commits_of_a_release_without_lineage_are_nobodys_past() -> None:
 
 
 def test_of_a_release_without_lineage_a_number_tells_where_it_has_made_the_history() -> None:
-    """And only there: what it made beside commits that are recorded is of another store."""
+    """What it made beside recorded commits is of another store, unless it came after them: it may have restored."""
     head = Lineage(UNKNOWN_RUN, 12, bytes(HASH_BYTES), bytes(HASH_BYTES), 0)
     runs = (Run(UNKNOWN_RUN, 1, b""), Run(b"run0", 5, b""), Run(UNKNOWN_RUN, 9, b""))
     expected = {
         4: Kinship.PAST,
-        5: Kinship.APART,
-        8: Kinship.APART,
+        5: Kinship.PAST,
+        8: Kinship.PAST,
         9: Kinship.PAST,
         12: Kinship.PAST,
         13: Kinship.LATER,
     }
     assert {number: place_of_unknown(number, History(head, runs)) for number in expected} == expected
     recorded = History(Lineage(b"run0", 8, bytes(HASH_BYTES), bytes(HASH_BYTES), 0), runs[:2])
-    assert place_of_unknown(9, recorded) is Kinship.APART
+    assert {place_of_unknown(number, recorded) for number in (5, 8, 9)} == {Kinship.APART}
 
 
 def test_many_runs(seed: int = random.randrange(1 << 30)) -> None:
