@@ -4,6 +4,7 @@ them turns out to be wrong. Ended at any moment, it leaves a store that is marke
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import logging
 import shutil
 from collections.abc import Callable, Mapping, Sequence
@@ -25,6 +26,7 @@ log = logging.getLogger("dfs.checkpoint")
 _PAUSES_S: Final = (1.0, 5.0)
 """Before datanodes are asked again for what they were brought: an answer may have been lost, or one of them starts
 anew. What the new epoch begins without is given up for good."""
+_READ_BYTES: Final = 1 << 20
 
 
 async def recover(
@@ -43,6 +45,7 @@ async def recover(
     Raises what `fetch` and `apply` raise, but for NotAsWritten.
     """
     without: set[Copy] = set()
+    wrong: set[bytes] = set()
     suspicious = False
     pauses_s = iter(_PAUSES_S)
     while True:
@@ -50,6 +53,10 @@ async def recover(
         progress("looking for the newest copy")
         here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
         fetched = await fetch(session, sources, folder, here, without)
+        hashes = await asyncio.to_thread(_hashes, fetched) if suspicious else {}
+        if tried := {copy for copy, digest in hashes.items() if digest in wrong}:
+            without |= tried  # each datanode may have them, and to fill a large store takes minutes
+            continue
         if _latest_beyond(fetched, sources) is not None and (pause_s := next(pauses_s, None)) is not None:
             log.warning(event("datanodes were brought more than they have shown", next_attempt_s=pause_s))
             await asyncio.sleep(pause_s)
@@ -66,11 +73,23 @@ async def recover(
             log.critical(event("copies do not lead to what they should", where=error, action="trying others"))
             if error.copy is not None:
                 without.add(error.copy)
+                wrong.add(hashes[error.copy])
             suspicious = True
             continue
         await asyncio.to_thread(shutil.rmtree, folder)
         _tell_of_what_is_missing(fetched, members)
         return fetched
+
+
+def _hashes(fetched: Fetched) -> dict[Copy, bytes]:
+    """Of each file with all before it: behind other ones it may be right. For a thread. Raises OSError."""
+    hasher, found = hashlib.sha256(), {}
+    for copy, path in zip(fetched.copies, fetched.paths, strict=True):
+        with path.open("rb") as file:
+            while piece := file.read(_READ_BYTES):
+                hasher.update(piece)
+        found[copy] = hasher.digest()
+    return found
 
 
 def _emptied(folder: Path) -> None:

@@ -394,6 +394,23 @@ def test_a_file_that_does_not_lead_to_what_it_says_is_left_out(tmp_path: Path, s
     run(tmp_path / "2", a_good_one_too, {**files, second: bad}, files)
 
 
+def test_the_store_is_not_filled_anew_for_each_datanode_that_has_the_same_wrong_file(
+    tmp_path: Path, source: Source, caplog: pytest.LogCaptureFixture
+) -> None:
+    source.write("a").checkpoint()
+    source.journal()
+    before = source.state
+    second = source.write("b").journal()
+    files = {**source.files, second: changed_journal(source, second)}
+    source.close()
+
+    async def scenario(made: Restored) -> None:
+        assert await made.restore() == before
+
+    run(tmp_path, scenario, files, files, files)
+    assert caplog.text.count("do not lead to what they should") == 2  # that one is wrong, and which
+
+
 def test_a_checkpoint_whose_keys_do_not_add_up_is_damaged(tmp_path: Path, source: Source) -> None:
     source.write("a")
     name = source.checkpoint()
