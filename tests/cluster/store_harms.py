@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import random
+import struct
 from collections.abc import Callable
 from typing import Final
 
 PAGE: Final = 4096
 _META_NUMBERS: Final = (144, PAGE + 144)
+_LEAF: Final = 2
+_NODE_HEAD: Final = 8
 Harm = Callable[[bytearray], None]
 
 
@@ -35,6 +38,16 @@ def change_names(data: bytearray) -> None:
     """One letter of each name, wherever it stands: every page and every record can be read."""
     for number in range(40):
         data[:] = data.replace(b"f%d" % number, b"g%d" % number)
+
+
+def hide_last_entries(data: bytearray) -> None:
+    """Each leaf that ends with a directory's entry counts one key less (`mp_lower` in LMDB's mdb.c)."""
+    for page in range(2 * PAGE, len(data), PAGE):
+        number, flags, lower = struct.unpack_from("<Q2xHH", data, page)
+        if (number, flags) == (page // PAGE, _LEAF):
+            (node,) = struct.unpack_from("<H", data, page + lower - 2)
+            if data[page + node + _NODE_HEAD] == ord("d"):
+                struct.pack_into("<H", data, page + 12, lower - 2)
 
 
 def zero_the_metas(data: bytearray) -> None:

@@ -6,9 +6,13 @@ import asyncio
 import errno
 from asyncio import sleep
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
-from tests.cluster.store_harms import HARMS, Harm, lower_the_newer, raise_the_older
+from dfslib.namenode.verification import guard
+from dfslib.namenode.verification.checking import Checker
+from dfslib.namenode.verification.store_check import Verdict
+from tests.cluster.store_harms import HARMS, Harm, hide_last_entries, lower_the_newer, raise_the_older
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -241,3 +245,45 @@ async def test_a_store_that_cannot_be_opened_behind_its_check_ends_the_process(s
         scene.namenode.process.on_death.append(ended.set)
         await asyncio.wait_for(ended.wait(), 30)
     await require_open(scene, files)
+
+
+async def write_over_hidden_entries(scene: Scene, below: str) -> None:
+    """In a large store, which is served while it is checked. `below`: the file in each entry, if it is a directory."""
+    files = {f"/{number:0100}{below}": b"%d" % number for number in range(100)}
+    for path, data in files.items():
+        await scene.write(path, data)
+    await sleep(12)
+    await scene.stop(scene.namenode)
+    harm_store(scene.namenode, hide_last_entries)
+    check, is_written = Checker.check, asyncio.Event()
+
+    async def check_late(*given: Any, whole: bool = True, **named: Any) -> Verdict:
+        if whole:
+            await is_written.wait()
+        return await check(*given, whole=whole, **named)
+
+    with patch.object(guard, "SMALL_BYTES", 0), patch.object(Checker, "check", check_late):
+        scene.namenode.start()
+        await require_open(scene, {})
+        hidden, *_ = [path for path in files if (await scene.call("HEAD", f"/fs{path}")).status == 404]
+        later = {hidden: b"over it", "/later": b"later"}
+        for path, data in later.items():
+            await scene.write(path, data)
+        await sleep(3)  # their bytes go to datanodes
+        is_written.set()
+        await sleep(60)
+    assert aside(scene)
+    await require_open(scene, files | later)
+    (found,) = (await scene.call("GET", "/fs/lost+found/")).json()["entries"]
+    assert await scene.read(f"/lost+found/{found['name']}{below}") == files[hidden]
+    assert await scene.is_healthy()
+
+
+@scenario(2)
+async def test_what_was_acknowledged_over_a_hidden_file_is_kept(scene: Scene) -> None:
+    await write_over_hidden_entries(scene, "")
+
+
+@scenario(2)
+async def test_what_was_acknowledged_over_a_hidden_directory_is_kept(scene: Scene) -> None:
+    await write_over_hidden_entries(scene, "/file")

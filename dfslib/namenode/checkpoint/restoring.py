@@ -20,6 +20,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched
 from dfslib.namenode.checkpoint.format import Damaged, Header
+from dfslib.namenode.checkpoint.salvage import salvage
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
@@ -93,11 +94,13 @@ async def apply(
     progress: Callable[[int], None],
     *,
     one_by_one: bool = False,
+    was_damaged: bool = False,
     make_up: Callable[[Txn], None] = lambda _: None,
 ) -> None:
     """Fill an empty store that is marked, and take the mark away: then it is whole, of `epoch`, and of `level` or a
     later one that the copy tells. Datanodes that have met a level accept none that is earlier: where the upgrade's end
     is not in the copy, it is made good. `make_up` changes what else cannot stay as it was, in the last transaction.
+    `was_damaged`: the store that has made the files; then a wrong sum at their end may be salvaged.
 
     `progress` is told how many keys have been written. Raises NotAsWritten where the keys do not add up to what they
     did at the end of a file, looked at `one_by_one` or at the end of all; InputOutput where a file has changed since it
@@ -127,15 +130,20 @@ async def apply(
                         await flush()
             if one_by_one:
                 await flush()
-                _require_as_written(engine.history.head.digest, empty, header, copied_mark, copy)
+                if not _adds_up(engine.history.head.digest, empty, header, copied_mark):
+                    raise NotAsWritten(copy)
     except Damaged as error:
         raise InputOutput(f"a copy of the metadata that was right when it came is not any more: {error}") from error
     await flush()
-    _require_as_written(engine.history.head.digest, empty, fetched.headers[-1], copied_mark, None)
+    last = fetched.headers[-1]
+    adds_up = _adds_up(engine.history.head.digest, empty, last, copied_mark)
+    if not adds_up and not (was_damaged and await salvage(engine, last.time_ns)):
+        raise NotAsWritten(None)
 
     def finish(txn: Txn) -> None:
-        _adopt_index(txn, fetched.headers[-1], engine.run)
-        _finish(epoch, level, fetched.headers[-1].time_ns, make_up, txn)
+        if adds_up:
+            _adopt_index(txn, last, engine.run)
+        _finish(epoch, level, last.time_ns, make_up, txn)
 
     await engine.transact(finish)
 
@@ -147,15 +155,14 @@ def _adopt_index(txn: Txn, header: Header, run: bytes) -> None:
         records.put_index(txn, replace(index, run=run))
 
 
-def _require_as_written(now: bytes, empty: bytes, header: Header, mark: bytes | None, copy: Copy | None) -> None:
-    """Raises NotAsWritten. A file of a release that keeps no lineage does not tell what its keys added up to."""
+def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bool:
+    """A file of a release that keeps no lineage does not tell what its keys added up to."""
     if header.head is None:
-        return
+        return True
     wanted = Digest(header.head.digest)
     wanted.change(keys.RESTORING, mark, None)
     wanted.add(empty)
-    if now != wanted.value:
-        raise NotAsWritten(copy)
+    return now == wanted.value
 
 
 def _changes(header: Header, file: BinaryIO) -> Iterator[Sequence[tuple[bytes, bytes | None]]]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
+from itertools import repeat
 from typing import Final
 
 from crc32c import crc32c
@@ -74,6 +75,16 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
         yield Problem(f"the cluster has level {level}, known are {OLDEST_LEVEL} to {NEWEST_LEVEL}")
     elif level >= CHECKED_VALUES.level and txn.get(CHECKSUMS) is None:
         yield Problem(f"the cluster has level {level}, and its values have no checksums")
+
+
+def missing_names(txn: ReadTxn) -> Iterator[InodeId]:
+    """Inodes that fewer entries name than should, each once for every entry that it lacks."""
+    names = _Names()
+    for _, _, dentry in records.scan_all_dentries(txn):
+        names.add(dentry.ino)
+    for attr in records.scan_attrs(txn):
+        wanted = int(attr.ino != ROOT and txn.get(keys.detached(attr.ino)) is None) if attr.is_dir else attr.nlink
+        yield from repeat(attr.ino, wanted - names.count(attr.ino))
 
 
 class _Names:

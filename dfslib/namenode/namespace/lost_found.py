@@ -2,12 +2,12 @@
 
 After metadata was restored from a copy, datanodes hold blocks of the changes that it lacks. Each piece of such
 a block goes to a file of the path it was written for; where bytes of another block lie there already (a file
-that was written twice), to the next of `name`, `name (2)`, `name (3)`.
+that was written twice), to the next of `name`, `name (2)`, `name (3)`. Inodes that have lost a name get one there, too.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -50,6 +50,24 @@ def adopt(txn: Txn, found: FoundBlock, now_ns: int) -> bool:
     return True
 
 
+def give_name(txn: Txn, ino: InodeId, now_ns: int) -> None:
+    """Enter an inode as `inode-NUMBER`, in the place of an entry that was written over. Raises DfsError where the
+    directory that it lay in is gone."""
+    folder, attr = _folder(txn, [LOST_FOUND], now_ns), records.get_attr(txn, ino)
+    name = next(one for one in _numbered(b"inode-%d" % ino) if records.get_dentry(txn, folder, one) is None)
+    records.put_dentry(txn, folder, name, ino, attr.type)
+    if attr.is_dir:
+        records.put_attr(txn, replace(attr, parent=folder))
+        for parent, links in ((attr.parent, -1), (folder, 1)):
+            directory = records.get_directory(txn, parent)
+            records.put_attr(txn, replace(directory, nlink=directory.nlink + links))
+
+
+def _numbered(name: bytes) -> Iterator[bytes]:
+    yield name
+    yield from (name[: NAME_MAX - 8] + b" (%d)" % number for number in range(2, _NAMES_MAX))
+
+
 def _sound(found: FoundBlock) -> list[Origin]:
     """The origins that lie in the block, cut at its end: a stream's length was not known when it began."""
     size = found.ref.size
@@ -62,8 +80,7 @@ def _place(txn: Txn, ref: BlockRef, origin: Origin, now_ns: int) -> None:
     last = names.pop() if names else b"inode-%d" % origin.ino
     directory = _folder(txn, [LOST_FOUND, *names], now_ns)
     piece = Extent(0, origin.length, ref.block, origin.block_offset)
-    for number in range(1, _NAMES_MAX):
-        name = last if number == 1 else last[: NAME_MAX - 8] + b" (%d)" % number
+    for name in _numbered(last):
         dentry = records.get_dentry(txn, directory, name)
         if dentry is None:
             ino = create(txn, directory, name, _FILE, _time_of(ref.block)).ino
@@ -87,8 +104,7 @@ def _folder(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
     """The directory these names lead to, made where it is missing; past a file that is in the way, `name (2)`."""
     here = ROOT
     for name in names:
-        for number in range(1, _NAMES_MAX):
-            tried = name if number == 1 else name[: NAME_MAX - 8] + b" (%d)" % number
+        for tried in _numbered(name):
             dentry = records.get_dentry(txn, here, tried)
             if dentry is None:
                 here = create(txn, here, tried, _FOLDER, now_ns).ino

@@ -45,7 +45,7 @@ _FAULTS_SHOWN: Final = 10
 _FAULTS_LOOKED_FOR_KEYS: Final = 200_000
 """The invariants take seven times as long as the digest: where that is right, only small stores are asked."""
 
-_UNREADABLE_RECORD: Final = (msgspec.MsgspecError, struct.error, ArithmeticError, LookupError, ValueError, DfsError)
+UNREADABLE_RECORD: Final = (msgspec.MsgspecError, struct.error, ArithmeticError, LookupError, ValueError, DfsError)
 """What reading records of any bytes raises."""
 
 Progress = Callable[[int], None]
@@ -159,7 +159,7 @@ def _later_level(folder: Path) -> int | None:
     try:
         with reading(folder, with_log=False) as txn:
             level = records.get_level(txn)
-    except (DamagedStore, *_UNREADABLE_RECORD):
+    except (DamagedStore, *UNREADABLE_RECORD):
         return None
     return level if level > NEWEST_LEVEL else None
 
@@ -185,7 +185,7 @@ def _look(folder: Path) -> Verdict:
             if record is not None:
                 return Verdict("", record.cluster_id, record.epoch, txn.number)
             return Verdict("", number=txn.number)
-    except (DamagedStore, *_UNREADABLE_RECORD) as error:
+    except (DamagedStore, *UNREADABLE_RECORD) as error:
         return Verdict(f"it cannot be opened: {error}")
 
 
@@ -241,7 +241,7 @@ def _judged(txn: ReadTxn, summed: _Summed, header: Header | None, *, is_summed: 
                 faults = [_text(fault) for fault in islice(check(txn), _FAULTS_SHOWN)]
         elif summed.keys:
             faults = ["it names no cluster"]
-    except _UNREADABLE_RECORD as error:
+    except UNREADABLE_RECORD as error:
         faults = [f"a record cannot be read: {error}"]
     if faults and not is_summed:
         raise DamagedStore(faults[0])

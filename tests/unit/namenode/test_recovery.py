@@ -34,7 +34,7 @@ from dfslib.namenode.checkpoint.format import (
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.recovery import recover
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import keys, records
@@ -364,10 +364,10 @@ def read_journal(data: bytes) -> tuple[Header, list[Commit]]:
     return read_header(file), [commit for frame in read_commits(file) for commit in frame]
 
 
-def changed_journal(source: Source, name: str) -> bytes:
+def changed_journal(source: Source, name: str, totals: bytes = b"\x07") -> bytes:
     """What a namenode would ship whose memory has gone bad: whole in itself, and not what it committed."""
     header, commits = read_journal(source.files[name])
-    commits[0] = commits[0][0], [(key, b"\x07" if key == keys.TOTALS else value) for key, value in commits[0][1]]
+    commits[0] = commits[0][0], [(key, totals if key == keys.TOTALS else value) for key, value in commits[0][1]]
     kept = dict(source.files)
     source.put(header, commits)
     changed, source.files = source.files[name], kept
@@ -392,6 +392,25 @@ def test_a_file_that_does_not_lead_to_what_it_says_is_left_out(tmp_path: Path, s
 
     run(tmp_path / "1", only_the_bad_one, {**files, second: bad})
     run(tmp_path / "2", a_good_one_too, {**files, second: bad}, files)
+
+
+@pytest.mark.parametrize("totals", [b"\x07", records.encode(records.Totals(9))], ids=["unreadable", "untrue"])
+def test_what_a_damaged_store_has_committed_is_left_out_where_it_breaks_an_invariant(
+    tmp_path: Path, source: Source, caplog: pytest.LogCaptureFixture, totals: bytes
+) -> None:
+    asyncio.run(source.engine.transact(lambda txn: txn.put(CHECKSUMS, b"")))
+    source.checkpoint()
+    source.journal()
+    before, files = source.state, dict(source.files)
+    last = source.write("b").journal()
+    source.close()
+
+    async def scenario(made: Restored) -> None:
+        made.here = {last: changed_journal(source, last, totals)}
+        assert await made.restore() == before
+
+    run(tmp_path, scenario, files)
+    assert "cannot be kept" in caplog.text
 
 
 def test_the_store_is_not_filled_anew_for_each_datanode_that_has_the_same_wrong_file(
