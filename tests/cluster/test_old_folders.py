@@ -363,7 +363,10 @@ def test_two_that_have_parted_are_a_case_for_a_person(make_cluster: MakeCluster)
         require(cluster, contents)  # nothing has changed, and everything goes on
         put(cluster, "/here/later", b"later")
         cluster.namenode.kill()
+        cluster.datanodes[1].kill()
         cluster.namenode.start()
+        wait_until(lambda: cluster.namenode.log.read_text().count("half of the datanodes") == 2, "the first has come")
+        cluster.datanodes[1].start()  # it ends the wait for the others, and is not let in for that
         wait_until(lambda: refuses_one(cluster), "and again after a restart")
         cluster.wait_alive(1)
         require(cluster, contents | {"/here/later": b"later"})

@@ -95,7 +95,10 @@ class Admission:
         heard = await self._comparing.compare(joiner)
         if self._quorum is not None:
             self._quorum.hear(joiner, heard)
-            return self.decide()
+            verdict = self.decide()
+            if isinstance(verdict, Serve) and heard.place is not Kinship.PAST:  # the others' word does not let it in
+                return Undecided(heard.detail)
+            return verdict
         before = self._refused.pop(joiner.node, None)
         if heard.place is Kinship.LATER:
             return Outdated(heard.detail)
