@@ -22,6 +22,8 @@ from dfslib.wire.positions import Position
 log = logging.getLogger("dfs.checkpoint")
 
 _PIECE_BYTES: Final = 1 << 20
+_PASSING: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+"""These say nothing of a file."""
 
 
 class Made(NamedTuple):
@@ -96,7 +98,7 @@ class Folder:
                         raise OSError(errno.EIO, "it has changed since it was written")
                     yield piece
         except OSError as error:
-            if self.files.get(made.name) is made and made.name not in self.damaged:
+            if error.errno not in _PASSING and self.files.get(made.name) is made and made.name not in self.damaged:
                 self.damaged.add(made.name)
                 log.warning(event("copy is damaged here", name=made.name, reason=error, action="making a checkpoint"))
             raise

@@ -51,8 +51,8 @@ async def recover(
     while True:
         await asyncio.to_thread(_emptied, folder)  # of a restore that was broken off, too
         progress("looking for the newest copy")
-        logs, of_damaged = await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)
-        fetched = await fetch(session, sources, folder, [*logs, of_damaged], without)
+        here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
+        fetched = await fetch(session, sources, folder, here, without)
         hashes = await asyncio.to_thread(_hashes, fetched) if suspicious else {}
         if tried := {copy for copy, digest in hashes.items() if digest in wrong}:
             without |= tried  # each datanode may have them, and to fill a large store takes minutes
@@ -67,13 +67,7 @@ async def recover(
         await clear(engine)
         try:
             await apply(
-                engine,
-                fetched,
-                epoch,
-                level,
-                lambda done: progress(f"{done} keys written"),
-                one_by_one=suspicious,
-                was_damaged=bool(of_damaged),
+                engine, fetched, epoch, level, lambda done: progress(f"{done} keys written"), one_by_one=suspicious
             )
         except NotAsWritten as error:
             log.critical(event("copies do not lead to what they should", where=error, action="trying others"))

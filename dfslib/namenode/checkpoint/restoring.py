@@ -94,18 +94,16 @@ async def apply(
     progress: Callable[[int], None],
     *,
     one_by_one: bool = False,
-    was_damaged: bool = False,
     make_up: Callable[[Txn], None] = lambda _: None,
 ) -> None:
     """Fill an empty store that is marked, and take the mark away: then it is whole, of `epoch`, and of `level` or a
     later one that the copy tells. Datanodes that have met a level accept none that is earlier: where the upgrade's end
     is not in the copy, it is made good. `make_up` changes what else cannot stay as it was, in the last transaction.
-    `was_damaged`: the store that has made the files; then a wrong sum at their end may be salvaged.
 
     `progress` is told how many keys have been written. Raises NotAsWritten where the keys do not add up to what they
-    did at the end of a file, looked at `one_by_one` or at the end of all; InputOutput where a file has changed since it
-    was checked, or is no cluster's; Unavailable where it is of a later level than this build knows; what the store's
-    disk says.
+    did at the end of a file, looked at `one_by_one` or at the end of all, where `salvage` may explain it; InputOutput
+    where a file has changed since it was checked, or is no cluster's; Unavailable where it is of a later level than
+    this build knows; what the store's disk says.
     """
     done = 0
     batch: dict[bytes, bytes | None] = {}  # no list of pairs, which Python would search for cycles again and again
@@ -137,7 +135,7 @@ async def apply(
     await flush()
     last = fetched.headers[-1]
     adds_up = _adds_up(engine.history.head.digest, empty, last, copied_mark)
-    if not adds_up and not (was_damaged and await salvage(engine, last.time_ns)):
+    if not adds_up and not await salvage(engine, last.time_ns):
         raise NotAsWritten(None)
 
     def finish(txn: Txn) -> None:

@@ -1,6 +1,6 @@
 """Keeps commits that were made on a damaged store, before anybody knew of the damage.
 
-A bit of LMDB's own can hide a key. A commit that writes this key replaces a value that it has not seen, so that all
+A bit of LMDB's own can hide an entry. A commit that makes this name replaces a value that it has not seen, so that all
 later journals add up to another sum than they say. Without them a restore would lose all that was acknowledged since.
 """
 
@@ -38,6 +38,8 @@ async def salvage(engine: MetadataEngine, now_ns: int) -> bool:
         return False
     try:
         inodes = await asyncio.to_thread(engine.read, _nameless)
+        if not inodes:  # nothing explains the sum: a file may be wrong, of which there is a right copy
+            return False
         await engine.transact(partial(_give_names, inodes, now_ns))
         await asyncio.to_thread(engine.read, _require_invariants)
     except _Unsound as error:

@@ -51,16 +51,15 @@ def adopt(txn: Txn, found: FoundBlock, now_ns: int) -> bool:
 
 
 def give_name(txn: Txn, ino: InodeId, now_ns: int) -> None:
-    """Enter an inode as `inode-NUMBER`, in the place of an entry that was written over. Raises DfsError where the
-    directory that it lay in is gone."""
+    """Enter an inode as `inode-NUMBER`, in the place of an entry that was written over."""
     folder, attr = _folder(txn, [LOST_FOUND], now_ns), records.get_attr(txn, ino)
     name = next(one for one in _numbered(b"inode-%d" % ino) if records.get_dentry(txn, folder, one) is None)
     records.put_dentry(txn, folder, name, ino, attr.type)
     if attr.is_dir:
         records.put_attr(txn, replace(attr, parent=folder))
         for parent, links in ((attr.parent, -1), (folder, 1)):
-            directory = records.get_directory(txn, parent)
-            records.put_attr(txn, replace(directory, nlink=directory.nlink + links))
+            if (directory := records.find_attr(txn, parent)) is not None:  # it may have been removed since
+                records.put_attr(txn, replace(directory, nlink=directory.nlink + links))
 
 
 def _numbered(name: bytes) -> Iterator[bytes]:

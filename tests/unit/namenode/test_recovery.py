@@ -402,7 +402,9 @@ def test_what_a_damaged_store_has_committed_is_left_out_where_it_breaks_an_invar
     source.checkpoint()
     source.journal()
     before, files = source.state, dict(source.files)
-    last = source.write("b").journal()
+    source.write("b")
+    asyncio.run(source.engine.transact(lambda txn: txn.delete(keys.dentry(ROOT, b"b"))))
+    last = source.journal()
     source.close()
 
     async def scenario(made: Restored) -> None:
