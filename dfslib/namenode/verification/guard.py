@@ -22,14 +22,12 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.errors import Unavailable
 from dfslib.namenode.checkpoint.format import Damaged, FileName, Header, parse_name, read_header
 from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.checkpoint.recent import as_journals, last_kept
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.local_log import LOG
-from dfslib.namenode.upgrade.level import too_late
 from dfslib.namenode.verification.checking import Checker, CheckFailed
 from dfslib.namenode.verification.marker import NO_COMMIT, Marker, SetAside, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX, set_aside
@@ -154,7 +152,7 @@ class Guard:
                 reason = f"it was opened {self._marker.starts} times, and no check of it has come to its end"
             if reason:
                 with contextlib.suppress(CheckFailed):  # `check_first` tells that, and is tried again
-                    _require_known_level(await self._checker.check(whole=False, in_turn=False))
+                    (await self._checker.check(whole=False, in_turn=False)).require_known_level()
                 self._save(suspect=reason)
             else:
                 await self._admit_ordinary(size)
@@ -168,7 +166,7 @@ class Guard:
             verdict = check_store(self._folder, self._disk, at_rest=True)
         else:
             verdict = await self._checker.check(whole=False, in_turn=False)
-        _require_known_level(verdict)
+        verdict.require_known_level()
         if size <= SMALL_BYTES or self._fault(verdict):
             self._judge(verdict)
         else:
@@ -457,8 +455,3 @@ class Guard:
             self._is_saved = False
         else:
             self._is_saved = True
-
-
-def _require_known_level(verdict: Verdict) -> None:
-    if verdict.later_level is not None:
-        raise Unavailable(too_late("the metadata", verdict.later_level))

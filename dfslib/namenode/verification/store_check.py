@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, Unavailable
 from dfslib.model import ROOT
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
@@ -37,6 +37,7 @@ from dfslib.namenode.metadata.lmdb_file import (
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.problem import Problem
+from dfslib.namenode.upgrade.level import too_late
 from dfslib.runtime.disk import Disk
 from dfslib.wire.features import NEWEST_LEVEL
 
@@ -69,6 +70,11 @@ class Verdict(msgspec.Struct, frozen=True):
     header: Header | None = None
     files: int = 0
     later_level: int | None = None
+
+    def require_known_level(self) -> None:
+        """Raises Unavailable."""
+        if self.later_level is not None:
+            raise Unavailable(too_late("the metadata", self.later_level))
 
 
 class _Summed:

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import random
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -21,11 +22,14 @@ from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn, Write
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.local_log import LOG
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
 from dfslib.namenode.verification.set_aside import PREFIX
 from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
+from dfslib.wire.features import NEWEST_LEVEL
+from tests.unit.namenode.stores import make_store
 
 KEYS = [b"%d" % number for number in range(50)]
 State = tuple[Lineage, dict[bytes, bytes]]
@@ -340,3 +344,12 @@ def test_a_damaged_store_is_set_aside_and_filled_by_the_others(leader: Leader, f
     asyncio.run(replica.apply(leader.commits))
     replica.close()
     assert state_in(folder) == state_of(leader.engine)
+
+
+def test_a_store_of_a_later_level_is_refused_and_not_set_aside(tmp_path: Path) -> None:
+    make_store(tmp_path, 8, level=NEWEST_LEVEL + 1)
+    (tmp_path / LOG).write_bytes(b"of a form to come")
+    replica = StoreReplica(tmp_path, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
+    with closing(replica), pytest.raises(Unavailable, match="start the version"):
+        asyncio.run(replica.open())
+    assert not list(tmp_path.glob(f"{PREFIX}*"))
