@@ -46,7 +46,8 @@ def make_checkpoint(folder: Path, files: int, path: Path) -> None:
 
 def measure(folder: Path, path: Path) -> None:
     engine = LmdbEngine(folder, SYSTEM)
-    engine.journal(Journal(time.time_ns, Recent(folder / "recent", SYSTEM.executor), SYSTEM.executor).committed)
+    recent = Recent(folder / "recent", SYSTEM.disk, SYSTEM.executor)
+    engine.journal(Journal(time.time_ns, recent, SYSTEM.executor).committed)
     gc.freeze()  # as a server does
     began_s = time.process_time()
     backup = examine(path)

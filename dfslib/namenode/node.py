@@ -115,6 +115,7 @@ class NameNode:
             cannot_commit=lambda reason: copies.keeper.ending.cannot_commit(reason),
             may_read=lambda: not is_serving or came_within_lease() or given.may_answer(),
             when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),
+            on_stored=lambda: copies.sync_recent(),
         )
         if shared is None:  # now that the folder is this process's
             remove_id(given.folder, ports.disk)

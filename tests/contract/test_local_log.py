@@ -23,7 +23,7 @@ from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
-from dfslib.namenode.metadata.local_log import LOG
+from dfslib.namenode.metadata.local_log import LOG, find_logged
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
 from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
@@ -54,6 +54,7 @@ def small_log(monkeypatch: pytest.MonkeyPatch) -> None:
     """LMDB is given commits when it is full, which is soon, and never by the clock."""
     monkeypatch.setattr(local_log, "_FILE_BYTES", 16 * PAGE)
     monkeypatch.setattr(lmdb_engine, "_LAG_S", 1e6)
+    monkeypatch.setattr(lmdb_engine, "_NEARLY_FULL", 2)  # else it would write while a test reads its file
 
 
 def write(engine: LmdbEngine, writes: Writes) -> None:
@@ -349,3 +350,25 @@ def test_a_store_that_may_not_lag_is_as_the_builds_before_have_it(tmp_path: Path
         assert engine._env.info()["last_txnid"] == number
     assert not (tmp_path / LOG).exists()
     engine.close()
+
+
+@pytest.mark.parametrize(("pages", "keys"), [(16, 2000), (1000, 20)])
+def test_small_commits_stay_in_the_log_until_the_journal_could_be_synced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pages: int, keys: int
+) -> None:
+    monkeypatch.setattr(local_log, "_FILE_BYTES", pages * PAGE)
+    monkeypatch.setattr(lmdb_engine, "_MEMTABLE_KEYS", keys)
+    unsynced: list[tuple[int, Writes]] = []
+    are_logged: list[bool] = []
+
+    def journal(number: int, writes: Writes) -> None:
+        unsynced.append((number, writes))
+        are_logged.append(find_logged(tmp_path, engine.history.head)[-len(unsynced) :] == unsynced)
+
+    engine = LmdbEngine(tmp_path, SYSTEM, on_stored=unsynced.clear)
+    write(engine, {CHECKSUMS: b""})
+    engine.journal(journal)
+    for number in range(50):
+        write(engine, {b"%d" % number: b""})
+    engine.close()
+    assert (are_logged, unsynced) == ([True] * 50, [])

@@ -18,6 +18,7 @@ from dfslib.namenode.checkpoint import fetching, journal, log_files, restoring, 
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.recent import Recent
+from dfslib.namenode.verification.guard import Guard
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from tests.simulation.cluster import Server
@@ -219,6 +220,25 @@ async def test_a_datanode_keeps_what_a_power_cut_has_taken_from_beside_the_store
     scene.namenode.kill(loses_power=True)
     await sleep(0.3)
     await require_kept_once_followed(scene, "made")
+
+
+@scenario()
+async def test_nothing_is_lost_with_the_folder_between_power_cuts_and_the_next_checkpoint(scene: Scene) -> None:
+    names: list[str] = []
+    for turn in range(4):
+        await sleep(40)
+        with patch.object(Guard, "write_checkpoint", lambda *_: sleep(3600)):  # as with millions of files
+            for cut in range(2):
+                for _ in range(7 + 13 * turn + cut):  # some are in the log alone, some in LMDB, some in journals
+                    await sleep(0.17)
+                    names.append(f"d{len(names)}")
+                    await make(scene, names[-1])
+                scene.namenode.kill(loses_power=True)
+                await sleep(0.3)
+                await scene.until(scene.all_alive, "the namenode is back", every_s=0.1)
+            names.append(f"after{turn}")
+            await make(scene, names[-1])
+        await require_restored(scene, *names)
 
 
 @scenario()

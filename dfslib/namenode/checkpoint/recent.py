@@ -1,9 +1,9 @@
 """The commits that no datanode has yet, in files beside the store: for a store that turns out to be damaged.
 
-A commit is appended when it is durable in the store, before anybody is told of it, and nothing waits for the disk: the
-files survive the end of the process, and of what a power cut takes from them the store itself is there. They are given
-up as soon as a datanode has the commits. They are read where a store was set aside, as journals that go on from the
-copies.
+A commit is appended when it is durable in the store, before anybody is told of it, and without a sync. Where a datanode
+follows them, the files are synced before the local log is written over, so that log has what a power cut takes from
+them. They are given up as soon as a datanode has the commits. They are read where a store was set aside, as journals
+that go on from the copies.
 
     file            frames (wire/frames.py) of msgpack; the first one is an `_About`, the others are commits in order
     recent.copied   beside their folder: one frame with the epoch and the number of the last commit that a datanode has
@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
@@ -35,6 +35,7 @@ from dfslib.namenode.checkpoint.format import (
 from dfslib.namenode.metadata.history import History, Run
 from dfslib.namenode.metadata.lineage import RUNS, decode_runs
 from dfslib.namenode.namespace import keys, records
+from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.features import LevelNumber
@@ -99,9 +100,10 @@ class Mirror(Protocol):
 class Recent:
     """For the thread that commits and the one that ships, at the same time."""
 
-    def __init__(self, folder: Path, executor: Executor) -> None:
+    def __init__(self, folder: Path, disk: Disk, executor: Executor) -> None:
         """`folder` is this object's own."""
         self._folder = folder
+        self._disk = disk
         self._lock = executor.lock()
         self._about: _About | None = None
         self._file: int | None = None
@@ -110,6 +112,8 @@ class Recent:
         self._last = 0
         self._size = 0
         self._done: list[_File] = []
+        self._unsynced: set[Path] = set()
+        """Files, and the directories that lead to new ones."""
         self._missed: int | None = None
         """The first commit that could not be appended: none is until a datanode has it."""
         self._mirror: Mirror | None = None
@@ -137,24 +141,49 @@ class Recent:
                 _File(path, of_epoch, end, path.stat().st_size)
                 for path, (of_epoch, _), end in zip(found, starts, ends, strict=False)
             ]
+            self._unsynced = {*found, self._folder, self._folder.parent}
             self._about = _About(cluster_id, epoch, level, history.runs[-RUNS_KEPT:])
             self._last = history.head.number
             return bool(self._done)
 
-    def make_good(self, last: Commit) -> None:
-        """Behind `begin`, of the store's last commit: a process that is killed while that is synced has not appended
-        it, and no datanode could follow for that gap. Raises OSError."""
+    def make_good(self, logged: Sequence[Commit]) -> None:
+        """Behind `begin`, of the store's last commits, in order: append those that a power cut has taken, or that a
+        process was killed within. No datanode could follow behind that gap. Raises OSError."""
         with self._lock:
-            if self._about is None or self._file is not None or (self._about.epoch, last[0]) <= self._copied:
+            if not logged or self._about is None or self._file is not None:
                 return
-            if self._done and (newest := self._done[-1]).epoch == self._about.epoch:
-                commits = _read(Written(newest.path, newest.size))[1]
-                if commits and commits[-1][0] >= last[0]:
-                    return
-                if _named(newest.path)[1] == last[0]:  # begun for this very commit
-                    self._done.pop().path.unlink()
-            self._keep(self._about, last)
+            epoch, first = self._about.epoch, logged[0][0]
+            files = [file for file in self._done if file.epoch == epoch and file.last >= first]
+            before = max(self._copied, (epoch, first - 1))[1]
+            reached = _reach(before, _stretches([Written(file.path, file.size) for file in files], epoch))
+            for file in files:
+                if _named(file.path)[1] > reached:
+                    self._done.remove(file)
+                    file.path.unlink()
+            for commit in logged:
+                if commit[0] > reached and self._missed is None:
+                    self._keep(self._about, commit)
             self._end_file()
+
+    def sync(self) -> None:
+        """Make what was appended outlive a power cut. A failure is logged: `has_gap` finds what is lost by it."""
+        with self._lock:
+            paths, self._unsynced = sorted(self._unsynced, reverse=True), set()
+        for path in paths:
+            try:
+                self._sync(path)
+            except FileNotFoundError:
+                continue  # it is copied by now
+            except OSError as error:
+                log.warning(event("commits beside the store are not synced", path=path, reason=error))
+
+    def _sync(self, path: Path) -> None:
+        """A file or a directory."""
+        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            self._disk.sync_file(fd)
+        finally:
+            os.close(fd)
 
     def follow(self, mirror: Mirror) -> Followed | None:
         """Tell `mirror` alone from now on. Files that a datanode has may be gone when they are read. None while
@@ -171,22 +200,12 @@ class Recent:
 
     def has_gap(self, followed: Followed) -> bool:
         """Whether commits are neither copied nor in these files, so that no restore would reach later ones: a process
-        has ended before it appended one, a power cut has taken some, or an epoch has begun without them. For a thread.
-        Raises OSError."""
+        has ended within one that no log has, or an epoch has begun without them. For a thread. Raises OSError."""
         if self._gap_behind == self._copied:
             return True
-        stretches: list[tuple[int, int]] = []
-        for file in followed.files:
-            with suppress(FileNotFoundError):  # it is copied by now
-                about, commits = _read(file)
-                if about is not None and about.epoch == followed.epoch and commits:
-                    stretches.append((0 if begins_empty(commits[0]) else commits[0][0], commits[-1][0]))
-        epoch, copied = self._copied
-        reached = copied if epoch == followed.epoch else -1
-        for first, last in stretches:
-            if first <= reached + 1:
-                reached = max(reached, last)
-        if reached >= followed.last:
+        stretches = _stretches(followed.files, followed.epoch)
+        epoch, copied = self._copied  # afterwards: a file may have been given up meanwhile
+        if _reach(copied if epoch == followed.epoch else -1, stretches) >= followed.last:
             return False
         self._gap_behind = epoch, copied
         return True
@@ -214,11 +233,18 @@ class Recent:
 
     def forget(self, epoch: int, last: int) -> None:
         """A datanode has all commits up to this one: files that have no later one are given up. Raises OSError."""
+        try:
+            if (epoch, last) > self._copied:  # first: without it the next process takes the missing files for a gap
+                self._disk.replace_file(self._copied_path, frame(msgspec.msgpack.encode((epoch, last))))
+        finally:  # a full disk needs their room
+            self._give_up(epoch, last)
+
+    def _give_up(self, epoch: int, last: int) -> None:
         with self._lock:
-            is_news = (epoch, last) > self._copied
             self._copied = max(self._copied, (epoch, last))
             gone = [file for file in self._done if (file.epoch, file.last) <= (epoch, last)]
             self._done = [file for file in self._done if file not in gone]
+            self._unsynced -= {file.path for file in gone}
             if self._missed is not None and self._missed <= last:
                 self._end_file()
                 self._missed = None
@@ -227,8 +253,6 @@ class Recent:
                 self._mirror.given_up([path.name for path in kept])
         for file in gone:
             file.path.unlink(missing_ok=True)
-        if is_news:  # not synced: where it is lost, the next process has a gap until its first checkpoint
-            self._copied_path.write_bytes(frame(msgspec.msgpack.encode((epoch, last))))
 
     def close(self) -> None:
         with self._lock:
@@ -253,6 +277,7 @@ class Recent:
         self._path = self._folder / f"{about.epoch:06}-{first:020}"
         self._file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         self._size = 0
+        self._unsynced |= {self._folder, self._folder.parent}
         self._write(about)
 
     def _write(self, what: _About | Commit) -> None:
@@ -260,6 +285,7 @@ class Recent:
         data = frame(payload)
         assert self._file is not None
         self._size += len(data)
+        self._unsynced.add(self._path)
         while data:
             data = data[os.write(self._file, data) :]
         if self._mirror is not None:
@@ -279,6 +305,26 @@ def _named(path: Path) -> tuple[int, int]:
     match = _NAME.fullmatch(path.name)
     assert match is not None
     return int(match[1]), int(match[2])
+
+
+def _stretches(files: Sequence[Written], epoch: int) -> list[tuple[int, int]]:
+    """The first and the last commit of those files of an epoch that a restore would take. One that needs no copy before
+    it begins with 0. Raises OSError."""
+    found: list[tuple[int, int]] = []
+    for file in files:
+        with suppress(FileNotFoundError):  # it is copied by now
+            about, commits = _read(file)
+            if about is not None and about.epoch == epoch and commits and not _is_half_filled(commits):
+                found.append((0 if begins_empty(commits[0]) else commits[0][0], commits[-1][0]))
+    return found
+
+
+def _reach(reached: int, stretches: Sequence[tuple[int, int]]) -> int:
+    """The last commit to which they lead from this one without a gap."""
+    for first, last in stretches:
+        if first <= reached + 1:
+            reached = max(reached, last)
+    return reached
 
 
 def _read_copied(path: Path) -> tuple[int, int]:

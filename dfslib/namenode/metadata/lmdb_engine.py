@@ -75,6 +75,9 @@ _LAG_S: Final = 1.0
 _MEMTABLE_KEYS: Final = 2000
 """Commits wait while LMDB takes them, some 10 ms, and each one copies the memtable."""
 _MEMTABLE_BYTES: Final = 4 << 20
+_NEARLY_FULL: Final = 0.75
+"""Of the local log or its memtable: LMDB is given them then, so that the next commit fits. One that passes the log by
+leaves a gap in the journal, where the process ends within it."""
 _STORED_AT_ONCE: Final = (FORMAT, CHECKSUMS, RUNS)
 """Keys that say how the store is read. The last one is written by the first commit of each opening: so that leaves
 nothing in the log of the opening before."""
@@ -101,6 +104,7 @@ class LmdbEngine:
         give_way: Callable[[], Exception | None] | None = None,
         when_copied: Callable[[int, Callable[[], object]], object] = lambda _, answer: answer(),
         may_lag: Callable[[ReadTxn], bool] = lambda _: True,
+        on_stored: Callable[[], None] = lambda: None,
     ) -> None:
         """Not `opened`: the folder is this process's, and its store is opened by `open`. `on_damage` is told, in
         whatever thread meets it, what is wrong with the store, and says whether it is served all the same; `on_failed`,
@@ -108,6 +112,8 @@ class LmdbEngine:
         of the last commit, and how those are answered who have waited for it: on their event loop, and to be called
         there when that may be. `may_lag`: whether a store may lack commits that a log has; it is asked whenever a
         memtable begins, and is to say no of a store without checksums: nothing else finds a change of UNCOUNTED.
+        `on_stored` is called in the thread that commits, when LMDB has all commits and the journal was told of them,
+        before the local log is written over; it raises nothing.
 
         Where other namenodes have the same store, `agree` is given each commit's number and all that it writes, and
         returns once they are bound to have it, for longer than until the next one; then it is committed here. Whatever
@@ -128,6 +134,7 @@ class LmdbEngine:
         self._give_way = give_way
         self._when_copied = when_copied
         self._may_lag = may_lag
+        self._on_stored = on_stored
         self._has_log = agree is None or on_fixed is not None
         self._lock = own_folder(path)
         self._log = LocalLog(path, ports.disk, ports.chance)
@@ -444,6 +451,7 @@ class LmdbEngine:
                 self._make_durable(draft, may_lag=may_lag)
             elif stores and self._memtable.writes:
                 self._store(self._memtable, self.history.head.chain)
+                self._on_stored()
         except Exception as error:  # noqa: BLE001 - here it would end the writer
             return [Settlement(None, self._commit_failure(error))] * len(group)
         if not is_change:
@@ -502,6 +510,10 @@ class LmdbEngine:
             self._memtable = memtable
         self._recorder.adopted(step)
         self._listeners.tell(draft.number, writes, draft.each)
+        if not lags:
+            self._on_stored()
+        elif self._agree is None and max(self._log.used, len(memtable.keys) / _MEMTABLE_KEYS) >= _NEARLY_FULL:
+            self._store_by_s = self._ports.clock.monotonic_s()
 
     def _store(self, memtable: Memtable, chain: bytes) -> None:
         """Give these commits to LMDB; `chain` is that of the last one."""

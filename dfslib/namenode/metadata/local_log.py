@@ -83,6 +83,11 @@ class LocalLog:
             record, self._end = record[count:], self._end + count
         self._disk.sync_data(self._file)
 
+    @property
+    def used(self) -> float:
+        """Of its room, from 0 to 1."""
+        return self._end / _FILE_BYTES
+
     def rewind(self) -> None:
         """LMDB has all of it, durably."""
         self._end = _PAGE
@@ -134,16 +139,21 @@ def read_log(folder: Path, store: ReadTxn) -> Memtable:
     return Memtable(store.get(LINEAGE), stored + 1, last, writes, sorted(writes), size) if writes else EMPTY
 
 
-def find_logged(folder: Path, head: Lineage) -> Writes | None:
-    """What this commit has written, if the log has it. Raises OSError, InputOutput as `decode_lineage`."""
+def find_logged(folder: Path, head: Lineage) -> list[tuple[int, Writes]]:
+    """Numbers and writes of the commits that lead to this one, and of itself, in order and as far back as the log has
+    each of them. Raises OSError, InputOutput as `decode_lineage`."""
     try:
         data = (folder / LOG).read_bytes()
     except FileNotFoundError:
-        return None
-    for entry in () if (salt := _salt_of(data)) is None else _entries(data, salt):
-        if entry.number == head.number and decode_lineage(entry.writes.get(LINEAGE) or b"") == head:
-            return entry.writes
-    return None
+        return []
+    entries = () if (salt := _salt_of(data)) is None else _entries(data, salt)
+    by_chain = {decode_lineage(entry.writes.get(LINEAGE) or b"").chain: entry for entry in entries}
+    found: list[tuple[int, Writes]] = []
+    chain = head.chain
+    while (entry := by_chain.pop(chain, None)) is not None:
+        found.append((entry.number, entry.writes))
+        chain = entry.before
+    return found[::-1]
 
 
 def sync_log(folder: Path, disk: Disk) -> None:

@@ -35,7 +35,9 @@ class Copies:
         settings, folder, clock, shared = given.settings, given.folder, given.ports.clock, given.shared
         disk, executor = given.ports.disk, given.ports.executor
         engine, registry = store.engine, peers.registry
-        recent = Recent(folder / RECENT, executor)
+        recent = Recent(folder / RECENT, disk, executor)
+        has_log_copy = shared is None and settings["DFS_LOG_COPIES"] != 0
+        self.sync_recent: Final[Callable[[], None]] = recent.sync if has_log_copy else lambda: None
         journal = Journal(clock.wall_ns, recent, executor)
         engine.journal(journal.committed)
         self.feed: Final = Feed(engine, folder / EVENTS, clock.monotonic_s, disk, executor)
@@ -46,8 +48,8 @@ class Copies:
             record = engine.read(records.get_cluster)
             assert record is not None
             journal.keep(record.cluster_id, record.epoch, record.level, engine.history)
-            if (writes := find_logged(folder, engine.history.head)) is not None:
-                recent.make_good(commit_of(engine.history.head.number, writes))
+            recent.make_good([commit_of(*logged) for logged in find_logged(folder, engine.history.head)])
+            self.sync_recent()
             peers.trust.readings.opened(engine.read(get_generation))
             self.feed.opened()
             on_open()
@@ -65,7 +67,7 @@ class Copies:
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             has_others=shared is not None,
             is_newest=shared is not None and shared.is_newest,
-            has_log_copy=shared is None and settings["DFS_LOG_COPIES"] != 0,
+            has_log_copy=has_log_copy,
             on_open=go_on,
         )
         self.shipper: Final = Shipper(

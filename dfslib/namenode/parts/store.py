@@ -25,9 +25,11 @@ class Store:
         cannot_commit: Callable[[str], None],
         may_read: Callable[[], bool],
         when_copied: Callable[[int, Callable[[], object]], object],
+        on_stored: Callable[[], None],
     ) -> None:
-        """`cannot_commit` is told why its disk has failed. `disk_watch`, `may_read`: in a group. `when_copied`: as the
-        engine's. Raises Unavailable where another namenode has the metadata, InputOutput, OSError."""
+        """`cannot_commit` is told why its disk has failed. `disk_watch`, `may_read`: in a group. `when_copied`,
+        `on_stored`: as the engine's. Raises Unavailable where another namenode has the metadata, InputOutput,
+        OSError."""
         folder, ports, shared = given.folder, given.ports, given.shared
         self.crashes: Final = Crashes(folder)
 
@@ -56,4 +58,5 @@ class Store:
             give_way=None if disk_watch is None else giving_way(disk_watch, ports.executor),
             when_copied=when_copied,
             may_lag=lambda txn: records.get_level(txn) >= LOGGED_COMMITS.level,
+            on_stored=on_stored,
         )

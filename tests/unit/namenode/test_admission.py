@@ -296,7 +296,7 @@ def test_what_is_committed_after_an_opening_by_force_is_kept_in_the_epoch_that_i
     recent = tmp_path / "recent"
 
     async def scenario(namenode: Namenode) -> None:
-        journal = Journal(time.time_ns, Recent(recent, EXECUTOR), EXECUTOR)
+        journal = Journal(time.time_ns, Recent(recent, DISK, EXECUTOR), EXECUTOR)
         namenode.engine.journal(journal.committed)
 
         def keep() -> None:

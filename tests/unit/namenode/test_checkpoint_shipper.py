@@ -65,7 +65,7 @@ class Shipped:
         self.start()
 
     def start(self) -> None:
-        self.journal = Journal(time.time_ns, Recent(self.recent, EXECUTOR), EXECUTOR)
+        self.journal = Journal(time.time_ns, Recent(self.recent, DISK, EXECUTOR), EXECUTOR)
         self.journal.keep("c1", self.cluster.epoch, 1, self.engine.history)
         self.engine.journal(self.journal.committed)
         self.may_write = asyncio.Event()

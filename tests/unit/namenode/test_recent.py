@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import time
 from pathlib import Path
@@ -15,13 +16,15 @@ from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint import journal
 from dfslib.namenode.checkpoint import recent as recents
 from dfslib.namenode.checkpoint.chains import best_chain
-from dfslib.namenode.checkpoint.format import Header
+from dfslib.namenode.checkpoint.format import Commit, Header, commit_of
 from dfslib.namenode.checkpoint.journal import Journal
+from dfslib.namenode.checkpoint.log_queue import LogQueue
 from dfslib.namenode.checkpoint.recent import Recent, as_journals, last_kept
 from dfslib.namenode.checkpoint.restoring import mark
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
+from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import EXECUTOR, SYSTEM
+from dfslib.namenode.namespace import records
+from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from tests.unit.namenode.stores import CLUSTER, go_on
 
 EPOCH = 3
@@ -39,12 +42,22 @@ class Store:
         self.folder = folder
         self.recent = folder / "recent"
         self.states: dict[int, State] = {0: {}}
+        self.commits: list[Commit] = []
         self.start()
 
     def start(self) -> None:
         self.engine = LmdbEngine(self.folder / "store", SYSTEM)
-        self.journal = Journal(time.time_ns, Recent(self.recent, EXECUTOR), EXECUTOR)
-        self.engine.journal(self.journal.committed)
+        self.kept = Recent(self.recent, DISK, EXECUTOR)
+        self.journal = Journal(time.time_ns, self.kept, EXECUTOR)
+        self.engine.journal(self._committed)
+
+    def _committed(self, number: int, writes: Writes) -> None:
+        self.commits.append(commit_of(number, writes))
+        self.journal.committed(number, writes)
+
+    def has_gap(self) -> bool:
+        followed = self.kept.follow(LogQueue("", EXECUTOR))
+        return followed is None or self.kept.has_gap(followed)
 
     def keep(self) -> None:
         """As a namenode does that has opened its store."""
@@ -121,6 +134,51 @@ def test_nothing_that_was_acknowledged_is_missing(
     kept = last_kept(store.recent, CLUSTER)
     assert kept in ((0, 0), (EPOCH, store.number)) or kept[1] <= copied
     assert last_kept(store.recent, "another") == (0, 0)
+
+
+@given(st.data())
+@settings(max_examples=60, deadline=None)
+def test_the_log_makes_good_what_power_cuts_take(tmp_path_factory: pytest.TempPathFactory, data: st.DataObject) -> None:
+    store = Store(tmp_path_factory.mktemp("recent"))
+    store.keep()
+    copied = synced = 0
+    sizes: dict[Path, int] = {}
+    for act in data.draw(st.lists(st.sampled_from(["take", "copy", "sync", "cut"]), max_size=20)):
+        store.commit(b"a", b"%d" % store.number)
+        if act in ("take", "copy"):
+            store.journal.take()
+        if act == "copy":
+            copied = data.draw(st.integers(copied, store.number))
+            store.journal.copied(EPOCH, copied)
+        if act == "cut":
+            store.kill()
+            for path in sorted(store.recent.iterdir()):
+                left = max(sizes.get(path, 0), path.stat().st_size * data.draw(st.integers(0, 8)) // 8)
+                os.truncate(path, left) if left else path.unlink()
+            store.start()
+            store.keep()
+            store.kept.make_good(store.commits[data.draw(st.integers(0, synced)) :])
+            assert not store.has_gap()
+        if act in ("sync", "cut"):
+            synced, sizes = store.number, {path: path.stat().st_size for path in store.recent.iterdir()}
+    store.kill()
+    assert store.restored(copied) == (store.number, store.states[store.number])
+
+
+def test_half_of_a_restore_is_a_gap_even_where_the_log_has_the_rest(tmp_path: Path) -> None:
+    store = Store(tmp_path)
+    asyncio.run(mark(store.engine, CLUSTER))
+    asyncio.run(store.engine.transact(records.delete_restoring))
+    store.keep()
+    assert not store.has_gap()
+    store.kill()
+    (path,) = store.recent.iterdir()
+    os.truncate(path, path.stat().st_size - 1)
+    store.start()
+    store.keep()
+    store.kept.make_good(store.commits[1:])
+    store.kill()
+    assert (store.restored(0), store.has_gap()) == ((0, {}), True)
 
 
 def test_what_is_copied_is_given_up(tmp_path: Path) -> None:
