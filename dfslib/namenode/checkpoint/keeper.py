@@ -285,6 +285,9 @@ class Keeper:
             self.cluster.detail = f"the check failed, and is tried again every {_AGAIN_S:g} s: {error}"
             log.critical(event("the metadata cannot be checked", reason=error, next_attempt_s=_AGAIN_S))
             return _AGAIN_S
+        except Unavailable as error:
+            self.ending.cannot_open(error)
+            return 0.0
         self.cluster.state = State.WAITING
         try:
             self._gate.open()

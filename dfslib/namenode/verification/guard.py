@@ -174,9 +174,11 @@ class Guard:
 
     async def check_first(self) -> None:
         """Check all of a store that is not open, and set it aside if it is damaged; `open` comes next. Raises
-        CheckFailed and OSError, after which it may be tried again."""
+        CheckFailed and OSError, after which it may be tried again; Unavailable for a store of a later level."""
         log.warning(event("the metadata is checked before it is served", reason=self._marker.suspect))
-        self._judge(await self._check(at_rest=True, in_turn=False))
+        verdict = await self._check(at_rest=True, in_turn=False)
+        verdict.require_known_level()
+        self._judge(verdict)
 
     def open(self) -> None:
         """Open the store, or begin another one. Raises OSError and DfsError: then the folder is given up for good."""

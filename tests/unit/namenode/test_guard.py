@@ -9,6 +9,7 @@ import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import lmdb
 import pytest
@@ -126,6 +127,17 @@ def test_a_store_of_a_later_level_is_refused_before_anything_is_changed(
     with pytest.raises(Unavailable, match="start the version"):
         store.admit()
     assert (store.opened, contents()) == (0, before)
+
+
+def test_a_store_of_a_later_level_is_refused_where_the_first_look_at_it_has_failed(tmp_path: Path) -> None:
+    make_store(tmp_path, 8, level=NEWEST_LEVEL + 1)
+    write_marker(tmp_path, Marker(CLUSTER, begun=True, starts=9), DISK)
+    store = Store(tmp_path)
+    with patch.object(Checker, "check", side_effect=CheckFailed("no process can be started")):
+        guard = store.admit()
+    with pytest.raises(Unavailable, match="start the version"):
+        asyncio.run(guard.check_first())
+    assert store.aside == []
 
 
 @pytest.mark.parametrize("harm", ["zero_the_metas", "cut_off", "change_names", "swap_metas"])
