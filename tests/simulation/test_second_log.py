@@ -222,12 +222,17 @@ async def test_a_datanode_keeps_what_a_power_cut_has_taken_from_beside_the_store
     await require_kept_once_followed(scene, "made")
 
 
+def without_checkpoints() -> contextlib.AbstractContextManager[object]:
+    """Those of a namenode that starts meanwhile take as long as with millions of files."""
+    return patch.object(Guard, "write_checkpoint", lambda *_: sleep(3600))
+
+
 @scenario()
 async def test_nothing_is_lost_with_the_folder_between_power_cuts_and_the_next_checkpoint(scene: Scene) -> None:
     names: list[str] = []
     for turn in range(4):
         await sleep(40)
-        with patch.object(Guard, "write_checkpoint", lambda *_: sleep(3600)):  # as with millions of files
+        with without_checkpoints():
             for cut in range(2):
                 for _ in range(7 + 13 * turn + cut):  # some are in the log alone, some in LMDB, some in journals
                     await sleep(0.17)
@@ -239,6 +244,46 @@ async def test_nothing_is_lost_with_the_folder_between_power_cuts_and_the_next_c
             names.append(f"after{turn}")
             await make(scene, names[-1])
         await require_restored(scene, *names)
+
+
+@scenario(DFS_CHECKPOINT_EVERY="30")
+async def test_a_namenode_that_is_stopped_before_it_serves_keeps_its_log(scene: Scene) -> None:
+    await sleep(70)
+    with without_checkpoints():
+        await make(scene, "before")
+        max(scene.namenode.folder.glob("db/recent/*")).unlink()  # as a power cut may
+        for datanode in scene.datanodes:
+            scene.cluster.cut_off(datanode)
+        scene.namenode.kill()
+        await sleep(5)
+        await scene.stop(scene.namenode)
+        scene.world.network.mend()
+        scene.namenode.start()
+        await scene.until(scene.all_alive, "the namenode is back", every_s=0.1)
+        await make(scene, "after")
+    await require_restored(scene, "before", "after")
+
+
+def append_zeros(server: Server, folder: str) -> None:
+    """To the newest file: its size has outlived a power cut, and its last write has not."""
+    with max(server.folder.glob(f"**/{folder}/0*")).open("ab") as file:
+        file.write(bytes(300))
+
+
+@scenario(DFS_CHECKPOINT_EVERY="30")
+async def test_zeros_behind_commits_take_none_of_them_away(scene: Scene) -> None:
+    await sleep(70)
+    with without_checkpoints():
+        await make(scene, "first")
+        await sleep(2)
+        await make(scene, "second")  # over the first one, in the local log
+        append_zeros(scene.namenode, "recent")
+        scene.namenode.kill()
+        await sleep(0.3)
+        await scene.until(scene.all_alive, "the namenode is back", every_s=0.1)
+        await make(scene, "third")
+        append_zeros(await followed(scene), "log")
+    await require_restored(scene, "first", "second", "third")
 
 
 @scenario()

@@ -119,6 +119,8 @@ class Recent:
         self._mirror: Mirror | None = None
         self._copied = (0, 0)
         """The epoch and the number of the last commit that a datanode is known to have, with all before it."""
+        self._noted = (0, 0)
+        """The same, as far as the next process would know."""
         self._gap_behind: tuple[int, int] | None = None
         """What was copied when a gap was found: nothing but a later copy closes it."""
         self._copied_path = folder.with_suffix(".copied")
@@ -133,6 +135,7 @@ class Recent:
             if self._mirror is not None:
                 self._mirror.missed()
             self._copied = copied if copied <= (epoch, history.head.number) else (0, 0)  # of another store
+            self._noted = self._copied
             self._gap_behind = None
             found = sorted((path for path in there if _NAME.fullmatch(path.name)), key=_named)
             starts = [_named(path) for path in found]
@@ -234,8 +237,9 @@ class Recent:
     def forget(self, epoch: int, last: int) -> None:
         """A datanode has all commits up to this one: files that have no later one are given up. Raises OSError."""
         try:
-            if (epoch, last) > self._copied:  # first: without it the next process takes the missing files for a gap
+            if (epoch, last) > self._noted:  # first: without it the next process takes the missing files for a gap
                 self._disk.replace_file(self._copied_path, frame(msgspec.msgpack.encode((epoch, last))))
+                self._noted = epoch, last
         finally:  # a full disk needs their room
             self._give_up(epoch, last)
 

@@ -401,7 +401,8 @@ class LmdbEngine:
         if self._agree is not None and not self._failure:
             self._ports.disk.sync_store(self._env)
         self._env.close()
-        if not self._failure and not self._memtable.writes:
+        # An opening that has made no commit may not have served: the journal may still lack what the log has.
+        if not self._failure and not self._memtable.writes and self.history.head.run == self.run:
             remove_log(self._path, self._ports.disk)
 
     def _give_up_folder(self) -> None:

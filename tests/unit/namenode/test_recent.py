@@ -7,6 +7,7 @@ import os
 import random
 import time
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given, settings
@@ -179,6 +180,22 @@ def test_half_of_a_restore_is_a_gap_even_where_the_log_has_the_rest(tmp_path: Pa
     store.kept.make_good(store.commits[1:])
     store.kill()
     assert (store.restored(0), store.has_gap()) == ((0, {}), True)
+
+
+def test_what_is_copied_is_noted_once_there_is_room_again(tmp_path: Path) -> None:
+    store = Store(tmp_path)
+    store.keep()
+    store.commit(b"a", b"1")
+    store.journal.take()
+    with patch.object(DISK, "replace_file", side_effect=OSError("full")), pytest.raises(OSError, match="full"):
+        store.journal.copied(EPOCH, 1)
+    assert list(store.recent.iterdir()) == []
+    store.journal.copied(EPOCH, 1)
+    store.kill()
+    store.start()
+    store.keep()
+    store.kill()
+    assert not store.has_gap()
 
 
 def test_what_is_copied_is_given_up(tmp_path: Path) -> None:

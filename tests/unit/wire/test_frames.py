@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from dfslib.wire.frames import frame, read_frames
 
-PAYLOADS = st.lists(st.binary(max_size=40), min_size=1, max_size=5)
+PAYLOADS = st.lists(st.binary(min_size=1, max_size=40), min_size=1, max_size=5)
 
 
 @given(PAYLOADS, st.data())
@@ -37,3 +37,7 @@ def test_the_file_stands_behind_what_it_gave() -> None:
 
 def test_more_than_the_bound_is_not_read() -> None:
     assert list(read_frames(io.BytesIO(frame(b"one") + frame(b"four")), 3)) == [b"one"]
+
+
+def test_zeros_are_no_frame() -> None:
+    assert list(read_frames(io.BytesIO(frame(b"one") + bytes(16) + frame(b"two")), 3)) == [b"one"]
