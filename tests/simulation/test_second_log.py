@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import itertools
 from asyncio import sleep
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -262,6 +263,30 @@ async def test_a_namenode_that_is_stopped_before_it_serves_keeps_its_log(scene: 
         await scene.until(scene.all_alive, "the namenode is back", every_s=0.1)
         await make(scene, "after")
     await require_restored(scene, "before", "after")
+
+
+@scenario()
+async def test_all_lose_their_power_amid_changes_and_the_namenode_its_folder(scene: Scene) -> None:
+    numbers, names = itertools.count(), list[str]()
+
+    async def make_many() -> None:
+        for number in numbers:
+            await make(scene, f"d{number}")
+            names.append(f"d{number}")
+
+    for turn in range(6):
+        await sleep(40)
+        async with asyncio.TaskGroup() as tasks:
+            makers = [tasks.create_task(make_many()) for _ in range(3)]
+            await sleep(0.1 + turn / 100)
+            for maker in makers:
+                maker.cancel()
+        for datanode in scene.datanodes:
+            scene.kill(datanode)
+            datanode.kill(loses_power=True)
+            datanode.start()
+        await require_restored(scene, *names)
+    assert names
 
 
 def append_zeros(server: Server, folder: str) -> None:
