@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import ctypes
 import os
 import queue
 import signal
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final
 
-_PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
+from dfslib.runtime.parent_death import die_with_parent
+
 _KEPT_LINES: Final = 50
 _SHOWN_LINES: Final = 5
 _COLOURS: Final = ("\033[36m", "\033[32m", "\033[33m", "\033[35m", "\033[34m", "\033[31m")
@@ -43,7 +43,7 @@ class Child:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,  # Ctrl-C reaches this process alone, which then stops them in order
-            preexec_fn=_die_with(os.getpid()),
+            preexec_fn=partial(_die_with, os.getpid()),
         )
         self._reader = threading.Thread(target=self._pass_on, name=f"log of {name}", daemon=True)
         self._reader.start()
@@ -93,18 +93,8 @@ def labels(names: Sequence[str], coloured: bool) -> dict[str, str]:
     return found
 
 
-def _die_with(parent: int) -> Callable[[], None] | None:
-    """A function for the child: the kernel kills it when its parent has gone (prctl(2); Linux only).
-
-    SIGKILL, because what is acknowledged is on disk, and a process that stops in its own time may not stop.
-    """
-    if not sys.platform.startswith("linux"):
-        return None
-    prctl = ctypes.CDLL(None, use_errno=True).prctl
-
-    def prepare() -> None:
-        prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
-        if os.getppid() != parent:  # it went before the line above
-            os._exit(1)
-
-    return prepare
+def _die_with(parent: int) -> None:
+    """For the child, between fork and exec."""
+    die_with_parent()
+    if os.getppid() != parent:  # it went before the line above
+        os._exit(1)

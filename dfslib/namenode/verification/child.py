@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import select
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -18,6 +19,7 @@ import msgspec
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.verification.store_check import Verdict, check_store, copy_store, look_at_store
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.parent_death import die_with_parent
 from dfslib.runtime.system import DISK, EXECUTOR
 
 _NICE: Final = 10
@@ -60,10 +62,13 @@ Line = Progress | Done | Refused
 
 
 def main() -> None:
+    die_with_parent()
     line = _read_line()
     if not line.endswith(b"\n"):  # the parent has ended before it gave its order
         sys.exit(1)
     order = msgspec.json.decode(line, type=Order)
+    if select.select([0], [], [], 0)[0]:  # the parent has ended since, and the folder may be another namenode's
+        sys.exit(1)
     EXECUTOR.thread(_end_with_the_parent, "parent", daemon=True).start()
     if order.in_turn:
         with contextlib.suppress(OSError):
@@ -113,6 +118,7 @@ def _say(line: bytes) -> None:
 
 
 def _end_with_the_parent() -> None:
+    """Where the kernel does not see to that. The work goes on until this thread has its turn."""
     while os.read(0, 1):
         pass
     os._exit(1)

@@ -1,0 +1,61 @@
+"""The process that checks a store ends with its namenode: the folder is the next one's then."""
+
+from __future__ import annotations
+
+import os
+import select
+import subprocess
+import sys
+from pathlib import Path
+
+import lmdb
+import msgspec
+
+from dfslib.namenode.verification.child import Order
+from tests.children import child
+from tests.cluster.real_cluster import ROOT
+from tests.deadline import DEADLINE_S
+
+WITH_A_THREAD_THAT_GETS_NO_TURN = """
+from dfslib.namenode.verification import child
+child._end_with_the_parent = lambda: None
+child.main()
+"""
+WITH_ENDLESS_WORK = """
+import os, signal
+from dfslib.namenode.verification import child
+child.answer = lambda *_: (print(os.getpid(), flush=True), signal.pause())
+child.main()
+"""
+PARENT = "import subprocess, sys; subprocess.run([sys.executable, '-c', sys.argv[1]])"
+
+
+def order_to_copy(folder: Path) -> bytes:
+    order = Order(str(folder), whole=True, at_rest=False, in_turn=False, copy=str(folder / "copy"))
+    return msgspec.json.encode(order) + b"\n"
+
+
+def test_the_order_of_a_namenode_that_has_ended_is_not_begun(tmp_path: Path) -> None:
+    lmdb.open(str(tmp_path)).close()
+    before = set(tmp_path.iterdir())
+    theirs, ours = os.pipe()
+    os.write(ours, order_to_copy(tmp_path))
+    os.close(ours)
+    with os.fdopen(theirs, "rb") as order:
+        command = [sys.executable, "-c", WITH_A_THREAD_THAT_GETS_NO_TURN]
+        done = subprocess.run(command, cwd=ROOT, stdin=order, capture_output=True, timeout=DEADLINE_S)
+    assert set(tmp_path.iterdir()) == before
+    assert (done.returncode, done.stderr) == (1, b"")
+
+
+def test_the_kernel_ends_a_check_with_its_namenode(tmp_path: Path) -> None:
+    """The test holds the input open, so the check learns nothing from that."""
+    command = [sys.executable, "-c", PARENT, WITH_ENDLESS_WORK]
+    with child(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as parent:
+        assert parent.stdin is not None and parent.stdout is not None
+        parent.stdin.write(order_to_copy(tmp_path))
+        with os.fdopen(os.pidfd_open(int(parent.stdout.readline())), "rb", buffering=0) as check:
+            parent.kill()
+            ended = select.poll()
+            ended.register(check, select.POLLIN)
+            assert ended.poll(DEADLINE_S * 1000)
