@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -24,6 +25,8 @@ _SLOWEST_BYTES: Final = 1 << 20
 """A second: a disk on which every page is a seek, and a machine that has other things to do."""
 _LINE_BYTES: Final = 1 << 24
 """A verdict may carry the header of a checkpoint, which names all datanodes."""
+_START_DESCRIPTORS: Final = 12
+"""uvloop 0.23 holds nine at once while it starts a process with two pipes, and more for its first one."""
 
 _DAMAGE_SIGNALS: Final = frozenset({signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT, signal.SIGFPE, signal.SIGILL})
 """What ends a process that reads damaged pages; SIGKILL and SIGTERM are somebody's will."""
@@ -81,6 +84,7 @@ class Checker:
             raise CheckFailed(f"the store cannot be checked: {error}") from error
 
     async def _run(self, order: Order, progress: Callable[[int], object]) -> Verdict:
+        _require_descriptors()
         process = await asyncio.create_subprocess_exec(
             *command_of(child.__name__),
             stdin=asyncio.subprocess.PIPE,
@@ -115,6 +119,14 @@ class Checker:
         if status < 0 and -status in _DAMAGE_SIGNALS:
             return Verdict(f"a process that reads it is ended by {signal.Signals(-status).name}")
         raise CheckFailed(f"the store cannot be checked: {reason or _how_it_ended(status)}")
+
+
+def _require_descriptors() -> None:
+    """Raises OSError where too few are free. A start that runs out of them halfway never closes those that it has
+    taken, so its repetitions would leave the namenode none."""
+    with contextlib.ExitStack() as taken:
+        for _ in range(_START_DESCRIPTORS):
+            taken.callback(os.close, os.open(os.devnull, os.O_RDONLY))
 
 
 def _how_it_ended(status: int) -> str:

@@ -1,6 +1,6 @@
 """The process that checks a store, so that a damage that ends whoever reads it ends this one.
 
-Its standard input begins with an `Order`, and is held open by the process that started it: it ends when that one does,
+Its standard input has an `Order` alone, and is held open by the process that started it: it ends when that one does,
 however that came. What it has to say are lines of JSON on its standard output.
 """
 
@@ -118,7 +118,7 @@ def _say(line: bytes) -> None:
 
 
 def _end_with_the_parent() -> None:
-    """Where the kernel does not see to that. The work goes on until this thread has its turn."""
+    """Where the kernel does not see to that: off Linux, or where the parent starts anew by exec."""
     while os.read(0, 1):
         pass
     os._exit(1)

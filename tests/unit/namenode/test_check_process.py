@@ -1,4 +1,4 @@
-"""The process that checks a store ends with its namenode: the folder is the next one's then."""
+"""How the process that checks a store starts, and that it ends with its namenode."""
 
 from __future__ import annotations
 
@@ -27,12 +27,44 @@ from dfslib.namenode.verification import child
 child.answer = lambda *_: (print(os.getpid(), flush=True), signal.pause())
 child.main()
 """
+WITH_FEW_DESCRIPTORS = """
+import contextlib, os, pathlib, resource, sys, uvloop
+from dfslib.namenode.verification.checking import Checker, CheckFailed
+
+def take_all():
+    with contextlib.suppress(OSError):
+        while True:
+            yield os.dup(1)
+
+async def main():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+    taken = list(take_all())
+    for free in range(1, len(taken)):
+        for _ in range(free):
+            os.close(taken.pop())
+        try:
+            return await Checker(pathlib.Path(sys.argv[1])).check(whole=False)
+        except CheckFailed as error:
+            left = list(take_all())
+            assert len(left) == free, (free, left, error)
+            taken += left
+    sys.exit("no check has started")
+
+uvloop.run(main())
+"""
 PARENT = "import subprocess, sys; subprocess.run([sys.executable, '-c', sys.argv[1]])"
 
 
 def order_to_copy(folder: Path) -> bytes:
     order = Order(str(folder), whole=True, at_rest=False, in_turn=False, copy=str(folder / "copy"))
     return msgspec.json.encode(order) + b"\n"
+
+
+def test_a_start_that_lacks_descriptors_loses_none(tmp_path: Path) -> None:
+    lmdb.open(str(tmp_path)).close()
+    command = [sys.executable, "-c", WITH_FEW_DESCRIPTORS, str(tmp_path)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert done.returncode == 0, done.stderr
 
 
 def test_the_order_of_a_namenode_that_has_ended_is_not_begun(tmp_path: Path) -> None:
