@@ -9,7 +9,6 @@ forked_server.py gives the orders.
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import json
 import os
@@ -34,10 +33,10 @@ import data_node  # noqa: E402, F401
 import export_node  # noqa: E402, F401
 import name_node  # noqa: E402, F401
 from dfslib.runtime import server  # noqa: E402
+from dfslib.runtime.parent_death import die_with_parent  # noqa: E402
 
 ORDER_BYTES_MAX: Final = 1 << 17
 """An environment; below what a socket takes as one packet (212,992 bytes, net.core.wmem_default)."""
-_PR_SET_PDEATHSIG: Final = 1
 
 
 class _Children:
@@ -93,7 +92,7 @@ def serve_orders(control: socket.socket) -> bool:
 
 def _become_server(environment: dict[str, str], log: int, zygote: int) -> None:
     """What starting an interpreter for the script would have made of this process."""
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    die_with_parent()
     if os.getppid() != zygote:
         os._exit(1)  # it ended before it could be told that we end with it
     os.dup2(log, 1)
