@@ -15,7 +15,7 @@ from typing import Any, ClassVar, Final, Protocol
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument
+from dfslib.errors import DfsError, InvalidArgument
 from dfslib.runtime.connections import CONNECTIONS, Connections, descriptors
 from dfslib.runtime.hangup import Rereads, read_again_at_hangup
 from dfslib.runtime.logs import event
@@ -269,10 +269,12 @@ class _Runner(web.AppRunner):
         end_s = now() + self._shutdown_timeout
         for site in list(self.sites):
             await site.stop()
-        if self.next is not None:
-            await self.next.cleanup()
+        try:
+            if self.next is not None:
+                await self.next.cleanup()
+        finally:
             self.hurry(max(end_s - now(), _LAST_S))
-        await super().cleanup()
+            await super().cleanup()
 
 
 async def serve_in_loop(
@@ -364,7 +366,8 @@ async def serve_in_loop(
         try:
             await runner.cleanup()
         except Exception as error:
-            log.exception(event("stopped badly", reason=error, action="the process begins anew all the same"))
+            told = event("stopped badly", reason=error, action="the process begins anew all the same")
+            log.exception(told, exc_info=not isinstance(error, DfsError | OSError))  # a traceback is for a bug
         if not stop.is_set():  # SIGTERM may have come while requests were waited for
             raise
     except BaseException:

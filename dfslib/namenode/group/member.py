@@ -179,8 +179,10 @@ class GroupMember:
         )
         yield
         await self._take_no_part()
-        await asyncio.to_thread(self._replica.close)
-        await self._relay.close()
+        try:
+            await asyncio.to_thread(self._replica.close)
+        finally:
+            await self._relay.close()
 
     async def run_while_serving(self) -> None:
         """Raises StartAgain where another namenode may lead in the place of this one, or has to give it the metadata

@@ -168,7 +168,8 @@ class MetadataEngine(MetadataReader, Protocol):
         ...
 
     def close(self) -> None:
-        """Finish what was queued and the reads that run, then release the store."""
+        """Finish what was queued and the reads that run, then release the store, also where the disk does not take
+        what was left to write: that raises InputOutput."""
         ...
 
 

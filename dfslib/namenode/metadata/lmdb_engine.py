@@ -384,13 +384,20 @@ class LmdbEngine:
             self._sequencer.end()
             # LMDB runs without the interpreter's lock: closed under a reader, it would unmap what that one reads
             self._state.wait_for(lambda: self._readers == 0)
-        if self._opened:
-            self._sequencer.thread.join()
+        if not self._opened:
+            self._give_up_folder()
+            return
+        self._sequencer.thread.join()
+        try:
             self._close_store()
+        except (lmdb.Error, NoSpace, OSError) as error:
+            self._failure = f"the metadata cannot be written: {error}"
+            raise InputOutput(self._failure, str(self._path)) from error
+        finally:
             os.close(self._file)
             if self._failure:
                 self._forget_pages()
-        self._give_up_folder()
+            self._give_up_folder()
 
     def _close_store(self) -> None:
         """Whoever has the folder next may be alone with it."""
@@ -398,9 +405,9 @@ class LmdbEngine:
         if self._fixed is not None:
             (self._fixed.give_up if self._failure else self._fixed.close)()
             return
-        if self._agree is not None and not self._failure:
-            self._ports.disk.sync_store(self._env)
-        self._env.close()
+        with contextlib.closing(self._env):
+            if self._agree is not None and not self._failure:
+                self._ports.disk.sync_store(self._env)
         # An opening that has made no commit may not have served: the journal may still lack what the log has.
         if not self._failure and not self._memtable.writes and self.history.head.run == self.run:
             remove_log(self._path, self._ports.disk)
