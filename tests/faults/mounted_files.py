@@ -35,13 +35,13 @@ class MountedFiles:
         self._ask(_write, path, data, os.O_APPEND)
 
     def truncate(self, path: str, size: int) -> None:
-        self._ask(os.truncate, path, size)
+        self._ask(_truncate, path, size)
 
     def rm(self, path: str) -> None:
-        self._ask(os.unlink, path)
+        self._ask(_unlink, path)
 
     def mv(self, src: str, dst: str) -> None:
-        self._ask(os.rename, src, self._real(dst))
+        self._ask(_rename, src, self._real(dst))
 
     def cp(self, src: str, dst: str) -> None:
         self._ask(_copy, src, self._real(dst))
@@ -111,6 +111,32 @@ def _copy(path: str, target: str) -> None:
     shutil.copyfile(path, target)
     with Path(target).open("rb+") as file:
         os.fsync(file.fileno())
+
+
+def _truncate(path: str, size: int) -> None:
+    os.truncate(path, size)
+    _sync(Path(path))
+
+
+def _unlink(path: str) -> None:
+    Path(path).unlink()
+    _sync(Path(path).parent)
+
+
+def _rename(path: str, target: str) -> None:
+    Path(path).rename(target)
+    _sync(Path(target).parent)
+
+
+def _sync(path: Path) -> None:
+    """Before this, a mount that is killed may lose the change (docs/mounting.md)."""
+    file = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(file)
+    except OSError as error:  # whatever it says, the change may stay
+        raise OSError(errno.EIO, f"not synced: {error}") from error
+    finally:
+        os.close(file)
 
 
 def _read(path: str) -> bytes:
