@@ -30,6 +30,11 @@ class Pending:
         self.sent_s = 0.0
         self.is_answered = False
 
+    def ask_instead(self, frame: bytes) -> None:
+        """Its caller has gone, and this is sent under its number from now on."""
+        self.frame = frame
+        self.answer = asyncio.get_running_loop().create_future()
+
 
 class Outbox:
     def __init__(self, socket: aiohttp.ClientWebSocketResponse, since_boot_s: Callable[[], float]) -> None:

@@ -35,6 +35,7 @@ from dfslib.errors import (
     from_code,
 )
 from dfslib.model import InodeId, Rights
+from dfslib.mount.abandoned_opens import AbandonedOpens
 from dfslib.mount.outbox import Outbox, Pending
 from dfslib.mount.predecessors import Predecessors
 from dfslib.mount.unheeded import changed_by
@@ -156,6 +157,7 @@ class SessionClient:
         self._pending: dict[int, Pending] = {}
         self._unheeded: dict[int, Operation] = {}
         """Requests that were sent over this connection, and for whose answers nobody waits any more."""
+        self._abandoned = AbandonedOpens(self._pending, partial(self._new, first=False), self._send)
         self._outbox: Outbox | None = None
         self._http: aiohttp.ClientSession | None = None
         self._socket: aiohttp.ClientWebSocketResponse | None = None
@@ -259,6 +261,7 @@ class SessionClient:
         if self._socket is not None:  # the task was cancelled before it began
             await self._socket.close()
         await self._end_recovery()
+        self._abandoned.drop()
         for pending in self._pending.values():
             if not pending.answer.done():
                 pending.answer.set_exception(Unavailable("the mount is ending"))
@@ -269,7 +272,7 @@ class SessionClient:
         """The answer. `patient`: it may take for ever while the namenode is there (a lock that is waited for).
 
         Raises the DfsError that the namenode answers with, Unavailable after the timeout. A call that is
-        cancelled or times out may have been done, but is not done later.
+        cancelled or times out may have been done, but is not done later; a file that it has opened is closed.
         """
         if self.completing is None:
             return await self.ask(operation, patient=patient)
@@ -300,8 +303,7 @@ class SessionClient:
 
     async def _wait(self, seq: int, pending: Pending, operation: Operation, patient: bool) -> Result:
         try:
-            if self._ready:
-                self._send(pending)
+            self._send(pending)
             if patient:
                 return await pending.answer
             async with asyncio.timeout(self._timeout_s):
@@ -311,11 +313,13 @@ class SessionClient:
                 self.disregard(operation)
             elif pending.sent and changed_by(operation) is not None:
                 self._unheeded[seq] = operation
+            self._abandoned.given_up(seq, operation)
             if isinstance(error, TimeoutError):
                 raise Unavailable(f"no answer from the namenode for {self._timeout_s:g} s") from None
             raise
         finally:
-            del self._pending[seq]
+            if seq not in self._abandoned.numbers:
+                del self._pending[seq]
 
     def disregard(self, operation: Operation) -> None:
         """It is answered, and nobody is going to correct what is cached: see unheeded.py."""
@@ -323,7 +327,7 @@ class SessionClient:
             self._listener.invalidated(changed)
 
     def _send(self, pending: Pending) -> None:
-        if self._outbox is not None:
+        if self._outbox is not None and (self._ready or pending.first):
             self._outbox.add(pending)
 
     # ------------------------------------------------------------------------------------------- connection
@@ -466,8 +470,8 @@ class SessionClient:
             if not await self._recovered(reading):
                 return False
             if self._recovery is None:
-                self._send_all(first=False)
-                self._ready = True  # nothing that comes now is sent before what was waiting
+                self._ready = True
+                self._send_all(first=False)  # nothing that comes now is sent before what was waiting
             await asyncio.wait([reading])
             return True
         finally:
@@ -494,6 +498,7 @@ class SessionClient:
             return True
         recovery, self._recovery = self._recovery, None
         if (error := recovery.exception()) is None:
+            self._abandoned.drop()
             return True
         log.error(event("recovery failed", namenode=self._url), exc_info=error)
         self._fail_what_was_sent()
@@ -545,6 +550,8 @@ class SessionClient:
                 return  # it is about to end the connection, and until then the kernel would go on with what it has
 
     def _take(self, message: FromNamenode) -> None:
+        if self._abandoned.numbers and isinstance(message, Answer | Failure) and message.seq in self._abandoned.numbers:
+            self._abandoned.settle(message)
         match message:
             case Answer(seq, result):
                 if (answer := self._answered(seq)) is not None:
@@ -576,6 +583,7 @@ class SessionClient:
 
     def _fail_what_was_sent(self) -> None:
         """Their numbers meant something in a session that is gone: whether they were done is not known."""
+        self._abandoned.drop()
         for seq, pending in self._pending.items():
             if pending.sent and not pending.answer.done():
                 error = SessionLost("the session was lost while this was under way", request=f"{self._id}:{seq}")
