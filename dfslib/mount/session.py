@@ -146,7 +146,7 @@ class SessionClient:
         """The one that is asked now."""
         self._name = name
         self._listener = listener
-        self._timeout_s = timeout_s
+        self.timeout_s = timeout_s
         self._chance = chance
         self._since_boot_s = since_boot_s
         self._token = ShownToken(token)
@@ -272,13 +272,13 @@ class SessionClient:
         """The answer. `patient`: it may take for ever while the namenode is there (a lock that is waited for).
 
         Raises the DfsError that the namenode answers with, Unavailable after the timeout. A call that is
-        cancelled or times out may have been done, but is not done later; a file that it has opened is closed.
+        cancelled or times out may still be done, but is not sent again; a file that it has opened is closed.
         """
         if self.completing is None:
             return await self.ask(operation, patient=patient)
         if (answer := self.completing.at_once(operation)) is not None:
             return answer
-        limit_s = None if patient else self._timeout_s
+        limit_s = None if patient else self.timeout_s
         return await self.completing.call(operation, partial(self.ask, patient=patient), limit_s)
 
     def at_once(self, operation: Operation) -> Result | None:
@@ -306,7 +306,7 @@ class SessionClient:
             self._send(pending)
             if patient:
                 return await pending.answer
-            async with asyncio.timeout(self._timeout_s):
+            async with asyncio.timeout(self.timeout_s):
                 return await pending.answer
         except (TimeoutError, asyncio.CancelledError) as error:
             if pending.is_answered:
@@ -315,7 +315,7 @@ class SessionClient:
                 self._unheeded[seq] = operation
             self._abandoned.given_up(seq, operation)
             if isinstance(error, TimeoutError):
-                raise Unavailable(f"no answer from the namenode for {self._timeout_s:g} s") from None
+                raise Unavailable(f"no answer from the namenode for {self.timeout_s:g} s") from None
             raise
         finally:
             if seq not in self._abandoned.numbers:

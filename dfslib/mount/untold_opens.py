@@ -34,7 +34,8 @@ class UntoldOpens:
         self._telling: dict[InodeId, asyncio.Task[None]] = {}
 
     async def tell(self, inodes: Collection[InodeId | None] = (None,)) -> None:
-        """Return when the namenode knows of these that are open now; None among them stands for all."""
+        """Return when the namenode knows of these that are open now, or after the session's timeout; None among them
+        stands for all."""
         all_of_them = None in inodes
         for ino, file in self._files.items():
             if (all_of_them or ino in inodes) and not file.opens and file.handles and ino not in self._telling:
@@ -42,11 +43,11 @@ class UntoldOpens:
         if not self._telling:
             return
         if waited_for := [task for ino, task in self._telling.items() if all_of_them or ino in inodes]:
-            await asyncio.wait(waited_for)
+            await asyncio.wait(waited_for, timeout=self._session.timeout_s)
 
     async def _tell(self, file: File) -> None:
         try:
-            await self._session.call(wire.Open(file.ino))
+            await self._session.call(wire.Open(file.ino), patient=True)  # one that is given up is closed again
         except NotFound:
             file.fail(Stale("the file went while the namenode was away"))
         except DfsError as error:

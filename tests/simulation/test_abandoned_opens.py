@@ -13,6 +13,7 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT
 from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire.session import Answer, Failure
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -107,4 +108,21 @@ async def test_a_file_that_was_not_made_in_time_is_not_made_later(scene: Scene) 
     program = await Program(scene).begin()
     scene.world.network.cut(program.mount.process, scene.namenode.process)
     await program.create_in_vain(b"never")
+    await program.check()
+
+
+@patient
+async def test_an_open_that_is_told_for_a_program_is_not_given_up(scene: Scene) -> None:
+    """The program has opened the file without the namenode, and keeps it however late that answers."""
+    program = await Program(scene).begin()
+    run, mount = scene.world.run, program.mount
+    await run(mount.process, mount.vfs.release(program.opened.handle))
+    await run(mount.process, mount.kernel.read(mount.vfs, (ROOT, b"f")))
+    await sleep(0.1)
+    with patch.object(Sessions, "closed", autospec=True, side_effect=Sessions.closed) as closed:
+        with answers_held_back():
+            program.opened = await run(mount.process, mount.vfs.open(caller(), program.attr.ino, os.O_RDONLY))
+            await run(mount.process, mount.vfs._files.untold.tell())
+        await sleep(5)
+    closed.assert_not_called()
     await program.check()

@@ -235,7 +235,7 @@ def test_who_waits_for_a_namenode_that_is_away_is_told_so_in_time() -> None:
         await one._completing.told()
         opened = await one.opendir(PROGRAM, directory)
         one._options = one._options._replace(timeout_s=0.2)
-        one._session._timeout_s = 0.2
+        one._session.timeout_s = 0.2
         await make(one, directory, b"file", b"x")
         await namenode.cut(0)
         with pytest.raises(Unavailable):

@@ -58,7 +58,7 @@ def test_disks_are_waited_for_as_by_fsync_and_nothing_is_lost_where_they_are_lat
             patch.setattr(writer, "_SYNC_PATIENCE", 0)
             await syncfs(one)
         with monkeypatch.context() as patch:
-            patch.setattr(one._session, "_timeout_s", 0)  # any disk takes longer than the namenode may be away
+            patch.setattr(one._session, "timeout_s", 0)  # any disk takes longer than the namenode may be away
             await syncfs(one)
         assert asked["Sync"] == 2
 
