@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from dfslib.errors import DfsError, InputOutput, NoSpace, NotFound, Unavailable
 from dfslib.model import Attr, InodeId
 from dfslib.mount.given_keys import GivenKeys, NotGiven
+from dfslib.mount.loose_opens import LooseOpens
 from dfslib.mount.own_contents import OwnContents
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import Call, SessionClient
@@ -47,11 +48,13 @@ class Completing:
         session: SessionClient,
         clock: Clock,
         tasks: Tasks,
+        loose: LooseOpens,
         forget: Callable[[InodeId], object],
         path_to: Callable[[InodeId], str],
     ) -> None:
         self._session = session
         self._clock = clock
+        self._loose = loose
         self._given = GivenKeys(UNTOLD_MAX)
         self._contents = OwnContents()
         self._steps = UntoldSteps(session, tasks, path_to)
@@ -117,7 +120,8 @@ class Completing:
         if isinstance(operation, wire.Write | wire.Commit):
             self._steps.may_write = True  # there was room
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
-            return replace(answer, attr=await self._now(answer.attr, ask, limit_s), extents=None)
+            with self._loose.holding(operation.ino) if isinstance(operation, wire.Open) else nullcontext():
+                return replace(answer, attr=await self._now(answer.attr, ask, limit_s), extents=None)
         if isinstance(answer, wire.Attributes):
             if self._directories.is_quiet(answer.attr.ino):
                 self._given.learn(answer.attr)
@@ -308,19 +312,19 @@ class Completing:
         """How many steps were lost, of all time."""
         return self._steps.losses
 
-    def untold_opens(self, ino: InodeId) -> int:
-        """How much more often it is open than the namenode knows."""
-        return self._steps.opens(ino)
+    @property
+    def untold_opens(self) -> Mapping[InodeId, int]:
+        """How much more often files are open than the namenode knows; below 0: less often."""
+        return self._steps.opens
 
-    async def recover(self, call: Call, are_open: Container[InodeId]) -> None:
+    def untold_files(self) -> set[InodeId]:
+        """Those that were made here, and that the namenode may not have."""
+        return self._steps.made()
+
+    async def keep_removed(self, call: Call) -> None:
         """Have a namenode that does not know what is open keep files without a name for the steps that it has still to
-        be told, or told again. `are_open`: those that it hears of otherwise."""
-        closed, removed = self._steps.closed(), self._steps.removed()
-        for ino, count in closed.items():
-            for _ in range(0 if ino in are_open else count):
-                with suppress(NotFound):
-                    await call(wire.Open(ino))
-        for ino in removed:
+        be told, or told again."""
+        for ino in self._steps.removed():
             with suppress(DfsError):  # what removes it was not done yet, nor what made it; or it is a directory
                 await call(wire.Open(ino))
                 self._close(wire.Close(ino))

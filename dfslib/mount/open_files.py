@@ -22,6 +22,7 @@ from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.leaves import Leaves
+from dfslib.mount.loose_opens import LooseOpens, tell_close
 from dfslib.mount.parts import Parts
 from dfslib.mount.reader import Reader
 from dfslib.mount.receipts import renew_some
@@ -62,6 +63,7 @@ class OpenFiles:
         self._files: dict[InodeId, File] = {}
         self._writers: dict[InodeId, Writer] = {}
         self.untold: Final = UntoldOpens(session, tasks, self._files, self._closed)
+        self.loose: Final = LooseOpens(session, tasks)
         self._handles: dict[Handle, OpenFile] = {}
         self._next_handle = 1
         self.accesses: Final = Accesses(session, clock, self._files, invalidations, tree, self.attributes_changed)
@@ -80,11 +82,12 @@ class OpenFiles:
     ) -> tuple[Attr, Handle, list[Attr]]:
         """The file's attributes, the handle, and the directory's attributes. Raises Stale where others have made the
         name, and the kernel is to look at what they have made."""
-        answer, mark = await self._ask_for_open(operation)
-        is_file = answer.attr.type is FileType.FILE
-        if not answer.created and not (is_file and may_open(caller, answer.attr, flags)):
-            await self._close(answer.attr.ino)
-            raise Stale
+
+        def refuse(answer: wire.Attributes) -> bool:
+            is_file = answer.attr.type is FileType.FILE
+            return not answer.created and not (is_file and may_open(caller, answer.attr, flags))
+
+        answer, mark = await self._ask_for_open(operation, refuse)
         file, _, number = self._opened(answer, mark, flags)
         if answer.created:
             file.synced(file.begin_sync())
@@ -97,10 +100,7 @@ class OpenFiles:
     ) -> tuple[OpenFile, Handle]:
         """`refuse` is asked when all is heard of that others did before. Raises NotFound where the inode is gone, Stale
         where it is refused."""
-        answer, mark = await self._ask_for_open(wire.Open(ino))
-        if refuse(answer.attr):
-            self._tasks.spawn(self._close(ino), "close")
-            raise Stale
+        answer, mark = await self._ask_for_open(wire.Open(ino), lambda answer: refuse(answer.attr))
         file, handle, number = self._opened(answer, mark, flags)
         if flags & os.O_TRUNC:
             await self._cut_to_nothing(file, number, kill_privileges)
@@ -141,32 +141,19 @@ class OpenFiles:
             if not cut:
                 self.release(number)
 
-    async def _ask_for_open(self, operation: wire.Open | wire.Create) -> tuple[wire.Attributes, int]:
-        """The answer, and the mark from before it. If the caller goes away meanwhile, it is closed again."""
+    async def _ask_for_open(
+        self, operation: wire.Open | wire.Create, refuse: Callable[[wire.Attributes], bool]
+    ) -> tuple[wire.Attributes, int]:
+        """The answer, and the mark from before it. Raises Stale where it is refused; whatever it raises, the file is
+        closed again."""
         mark = self._invalidations.now()
-        if (answer := self._session.at_once(operation)) is None:
-            asking = asyncio.ensure_future(self._session.call(operation))
-            try:
-                answer = await asyncio.shield(asking)
-            except asyncio.CancelledError:
-                self._tasks.spawn(self._close_unused(operation, asking), "close unused")
-                raise
+        answer = await self._session.call(operation)
         assert isinstance(answer, wire.Attributes)
-        try:
+        with self.loose.holding(answer.attr.ino):
             await self._until_clean(answer.attr.ino)
-        except BaseException:
-            self._tasks.spawn(self._close(answer.attr.ino), "close unused")
-            raise
+            if refuse(answer):
+                raise Stale
         return answer, mark
-
-    async def _close_unused(self, operation: wire.Open | wire.Create, asking: asyncio.Future[wire.Result]) -> None:
-        try:
-            answer = await asking
-        except DfsError:
-            return
-        assert isinstance(answer, wire.Attributes)
-        self._session.disregard(operation)
-        await self._close(answer.attr.ino)
 
     def _opened(
         self, answer: wire.Attributes, mark: int, flags: int, *, is_told: bool = True
@@ -259,7 +246,7 @@ class OpenFiles:
         """One of the namenode's opens stands for nobody any more."""
         file.opens -= 1
         file.closing += 1
-        await self._close(file.ino)
+        await tell_close(self._session, file.ino)
         file.closing -= 1
         self._drop_unused(file)
 
@@ -270,12 +257,6 @@ class OpenFiles:
                 if len(self._on_disk) >= _ON_DISK_MAX:
                     self._on_disk.clear()
                 self._on_disk[file.ino] = file.attr.version
-
-    async def _close(self, ino: InodeId) -> None:
-        try:
-            await self._session.call(wire.Close(ino), patient=True)
-        except DfsError as error:
-            log.warning(event("close failed", inode=ino, reason=str(error)))
 
     async def renew_receipts(self) -> None:
         await renew_some(self._session, self._files.values(), self._clock.monotonic_s)
@@ -580,21 +561,30 @@ class OpenFiles:
 
     async def recover(self, call: Call) -> None:
         """Open again, with a namenode that does not know of it, what is open here, or is going to be closed."""
-        if self.completing is not None:
-            await self.completing.recover(call, self._files)
-        for file in list(self._files.values()):
+        counts = self.loose.counts.copy()  # all in one step: an open goes from one count to another meanwhile
+        new = set() if self.completing is None else self.completing.untold_files()
+        for file in self._files.values():
             file.fresh = False
-            if not file.opens:
+            if not file.opens and file.ino not in new:  # `untold` opens those behind the steps that make them
                 file.opens += file.pass_on()
-            untold = self.completing.untold_opens(file.ino) if self.completing is not None else 0
-            for _ in range(file.opens + file.closing - untold):
-                try:
-                    answer = await call(wire.Open(file.ino, file.receipt))
-                except DfsError as error:
-                    if error.retryable:
-                        raise
-                    log.error(event("open file lost", inode=file.ino, reason=error))  # noqa: TRY400
-                    file.fail(Stale("the file went while the namenode was away"))
-                    break
+            counts[file.ino] += file.opens + file.closing
+        files = self._files.copy()
+        if self.completing is not None:
+            counts.subtract(self.completing.untold_opens)
+            await self.completing.keep_removed(call)
+        for ino, count in counts.items():
+            await self._open_again(call, ino, count, files.get(ino))
+
+    async def _open_again(self, call: Call, ino: InodeId, count: int, file: File | None) -> None:
+        try:
+            for _ in range(count):
+                answer = await call(wire.Open(ino) if file is None else wire.Open(ino, file.receipt))
                 assert isinstance(answer, wire.Attributes)
-                file.keep_receipt(answer.receipt, self._clock.monotonic_s())
+                if file is not None:
+                    file.keep_receipt(answer.receipt, self._clock.monotonic_s())
+        except DfsError as error:
+            if error.retryable:
+                raise
+            if (file := self._files.get(ino)) is not None:
+                log.error(event("open file lost", inode=ino, reason=error))  # noqa: TRY400
+                file.fail(Stale("the file went while the namenode was away"))

@@ -35,10 +35,9 @@ from dfslib.errors import (
     from_code,
 )
 from dfslib.model import InodeId, Rights
-from dfslib.mount.abandoned_opens import AbandonedOpens
+from dfslib.mount.abandoned_requests import AbandonedRequests
 from dfslib.mount.outbox import Outbox, Pending
 from dfslib.mount.predecessors import Predecessors
-from dfslib.mount.unheeded import changed_by
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization, why_refused
 from dfslib.runtime.tls import ClientTls
@@ -155,9 +154,9 @@ class SessionClient:
         self._id = ""
         self._seq = 0
         self._pending: dict[int, Pending] = {}
-        self._unheeded: dict[int, Operation] = {}
-        """Requests that were sent over this connection, and for whose answers nobody waits any more."""
-        self._abandoned = AbandonedOpens(self._pending, partial(self._new, first=False), self._send)
+        self._abandoned = AbandonedRequests(
+            self._pending, partial(self._new, first=False), self._send, listener.invalidated
+        )
         self._outbox: Outbox | None = None
         self._http: aiohttp.ClientSession | None = None
         self._socket: aiohttp.ClientWebSocketResponse | None = None
@@ -309,22 +308,13 @@ class SessionClient:
             async with asyncio.timeout(self.timeout_s):
                 return await pending.answer
         except (TimeoutError, asyncio.CancelledError) as error:
-            if pending.is_answered:
-                self.disregard(operation)
-            elif pending.sent and changed_by(operation) is not None:
-                self._unheeded[seq] = operation
             self._abandoned.given_up(seq, operation)
             if isinstance(error, TimeoutError):
                 raise Unavailable(f"no answer from the namenode for {self.timeout_s:g} s") from None
             raise
         finally:
-            if seq not in self._abandoned.numbers:
+            if seq not in self._abandoned.followed:
                 del self._pending[seq]
-
-    def disregard(self, operation: Operation) -> None:
-        """It is answered, and nobody is going to correct what is cached: see unheeded.py."""
-        if (changed := changed_by(operation)) is not None:
-            self._listener.invalidated(changed)
 
     def _send(self, pending: Pending) -> None:
         if self._outbox is not None and (self._ready or pending.first):
@@ -480,7 +470,6 @@ class SessionClient:
             reading.cancel()
             writing.cancel()
             await asyncio.gather(reading, writing, return_exceptions=True)
-            self._unheeded.clear()
             if not self._closing:
                 self._listener.disconnected()
             if isinstance(socket.exception(), TimeoutError):  # one that hangs would take the next connection, too
@@ -550,7 +539,8 @@ class SessionClient:
                 return  # it is about to end the connection, and until then the kernel would go on with what it has
 
     def _take(self, message: FromNamenode) -> None:
-        if self._abandoned.numbers and isinstance(message, Answer | Failure) and message.seq in self._abandoned.numbers:
+        abandoned = self._abandoned.followed
+        if abandoned and isinstance(message, Answer | Failure) and message.seq in abandoned:
             self._abandoned.settle(message)
         match message:
             case Answer(seq, result):
@@ -572,8 +562,6 @@ class SessionClient:
     def _answered(self, seq: int) -> asyncio.Future[Result] | None:
         """What waits for the answer that has come; None where nothing does."""
         if (pending := self._pending.get(seq)) is None:
-            if (operation := self._unheeded.pop(seq, None)) is not None:
-                self.disregard(operation)
             return None
         pending.is_answered = True
         if pending.answer.done():

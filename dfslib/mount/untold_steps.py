@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -88,13 +88,14 @@ class UntoldSteps:
         """Whether more is to be completed: not behind what the namenode does not take."""
         return self._delay is None and len(self._steps) < UNTOLD_MAX and self._bytes < _UNTOLD_BYTES_MAX
 
-    def opens(self, ino: InodeId) -> int:
-        """How much more often it is open behind them."""
-        return self._opened[ino]
+    @property
+    def opens(self) -> Mapping[InodeId, int]:
+        """How much more often files are open behind them than before."""
+        return self._opened
 
-    def closed(self) -> dict[InodeId, int]:
-        """How much more often these are open before them."""
-        return {ino: -more for ino, more in self._opened.items() if more < 0}
+    def made(self) -> set[InodeId]:
+        """What is not there before them."""
+        return {one.ino for one in self._steps if isinstance(one.operation, wire.Create)}
 
     def removed(self) -> set[InodeId]:
         """What they may leave without a name."""
@@ -231,7 +232,7 @@ class UntoldSteps:
         self.losses += 1
         if self._unmade_by(step) is None:  # it does not follow from another loss
             self._loss = error
-            self._made_behind = {one.ino for one in self._steps if isinstance(one.operation, wire.Create)}
+            self._made_behind = self.made()
         if isinstance(operation, wire.Create | wire.Write | wire.SetAttr):
             self._unmade[step.ino] = error
         for ino in _touched(step):

@@ -154,8 +154,9 @@ class VFS:
         self._changes = 0
         """Of anything, by anybody, as far as it is heard of."""
         self._completing = Completing(
-            self._session, clock, self._tasks, self._forgetting.remembers_no_more, self._names.path_to
-        )
+            self._session, clock, self._tasks, self._files.loose, self._forgetting.remembers_no_more,
+            self._names.path_to,
+        )  # fmt: skip
         if options.completes:
             self._session.completing = self._files.completing = self._completing
         self._syncing = Syncing(self._session, self._files, self._completing, self._tasks, options.timeout_s)

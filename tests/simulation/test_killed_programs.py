@@ -132,3 +132,22 @@ async def test_a_program_that_is_killed_while_it_truncates_takes_no_later_write_
     await world.run(mount.process, append())
     await sleep(5)
     assert await scene.read("/d/f") == b"second"
+
+
+@scenario(1)
+async def test_what_a_killed_program_changes_behind_a_new_connection_is_seen(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "f")
+    vfs = mount.vfs
+    slow_down_commits(3)
+
+    async def programs() -> None:
+        attr = await vfs.lookup(caller(), directory, b"f")
+        opened = await vfs.open(caller(), attr.ino, os.O_RDONLY)
+        await kill_within(vfs.setattr(caller(), attr.ino, AttrUpdate(size=0), None))
+        scene.world.network.reset_between(mount.process, scene.namenode.process)
+        await sleep(1.5)
+        assert (await vfs.getattr(caller(), attr.ino, opened.handle)).size == 1
+        await sleep(10)
+        assert (await vfs.getattr(caller(), attr.ino, opened.handle)).size == 0
+
+    await scene.world.run(mount.process, programs())
