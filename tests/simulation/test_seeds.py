@@ -44,6 +44,12 @@ def test_new_seeds_find_nothing() -> None:
     assert done.returncode == 0, done.stdout[-10_000:] + done.stderr
 
 
+def test_new_seeds_of_open_files_find_nothing() -> None:
+    command = [*command_of("tests.simulation"), "--trial", "opens", "--seeds", "25", "--jobs", "1"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=10 * DEADLINE_S)
+    assert done.returncode == 0, done.stdout[-10_000:] + done.stderr
+
+
 def test_a_planted_fault_is_found(tmp_path: Path) -> None:
     """Seeds that find nothing mean something only while they can fail. This ends at the first one that does."""
     command = [*command_of("tests.simulation"), "--plant", "second-clone", "--first", "1", "--jobs", "1"]

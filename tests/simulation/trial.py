@@ -12,6 +12,7 @@ from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.copies import Copies
 from tests.simulation.faults import Faults
 from tests.simulation.marks import leave_marks
+from tests.simulation.opens import count_opens
 from tests.simulation.operators import Operator
 from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
@@ -129,8 +130,10 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "any": lambda simulation: Trial(simulation, (1, 1, 3)).run(),
     "group": lambda simulation: Trial(simulation, (3,)).run(),
     "orders": _orders_alone,
+    "opens": count_opens,
 }
-"""What a seed may be spent on: all of a trial, that with a group of namenodes, or its turns of three mounts alone."""
+"""What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
+files that are kept open."""
 
 
 async def _until(condition: Callable[[], Any], what: str, deadline_s: float) -> None:
