@@ -52,7 +52,8 @@ class AbandonedRequests:
             self._follow(close, *self._new(close))
 
     def drop(self) -> None:
-        """The namenode has forgotten these requests: a close would end an open that a program needs."""
+        """The namenode has forgotten these requests: a close would end an open that a program needs. What was cached
+        has gone with the connection."""
         for seq in self.followed:
             del self._pending[seq]
         self.followed.clear()

@@ -35,9 +35,15 @@ class LooseOpens:
         try:
             yield
         except (Exception, asyncio.CancelledError):
-            self._tasks.spawn(self._close(ino), "close unused")
+            self.close(ino)
             raise
-        self._remove(ino)
+        finally:
+            self._remove(ino)
+
+    def close(self, ino: InodeId) -> None:
+        """The namenode has just answered an open that nobody needs."""
+        self.counts[ino] += 1
+        self._tasks.spawn(self._close(ino), "close unused")
 
     async def _close(self, ino: InodeId) -> None:
         await tell_close(self._session, ino)

@@ -62,8 +62,8 @@ class OpenFiles:
         self._clock = clock
         self._files: dict[InodeId, File] = {}
         self._writers: dict[InodeId, Writer] = {}
-        self.untold: Final = UntoldOpens(session, tasks, self._files, self._closed)
         self.loose: Final = LooseOpens(session, tasks)
+        self.untold: Final = UntoldOpens(session, tasks, self._files, self.loose.close)
         self._handles: dict[Handle, OpenFile] = {}
         self._next_handle = 1
         self.accesses: Final = Accesses(session, clock, self._files, invalidations, tree, self.attributes_changed)
@@ -585,6 +585,6 @@ class OpenFiles:
         except DfsError as error:
             if error.retryable:
                 raise
-            if (file := self._files.get(ino)) is not None:
+            if (still_open := self._files.get(ino)) is not None:
                 log.error(event("open file lost", inode=ino, reason=error))  # noqa: TRY400
-                file.fail(Stale("the file went while the namenode was away"))
+                still_open.fail(Stale("the file went while the namenode was away"))

@@ -141,6 +141,7 @@ class OwnDirectories:
             or self._given.has_names(directory)
             or directory in self._changing or directory in self.asking or directory in self._returning
             or not self._session.has_leave
+            or self._session.has_abandoned  # such a change may come behind the names that are given
             or self._session.level < DELEGATION.level  # then a namenode may follow that knows of no steps
             or self._refused.get(directory, 0.0) > self._clock.monotonic_s()
         ):  # fmt: skip

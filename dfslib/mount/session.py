@@ -205,6 +205,11 @@ class SessionClient:
         return self._ready and self._since_boot_s() < self._has_leave_until_s
 
     @property
+    def has_abandoned(self) -> bool:
+        """Whether the namenode may still do something for which nobody waits."""
+        return bool(self._abandoned.followed)
+
+    @property
     def url(self) -> str:
         """Of the namenode that is asked now, without a slash at its end."""
         return self._url

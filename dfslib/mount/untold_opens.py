@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from dfslib.errors import DfsError, NotFound, Stale
 from dfslib.model import InodeId
@@ -25,7 +25,7 @@ class UntoldOpens:
         session: SessionClient,
         tasks: Tasks,
         files: Mapping[InodeId, File],
-        close: Callable[[File], Awaitable[None]],
+        close: Callable[[InodeId], None],
     ) -> None:
         self._session = session
         self._tasks = tasks
@@ -53,8 +53,9 @@ class UntoldOpens:
         except DfsError as error:
             log.info(event("open file not told", inode=file.ino, reason=error))
         else:
-            file.opens += 1
-            if not file.pass_on():
-                await self._close(file)
+            if file.pass_on():
+                file.opens += 1
+            else:  # `files` may have another one for its inode by now
+                self._close(file.ino)
         finally:
             del self._telling[file.ino]

@@ -151,3 +151,31 @@ async def test_what_a_killed_program_changes_behind_a_new_connection_is_seen(sce
         assert (await vfs.getattr(caller(), attr.ino, opened.handle)).size == 0
 
     await scene.world.run(mount.process, programs())
+
+
+@scenario(1)
+async def test_a_name_that_a_killed_program_makes_late_takes_no_later_file_with_it(scene: Scene) -> None:
+    await scene.write("/d/other", b"")
+    mount = Mount(scene.world, 4, completes=True)
+    await mount.start()
+    await sleep(5)
+    vfs, change = mount.vfs, Requests.change
+
+    async def make_late(*arguments: Any) -> Any:
+        if getattr(arguments[-1], "name", None) == b"f":
+            await sleep(0.6)
+        return await change(*arguments)
+
+    async def programs() -> None:
+        directory = (await vfs.lookup(caller(), ROOT, b"d")).ino
+        await kill_within(vfs.create(caller(), directory, b"f", 0o644, os.O_RDWR | os.O_CREAT))
+        for number in range(20):  # for these it would ask for the directory
+            await vfs.mkdir(caller(), directory, b"%d" % number, 0o777)
+        await sleep(1)
+        _, handle = await write_new(vfs, directory, b"later")
+        await close(vfs, handle)
+
+    with patch.object(Requests, "change", make_late):
+        await scene.world.run(mount.process, programs())
+    await sleep(10)
+    assert await scene.read("/d/f") == b"later"

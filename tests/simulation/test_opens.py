@@ -217,3 +217,23 @@ async def test_the_time_is_up_between_the_answer_and_the_end_of_an_open(scene: S
     with pytest.raises(Unavailable):
         await opening
     assert await files_behind_deleting(scene, "/d/f") == 0
+
+
+@patient
+async def test_a_file_is_closed_while_its_open_is_told_and_then_opened_again(scene: Scene) -> None:
+    program = await Program(scene).begin()
+    world, mount, vfs = scene.world, program.mount, program.mount.vfs
+    await world.run(mount.process, vfs.release(program.opened.handle))
+    await world.run(mount.process, mount.kernel.read(vfs, (ROOT, b"f")))
+    await sleep(0.1)
+    with answers_held_back():
+        first = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))
+        world.start(mount.process, vfs._files.untold.tell())
+        await sleep(0.05)
+        await world.run(mount.process, vfs.release(first.handle))
+        second = world.start(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDWR))
+        await sleep(0.05)
+        world.network.cut(mount.process, scene.namenode.process)
+    program.opened = await second
+    restart(scene)
+    await program.check()
