@@ -12,14 +12,15 @@ import stat
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dfslib.errors import DfsError, InvalidArgument, LockLost, NameTooLong, Stale, Unavailable
-from dfslib.model import NAME_MAX, TYPE_BITS, Attr, FileType, InodeId
+from dfslib.errors import DfsError, InvalidArgument, LockLost, Stale, Unavailable
+from dfslib.model import TYPE_BITS, Attr, FileType, InodeId
 from dfslib.mount.ahead import Ahead
 from dfslib.mount.allocation import Allocation
 from dfslib.mount.block_cache import BlockCache
 from dfslib.mount.block_fetches import BlockFetches
 from dfslib.mount.budget import Budget
 from dfslib.mount.changing_attributes import ChangingAttributes
+from dfslib.mount.changing_names import ChangingNames, check_name
 from dfslib.mount.completing import Completing
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.directories import OpenDirectories
@@ -48,7 +49,6 @@ from dfslib.mount.local_writes import LocalWrites
 from dfslib.mount.locks import Locks
 from dfslib.mount.lookups import Lookups
 from dfslib.mount.mounted import FLUSH_XATTR
-from dfslib.mount.names import Name
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.opening import Opening
 from dfslib.mount.options import Options
@@ -78,8 +78,6 @@ _AGE_S: Final = 1.0
 _TICK_S: Final = 0.5
 _ACCESSES_S: Final = 5.0
 """Times of access are told so rarely: a transaction for each file that is read would be most of the namenode's work."""
-_RENAME_NOREPLACE: Final = 1
-_RENAME_EXCHANGE: Final = 2
 _FREE_INODES: Final = 1 << 40
 """There is no bound on files but the namenode's disk."""
 _TYPES: Final = {0: FileType.FILE} | {
@@ -159,6 +157,10 @@ class VFS:
         )  # fmt: skip
         if options.completes:
             self._session.completing = self._files.completing = self._completing
+        self._naming = ChangingNames(
+            self._session, self._files, self._tree, self._names, self._invalidations, self._lookups, self._completing,
+            self._has_changed,
+        )  # fmt: skip
         self._syncing = Syncing(self._session, self._files, self._completing, self._tasks, options.timeout_s)
         self._tell_refused: Callable[[DfsError], None] = lambda _: None
 
@@ -282,7 +284,7 @@ class VFS:
         return CACHE_S if self._session.connected else 0.0
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
-        _check_name(name)
+        check_name(name)
         return await self._lookups.lookup(caller, parent, name)
 
     def find_name(self, caller: Caller, parent: InodeId, name: bytes) -> Attr | None:
@@ -307,116 +309,41 @@ class VFS:
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes:
         return await self._lookups.readlink(caller, ino)
 
-    async def _make(self, operation: wire.Create) -> Attr:
-        _check_name(operation.name)
-        mark = self._making(operation.parent, operation.name)
-        with self._tree.changing:
-            attr = await self._lookups.ask(operation, mark)
-        self._made(operation.parent, operation.name, attr.ino, mark)
-        return attr
-
-    def _making(self, parent: InodeId, name: bytes) -> int:
-        """This mount makes a name: where it leads is not known before that is done. Gives the mark from which on what
-        is told of the directory is fresh."""
-        mark = self._changing_names(parent)
-        self._tree.name_changed(parent, name)
-        return mark
-
-    def _made(self, parent: InodeId, name: bytes, ino: InodeId, mark: int) -> None:
-        """The kernel is told where it leads."""
-        self._lookups.made((parent, name), ino, mark)
-        self._lookups.given(parent, name, ino, mark)
-
-    def _changing_names(self, *directories: InodeId) -> int:
-        """To be called before and after. Gives the mark from which on what is told of them is fresh."""
-        self._changes += 1
-        self._files.names_changed_here()
-        for directory in directories:
-            self._invalidations.changed(directory)
-        return self._invalidations.now()
-
     async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
         kind = _TYPES.get(stat.S_IFMT(mode))
         if kind is None:
             raise InvalidArgument("mknod makes files, FIFOs, devices and sockets")
-        return await self._make(wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev))
+        new = wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev)
+        return await self._naming.make(new)
 
     async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr:
         new = wire.Create(parent, name, FileType.DIRECTORY, stat.S_IMODE(mode), caller.uid, caller.gid)
-        return await self._make(new)
+        return await self._naming.make(new)
 
     async def symlink(self, caller: Caller, parent: InodeId, name: bytes, target: bytes) -> Attr:
-        return await self._make(wire.Create(parent, name, FileType.SYMLINK, 0o777, caller.uid, caller.gid, 0, target))
+        new = wire.Create(parent, name, FileType.SYMLINK, 0o777, caller.uid, caller.gid, 0, target)
+        return await self._naming.make(new)
 
     async def link(self, caller: Caller, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
-        _check_name(name)
-        await self._files.before_changing(ino, None)
-        mark = self._making(parent, name)
-        with self._tree.changing:
-            attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
-        self._made(parent, name, ino, mark)
-        return attr
+        return await self._naming.link(ino, parent, name)
 
     async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None:
-        await self._change_names(wire.Unlink(parent, name), (parent, name))
-        self._names.remove(parent, name)
+        await self._naming.unlink(parent, name)
 
     async def rmdir(self, caller: Caller, parent: InodeId, name: bytes) -> None:
-        (removed,) = await self._change_names(wire.Rmdir(parent, name), (parent, name))
-        self._names.remove(parent, name)
-        if removed is not None:
-            self._tree.forget_names(removed)
+        await self._naming.rmdir(parent, name)
 
     async def rename(
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
     ) -> None:
-        if flags & ~(_RENAME_NOREPLACE | _RENAME_EXCHANGE) or flags == _RENAME_NOREPLACE | _RENAME_EXCHANGE:
-            raise InvalidArgument("only one of RENAME_NOREPLACE and RENAME_EXCHANGE")
-        _check_name(new_name)
-        exchange = bool(flags & _RENAME_EXCHANGE)
-        await self._files.before_renaming(parent, name)
-        if exchange:
-            await self._files.before_renaming(new_parent, new_name)
-        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
-        old, new, mark = (parent, name), (new_parent, new_name), self._invalidations.now()
-        moved, replaced = self._lookups.leads_to(old), self._lookups.leads_to(new) if exchange else None
-        await self._change_names(operation, old, new)
-        if moved is None or (exchange and replaced is None):
-            self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
-        else:
-            self._lookups.made(new, moved, mark)
-        if exchange and replaced is not None:
-            self._lookups.made(old, replaced, mark)
-        self._names.move(old, new, exchange=exchange)
-
-    async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
-        """Where the names have led, as far as that is known."""
-        led_to = [self._tree.find(*one) or self._names.find(*one) for one in names]
-        for one in names:
-            if self._completing.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
-                self._completing.learn(*one, attr)
-        mark = self._changing_names(*{parent for parent, _ in names})
-        for one in names:  # nothing is known of them until that is done
-            self._tree.name_changed(*one)
-        try:
-            with self._tree.changing, self._names.moving(led_to):
-                await self._files.untold.tell(led_to)  # what loses its name is kept for who is known to have it open
-                answer = await self._session.call(operation)
-        finally:
-            # What was fetched meanwhile may be from before.
-            self._changing_names(*filter(None, led_to))
-        assert isinstance(answer, wire.Done)
-        self._lookups.learn(answer.directories, mark)
-        if not isinstance(operation, wire.Rename):  # which does nothing to two names of one file
-            self._lookups.removed(*names[0], mark)
-        return led_to
+        await self._naming.rename(parent, name, new_parent, new_name, flags)
 
     # ------------------------------------------------------------------------------------------------- files
 
     async def create(
         self, caller: Caller, parent: InodeId, name: bytes, mode: int, flags: int, *, kill_privileges: bool = False
     ) -> tuple[Attr, Opened]:
-        _check_name(name)
+        check_name(name)
         self._passthrough.check(None, writes=writes(flags))
         if self._names.are_suspect(parent) and self._retries.refuse(caller, parent, OPEN_S, making=True):
             raise Stale
@@ -424,7 +351,7 @@ class VFS:
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
             exclusive=bool(flags & os.O_EXCL), open=True,
         )  # fmt: skip
-        mark = self._making(parent, name)
+        mark = self._naming.making(parent, name)
         try:
             with self._tree.changing:
                 made = await self._files.create(caller, operation, flags, kill_privileges=kill_privileges)
@@ -434,7 +361,7 @@ class VFS:
         attr, number, directories = made
         self._forgetting.is_given(attr.ino)
         self._lookups.learn(directories, mark)
-        self._made(parent, name, attr.ino, mark)
+        self._naming.made(parent, name, attr.ino, mark)
         self._retries.done(caller)
         return attr, self._passthrough.answer(number, flags)
 
@@ -588,8 +515,3 @@ class VFS:
         except LockLost:  # another one, while this was waited for
             await self._locks.release(holder)
             raise
-
-
-def _check_name(name: bytes) -> None:
-    if len(name) > NAME_MAX:
-        raise NameTooLong

@@ -1,0 +1,132 @@
+"""Programs here make, remove and move names: the mount corrects what it knows, since the namenode tells only others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dfslib.errors import InvalidArgument, NameTooLong
+from dfslib.model import NAME_MAX, Attr, InodeId
+from dfslib.mount.completing import Completing
+from dfslib.mount.invalidations import Invalidations
+from dfslib.mount.known_tree import KnownTree
+from dfslib.mount.lookups import Lookups
+from dfslib.mount.names import Name, Names
+from dfslib.mount.open_files import OpenFiles
+from dfslib.mount.session import SessionClient
+from dfslib.wire import session as wire
+
+_RENAME_NOREPLACE: Final = 1
+_RENAME_EXCHANGE: Final = 2
+
+
+class ChangingNames:
+    """The calls are those of `FileSystem`. `has_changed` is told before the namenode is asked."""
+
+    def __init__(
+        self, session: SessionClient, files: OpenFiles, tree: KnownTree, names: Names, invalidations: Invalidations,
+        lookups: Lookups, completing: Completing, has_changed: Callable[[], None],
+    ) -> None:  # fmt: skip
+        self._session = session
+        self._files = files
+        self._tree = tree
+        self._names = names
+        self._invalidations = invalidations
+        self._lookups = lookups
+        self._completing = completing
+        self._has_changed = has_changed
+
+    async def make(self, operation: wire.Create) -> Attr:
+        check_name(operation.name)
+        mark = self.making(operation.parent, operation.name)
+        with self._tree.changing:
+            attr = await self._lookups.ask(operation, mark)
+        self.made(operation.parent, operation.name, attr.ino, mark)
+        return attr
+
+    def making(self, parent: InodeId, name: bytes) -> int:
+        """This mount makes a name: where it leads is not known before that is done. Gives the mark from which on what
+        is told of the directory is fresh."""
+        mark = self._changing_names(parent)
+        self._tree.name_changed(parent, name)
+        return mark
+
+    def made(self, parent: InodeId, name: bytes, ino: InodeId, mark: int) -> None:
+        """The kernel is told where it leads."""
+        self._lookups.made((parent, name), ino, mark)
+        self._lookups.given(parent, name, ino, mark)
+
+    def _changing_names(self, *directories: InodeId) -> int:
+        """To be called before and after. Gives the mark from which on what is told of them is fresh."""
+        self._has_changed()
+        self._files.names_changed_here()
+        for directory in directories:
+            self._invalidations.changed(directory)
+        return self._invalidations.now()
+
+    async def link(self, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
+        check_name(name)
+        await self._files.before_changing(ino, None)
+        mark = self.making(parent, name)
+        with self._tree.changing:
+            attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
+        self.made(parent, name, ino, mark)
+        return attr
+
+    async def unlink(self, parent: InodeId, name: bytes) -> None:
+        await self._change_names(wire.Unlink(parent, name), (parent, name))
+        self._names.remove(parent, name)
+
+    async def rmdir(self, parent: InodeId, name: bytes) -> None:
+        (removed,) = await self._change_names(wire.Rmdir(parent, name), (parent, name))
+        self._names.remove(parent, name)
+        if removed is not None:
+            self._tree.forget_names(removed)
+
+    async def rename(self, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int) -> None:
+        if flags & ~(_RENAME_NOREPLACE | _RENAME_EXCHANGE) or flags == _RENAME_NOREPLACE | _RENAME_EXCHANGE:
+            raise InvalidArgument("only one of RENAME_NOREPLACE and RENAME_EXCHANGE")
+        check_name(new_name)
+        exchange = bool(flags & _RENAME_EXCHANGE)
+        await self._files.before_renaming(parent, name)
+        if exchange:
+            await self._files.before_renaming(new_parent, new_name)
+        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
+        old, new, mark = (parent, name), (new_parent, new_name), self._invalidations.now()
+        moved, replaced = self._lookups.leads_to(old), self._lookups.leads_to(new) if exchange else None
+        await self._change_names(operation, old, new)
+        if moved is None or (exchange and replaced is None):
+            self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
+        else:
+            self._lookups.made(new, moved, mark)
+        if exchange and replaced is not None:
+            self._lookups.made(old, replaced, mark)
+        self._names.move(old, new, exchange=exchange)
+
+    async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
+        """Where the names have led, as far as that is known."""
+        led_to = [self._tree.find(*one) or self._names.find(*one) for one in names]
+        for one in names:
+            if self._completing.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
+                self._completing.learn(*one, attr)
+        mark = self._changing_names(*{parent for parent, _ in names})
+        for one in names:  # nothing is known of them until that is done
+            self._tree.name_changed(*one)
+        try:
+            with self._tree.changing, self._names.moving(led_to):
+                await self._files.untold.tell(led_to)  # what loses its name is kept for who is known to have it open
+                answer = await self._session.call(operation)
+        finally:
+            # What was fetched meanwhile may be from before.
+            self._changing_names(*filter(None, led_to))
+        assert isinstance(answer, wire.Done)
+        self._lookups.learn(answer.directories, mark)
+        if not isinstance(operation, wire.Rename):  # which does nothing to two names of one file
+            self._lookups.removed(*names[0], mark)
+        return led_to
+
+
+def check_name(name: bytes) -> None:
+    """Raises NameTooLong."""
+    if len(name) > NAME_MAX:
+        raise NameTooLong
