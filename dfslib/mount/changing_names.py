@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from dfslib.errors import InvalidArgument, NameTooLong
@@ -59,7 +59,6 @@ class ChangingNames:
     def _changing_names(self, *directories: InodeId) -> int:
         """To be called before and after. Gives the mark from which on what is told of them is fresh."""
         self._has_changed()
-        self._files.names_changed_here()
         for directory in directories:
             self._invalidations.changed(directory)
         return self._invalidations.now()
@@ -67,6 +66,7 @@ class ChangingNames:
     async def link(self, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
         check_name(name)
         await self._files.before_changing(ino, None)
+        self._files.names_changed_here()
         mark = self.making(parent, name)
         with self._tree.changing:
             attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
@@ -103,12 +103,17 @@ class ChangingNames:
             self._lookups.made(old, replaced, mark)
         self._names.move(old, new, exchange=exchange)
 
+    def where(self, names: Iterable[Name]) -> list[InodeId | None]:
+        """Where each has led last; None where that is not known."""
+        return [self._tree.find(*one) or self._names.find(*one) for one in names]
+
     async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
         """Where the names have led, as far as that is known."""
-        led_to = [self._tree.find(*one) or self._names.find(*one) for one in names]
+        led_to = self.where(names)
         for one in names:
             if self._completing.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
                 self._completing.learn(*one, attr)
+        self._files.names_changed_here()
         mark = self._changing_names(*{parent for parent, _ in names})
         for one in names:  # nothing is known of them until that is done
             self._tree.name_changed(*one)
@@ -118,6 +123,7 @@ class ChangingNames:
                 answer = await self._session.call(operation)
         finally:
             # What was fetched meanwhile may be from before.
+            self._files.names_changed_here()
             self._changing_names(*filter(None, led_to))
         assert isinstance(answer, wire.Done)
         self._lookups.learn(answer.directories, mark)

@@ -85,7 +85,7 @@ class Leaves:
 
     def are_for(self, ino: InodeId) -> bool:
         """Whether what is known of it holds at this moment: it is where the kernel came to it."""
-        if not self._session.has_leave:
+        if not self._session.has_leave or self._session.has_abandoned:  # no recall comes before this mount's changes
             return False
         return self._names.leads_to(ino, self._tree.find)
 

@@ -106,6 +106,10 @@ class Listener(Protocol):
     def invalidated(self, push: Invalidate) -> None: ...
     def recalled(self, recall: Recall) -> None: ...
     def nodes_changed(self, nodes: list[Node]) -> None: ...
+    def may_have_changed(self, named: Invalidate) -> None:
+        """By a request of this mount for which nobody waits. The inodes behind the names are not told."""
+        ...
+
     def disconnected(self) -> None:
         """From here on the namenode tells of no change: nothing that was cached may be trusted."""
         ...
@@ -155,7 +159,7 @@ class SessionClient:
         self._seq = 0
         self._pending: dict[int, Pending] = {}
         self._abandoned = AbandonedRequests(
-            self._pending, partial(self._new, first=False), self._send, listener.invalidated
+            self._pending, partial(self._new, first=False), self._send, listener.may_have_changed
         )
         self._outbox: Outbox | None = None
         self._http: aiohttp.ClientSession | None = None

@@ -37,25 +37,28 @@ class UntoldOpens:
         """Return when the namenode knows of these that are open now, or after the session's timeout; None among them
         stands for all."""
         all_of_them = None in inodes
-        for ino, file in self._files.items():
-            if (all_of_them or ino in inodes) and not file.opens and file.handles and ino not in self._telling:
-                self._telling[ino] = self._tasks.spawn(self._tell(file), "tell open")
+        for ino in self._files if all_of_them else filter(None, inodes):
+            file = self._files.get(ino)
+            if file is not None and not file.opens and file.handles and ino not in self._telling:
+                self._telling[ino] = self._tasks.spawn(self._tell(ino), "tell open")
         if not self._telling:
             return
         if waited_for := [task for ino, task in self._telling.items() if all_of_them or ino in inodes]:
             await asyncio.wait(waited_for, timeout=self._session.timeout_s)
 
-    async def _tell(self, file: File) -> None:
+    async def _tell(self, ino: InodeId) -> None:
+        """For who has it open when the answer comes: it may be closed and opened again meanwhile."""
         try:
-            await self._session.call(wire.Open(file.ino), patient=True)  # one that is given up is closed again
+            await self._session.call(wire.Open(ino), patient=True)  # one that is given up is closed again
         except NotFound:
-            file.fail(Stale("the file went while the namenode was away"))
+            if (file := self._files.get(ino)) is not None:
+                file.fail(Stale("the file went while the namenode was away"))
         except DfsError as error:
-            log.info(event("open file not told", inode=file.ino, reason=error))
+            log.info(event("open file not told", inode=ino, reason=error))
         else:
-            if file.pass_on():
+            if (file := self._files.get(ino)) is not None and file.pass_on():
                 file.opens += 1
-            else:  # `files` may have another one for its inode by now
-                self._close(file.ino)
+            else:
+                self._close(ino)
         finally:
-            del self._telling[file.ino]
+            del self._telling[ino]

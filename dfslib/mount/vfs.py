@@ -227,6 +227,11 @@ class VFS:
             self._tree.name_changed(parent, name)
         self._kernel.others_changed(push)
 
+    def may_have_changed(self, named: wire.Invalidate) -> None:
+        led_to = filter(None, self._naming.where(named.names))
+        self.invalidated(wire.Invalidate([*named.attributes, *led_to], named.contents, named.names))
+        self._files.names_changed_here()
+
     def recalled(self, recall: wire.Recall) -> None:
         self._changes += 1
         if not recall.directories:

@@ -39,6 +39,7 @@ else:
 
 class Listener:
     def invalidated(self, push): pass
+    def may_have_changed(self, named): pass
     def nodes_changed(self, nodes): pass
     def disconnected(self): pass
     async def recover(self, call, *, lost): pass

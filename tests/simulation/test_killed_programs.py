@@ -179,3 +179,38 @@ async def test_a_name_that_a_killed_program_makes_late_takes_no_later_file_with_
         await scene.world.run(mount.process, programs())
     await sleep(10)
     assert await scene.read("/d/f") == b"later"
+
+
+@scenario(1, DFS_GARBAGE_DELAY="5")
+async def test_a_file_that_a_killed_program_removes_late_stays_open_without_a_link(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "f")
+    vfs = mount.vfs
+    slow_down_commits(0.2)
+
+    async def programs() -> None:
+        ino = (await vfs.lookup(caller(), directory, b"f")).ino
+        await kill_within(vfs.unlink(caller(), directory, b"f"))
+        await mount.kernel.read(vfs, (directory, b"f"))
+        opened = await vfs.open(caller(), ino, os.O_RDONLY)
+        await sleep(2)
+        assert (await vfs.getattr(caller(), ino, opened.handle)).nlink == 0
+        await sleep(120)
+        assert b"".join(await vfs.read(opened.handle, 0, 4)) == b"f"
+
+    await scene.world.run(mount.process, programs())
+
+
+@scenario(1)
+async def test_the_mode_that_a_killed_program_gives_a_mounts_own_directory_is_seen(scene: Scene) -> None:
+    mount, directory = await mount_with_directory(scene)
+    vfs = mount.vfs
+    slow_down_commits(0.3)
+
+    async def programs() -> None:
+        await kill_within(vfs.setattr(caller(), directory, AttrUpdate(mode=0o700), None))
+        assert (await vfs.getattr(caller(), directory, None)).mode != 0o700
+        await sleep(2)
+        await vfs.statfs(ROOT)  # any answer renews its leave
+        assert (await vfs.getattr(caller(), directory, None)).mode == 0o700
+
+    await scene.world.run(mount.process, programs())

@@ -237,3 +237,24 @@ async def test_a_file_is_closed_while_its_open_is_told_and_then_opened_again(sce
     program.opened = await second
     restart(scene)
     await program.check()
+
+
+@patient
+async def test_a_file_is_closed_opened_and_removed_while_its_first_open_is_told(scene: Scene) -> None:
+    program = await Program(scene).begin()
+    world, mount, vfs = scene.world, program.mount, program.mount.vfs
+    await world.run(mount.process, vfs.release(program.opened.handle))
+    await world.run(mount.process, mount.kernel.read(vfs, (ROOT, b"f")))
+    await sleep(0.1)
+    with answers_held_back():
+        first = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))
+        world.start(mount.process, vfs._files.untold.tell())
+        await sleep(0.02)
+        await world.run(mount.process, vfs.release(first.handle))
+        second = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))
+        removing = world.start(mount.process, vfs.unlink(caller(), ROOT, b"f"))
+        await sleep(0.05)
+    await removing
+    assert await files_left(scene) == 1
+    await world.run(mount.process, vfs.release(second.handle))
+    assert await files_left(scene) == 0
