@@ -9,9 +9,10 @@ from dfslib.errors import InvalidArgument, NameTooLong
 from dfslib.model import NAME_MAX, Attr, InodeId
 from dfslib.mount.completing import Completing
 from dfslib.mount.invalidations import Invalidations
+from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.lookups import Lookups
-from dfslib.mount.names import Name, Names
+from dfslib.mount.names import Name
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
@@ -24,13 +25,14 @@ class ChangingNames:
     """The calls are those of `FileSystem`. `has_changed` is told before the namenode is asked."""
 
     def __init__(
-        self, session: SessionClient, files: OpenFiles, tree: KnownTree, names: Names, invalidations: Invalidations,
-        lookups: Lookups, completing: Completing, has_changed: Callable[[], None],
+        self, session: SessionClient, files: OpenFiles, tree: KnownTree, kernel: KernelCache,
+        invalidations: Invalidations, lookups: Lookups, completing: Completing, has_changed: Callable[[], None],
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
         self._tree = tree
-        self._names = names
+        self._kernel = kernel
+        self._names = kernel.names
         self._invalidations = invalidations
         self._lookups = lookups
         self._completing = completing
@@ -93,15 +95,19 @@ class ChangingNames:
             await self._files.before_renaming(new_parent, new_name)
         operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
         old, new, mark = (parent, name), (new_parent, new_name), self._invalidations.now()
-        moved, replaced = self._lookups.leads_to(old), self._lookups.leads_to(new) if exchange else None
+        moves = {old: new, new: old} if exchange else {old: new}
+        moved = {source: self._lookups.leads_to(source) for source in moves}
         await self._change_names(operation, old, new)
-        if moved is None or (exchange and replaced is None):
-            self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
-        else:
-            self._lookups.made(new, moved, mark)
-        if exchange and replaced is not None:
-            self._lookups.made(old, replaced, mark)
+        for source, target in moves.items():
+            if (ino := moved[source]) is None or self._invalidations.name_has_changed(*source, mark):
+                self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
+            else:
+                self._lookups.made(target, ino, mark)
+        # The kernel moves what it has found by the name, even where it is being told that others have changed that.
+        unsure = [target for source, target in moves.items() if self._names.find(*source) is None]
         self._names.move(old, new, exchange=exchange)
+        for target in unsure:
+            self._kernel.name_is_old(*target)
 
     def where(self, names: Iterable[Name]) -> list[InodeId | None]:
         """Where each has led last; None where that is not known."""

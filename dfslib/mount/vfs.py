@@ -158,7 +158,7 @@ class VFS:
         if options.completes:
             self._session.completing = self._files.completing = self._completing
         self._naming = ChangingNames(
-            self._session, self._files, self._tree, self._names, self._invalidations, self._lookups, self._completing,
+            self._session, self._files, self._tree, self._kernel, self._invalidations, self._lookups, self._completing,
             self._has_changed,
         )  # fmt: skip
         self._syncing = Syncing(self._session, self._files, self._completing, self._tasks, options.timeout_s)

@@ -27,6 +27,9 @@ from dfslib.wire import session as wire
 
 _ACCESSES_MAX: Final = 4096
 """In one transaction; the times of more are not that important."""
+_MAY_CHANGE_NOTHING: Final = (wire.Create, wire.Rename, wire.SetAttr, wire.Punch, wire.CopyRange)
+"""Their answers have attributes all the same, which the mount keeps. So it hears of others' changes from before they
+run; of what it does change, it hears anyway (`Session.changed_itself`)."""
 
 
 class Requests:
@@ -102,6 +105,8 @@ class Requests:
 
     async def change(self, session: Session, seq: int, operation: wire.Operation) -> wire.Result:
         """Done once, however often it is sent."""
+        if isinstance(operation, _MAY_CHANGE_NOTHING):
+            session.inodes.update(ino for ino in wire.named_in(operation) if self._reading.has(session, ino))
         return await self._changes[type(operation)](session, seq, operation)
 
     # ------------------------------------------------------------------------------------------- held by a session
