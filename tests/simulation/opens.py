@@ -17,11 +17,12 @@ from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount
+from tests.simulation.disturbances import GRACE_S, disturb
 from tests.simulation.kernel import caller
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
 
-_SETTINGS: Final = {"DFS_SESSION_GRACE": "60", "DFS_GARBAGE_DELAY": "2"}
+_SETTINGS: Final = {"DFS_SESSION_GRACE": str(GRACE_S), "DFS_GARBAGE_DELAY": "2"}
 _NAMES: Final = (b"a", b"b", b"c")
 _MOUNTS: Final = ((True,), (True,), (False,), (False, False))
 """Whether each completes names itself. One that does may lose them to others while it is away (orders.py)."""
@@ -30,8 +31,6 @@ _PROGRAMS: Final = 4
 _ROUNDS: Final = 3
 _CALLS: Final = 12
 """Of a program in a round."""
-_AWAY_S: Final = (0.1, 0.1, 3.0, 22.0)
-"""The last one is longer than a call waits."""
 _SWEPT_S: Final = 30.0
 """By then the namenode has removed what has no name and is not open."""
 
@@ -127,7 +126,7 @@ async def count_opens(simulation: Simulation) -> None:
     for _ in range(_ROUNDS):
         await world.run(mounts[0].process, mounts[0].vfs.statfs(ROOT))  # any answer renews its leave
         working = (world.run(one.mount.process, one.work()) for one in users)
-        await asyncio.gather(_disturb(scene, mounts, chance), *working)
+        await asyncio.gather(disturb(scene, mounts, chance), *working)
         await _check(scene, users)  # now, since a namenode that starts counts anew
 
 
@@ -144,31 +143,3 @@ async def _check(scene: Scene, users: list[Programs]) -> None:
         return not (await scene.call("GET", "/cluster/df")).json()["files"]
 
     await scene.until(are_gone, "files without a name go when they are closed", _SWEPT_S, every_s=5)
-
-
-async def _disturb(scene: Scene, mounts: list[Mount], chance: Random) -> None:
-    """In the midst of the work; then all is mended."""
-    network, ends = scene.world.network, [scene.namenode.process, chance.choice(mounts).process]
-    network.delay_s = chance.choice((0.001, 0.001, 0.02))
-    scene.namenode.disk.slowness = chance.choice((1.0, 1.0, 30.0))
-    await sleep(chance.uniform(0, 0.2))
-    if chance.random() < 0.5:
-        chance.shuffle(ends)
-        scene.world.tell(f"nothing comes from {ends[0]} to {ends[1]}")
-        network.cut(*ends)
-        await sleep(chance.choice(_AWAY_S))
-    if chance.random() < 0.7:
-        scene.kill(scene.namenode)
-        await sleep(chance.choice(_AWAY_S))
-        scene.namenode.start()
-    else:
-        network.reset_between(*ends)
-    network.mend()
-    for _ in range(chance.choice((0, 0, 1, 3))):  # a mount may be telling what it has open
-        await sleep(chance.uniform(0, 0.3))
-        if chance.random() < 0.5:
-            network.reset_between(*ends)
-        else:
-            scene.kill(scene.namenode)
-            scene.namenode.start()
-    scene.world.tell("everything is mended")

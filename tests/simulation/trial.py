@@ -11,6 +11,7 @@ from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.copies import Copies
 from tests.simulation.faults import Faults
+from tests.simulation.locks import contend
 from tests.simulation.marks import leave_marks
 from tests.simulation.opens import count_opens
 from tests.simulation.operators import Operator
@@ -18,6 +19,7 @@ from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
+from tests.simulation.views import compare_views
 from tests.simulation.workload import Workload
 
 _WORK_S: Final = 10.0
@@ -131,9 +133,11 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "group": lambda simulation: Trial(simulation, (3,)).run(),
     "orders": _orders_alone,
     "opens": count_opens,
+    "locks": contend,
+    "views": compare_views,
 }
-"""What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
-files that are kept open."""
+"""What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone,
+files that are kept open, locks, or what mounts show behind killed programs."""
 
 
 async def _until(condition: Callable[[], Any], what: str, deadline_s: float) -> None:
