@@ -3,16 +3,26 @@
 It tells a mount nothing of its own changes: who asks corrects what is cached, by the answer. So an abandoned change is
 taken for somebody else's. And it keeps an open file until it is told of the close, so an abandoned open is closed.
 
+It does requests in any order, and the kernel's locks on the file or directory have gone with the call. So later calls
+wait here instead: else a late truncate or unlink would take along what they have synced.
+
 The answer may be late or lost, and sending the request again could make a file long after the program has had its
 error. So a request that does nothing takes its number: the namenode repeats its answer to a number that it has had.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Final
 
+from dfslib.errors import Unavailable
+from dfslib.model import InodeId
 from dfslib.mount.outbox import Pending
 from dfslib.wire import session as wire
+
+_ORDERED: Final = (wire.Write, wire.Commit, wire.SetLock, wire.Lookup, wire.ReadDirectory)
+"""Wait as changes do. Opens do not: other mounts' changes may be waiting for them."""
 
 
 class AbandonedRequests:
@@ -42,6 +52,22 @@ class AbandonedRequests:
             pending.ask_instead(wire.encode(wire.Request(seq, wire.Forget([]))))
             self._follow(operation, seq, pending)
 
+    async def before(self, operation: wire.Operation, limit_s: float | None) -> None:
+        """Return when a request cannot overtake an abandoned change. Raises Unavailable after the time."""
+        if isinstance(operation, _ORDERED) or _changed_by(operation) is not None:
+            await self.until_over(wire.named_in(operation), limit_s)
+
+    async def until_over(self, inodes: Sequence[InodeId], limit_s: float | None) -> None:
+        """Wait for the changes that name one of these. Raises Unavailable after the time."""
+        if answers := [
+            self._pending[seq].answer
+            for seq, one in self.followed.items()
+            if _changed_by(one) is not None and any(ino in inodes for ino in wire.named_in(one))
+        ]:
+            _, late = await asyncio.wait(answers, timeout=limit_s)
+            if late:
+                raise Unavailable(f"no answer from the namenode for {limit_s:g} s to an earlier change")
+
     def settle(self, message: wire.Answer | wire.Failure) -> None:
         """One of those that are `followed` is answered."""
         operation = self.followed.pop(message.seq)
@@ -55,7 +81,7 @@ class AbandonedRequests:
         """The namenode has forgotten these requests: a close would end an open that a program needs. What was cached
         has gone with the connection."""
         for seq in self.followed:
-            del self._pending[seq]
+            self._pending.pop(seq).answer.cancel()
         self.followed.clear()
 
     def _follow(self, operation: wire.Operation, seq: int, pending: Pending) -> None:

@@ -3,7 +3,7 @@
 A binding translates requests of the kernel into these calls and their results into answers; `vfs.VFS` is
 the implementation. Every call raises DfsError, whose errno the kernel gets, and nothing else on purpose.
 Calls run concurrently on one event loop. One that is cancelled (the program was interrupted) leaves either
-all or nothing of its effect, and the kernel is told EINTR.
+all or nothing of its effect, and the kernel is told EINTR. Only `fallocate` may have zeroed a file, and not grown it.
 """
 
 from __future__ import annotations

@@ -370,6 +370,7 @@ class OpenFiles:
 
     async def read(self, number: Handle, offset: int, size: int) -> list[Buffer]:
         handle = self.usable(number)
+        await self._session.until_settled(handle.file.ino)
         await self.refresh(handle.file)
         self.accesses.note(handle)
         writer = self._writers.get(handle.file.ino)
@@ -493,6 +494,7 @@ class OpenFiles:
         wrote it has not been told: what comes behind what is lost would make something of it that nobody wrote."""
         if number is not None:
             self.usable(number)
+        await self._session.until_settled(ino)
         lost = await self.written(ino)
         if number is not None:
             self.get(number).raise_error(lost)

@@ -165,8 +165,8 @@ class Reader:
             answer = await self._session.call(wire.GetLayout(file.ino, start, start + WINDOW))
             assert isinstance(answer, wire.Layout)
             layout = self._parts.layout(answer)
-            if not file.fresh and answer.version > file.attr.version and answer.size < file.attr.size:
-                file.attr = replace(file.attr, size=answer.size)  # else what others have cut off would be a hole
+            if answer.version > file.attr.version and answer.size < file.attr.size:
+                file.attr = replace(file.attr, size=answer.size)  # else what was just cut off would be a hole
             if not self._invalidations.has_changed(file.ino, mark):
                 if answer.size <= WINDOW:
                     file.layouts.learn_whole(layout)

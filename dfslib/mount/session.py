@@ -282,12 +282,19 @@ class SessionClient:
         Raises the DfsError that the namenode answers with, Unavailable after the timeout. A call that is
         cancelled or times out may still be done, but is not sent again; a file that it has opened is closed.
         """
+        limit_s = None if patient else self.timeout_s
+        if self._abandoned.followed:
+            await self._abandoned.before(operation, limit_s)
         if self.completing is None:
             return await self.ask(operation, patient=patient)
         if (answer := self.completing.at_once(operation)) is not None:
             return answer
-        limit_s = None if patient else self.timeout_s
         return await self.completing.call(operation, partial(self.ask, patient=patient), limit_s)
+
+    async def until_settled(self, ino: InodeId) -> None:
+        """Return when no abandoned change of a file can come any more, so its size is known. Raises Unavailable."""
+        if self._abandoned.followed:
+            await self._abandoned.until_over([ino], self.timeout_s)
 
     def at_once(self, operation: Operation) -> Result | None:
         """The answer, where this mount completes that itself; then it is done. Raises what the namenode would. None:

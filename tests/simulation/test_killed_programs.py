@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import sleep
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
@@ -13,8 +14,10 @@ import pytest
 
 from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, LockOwner
+from dfslib.mount.filesystem import AttrUpdate, Lock, LockKind, LockOwner
+from dfslib.namenode.sessions.leaves import Leaves
 from dfslib.namenode.sessions.requests import Requests
+from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
@@ -43,6 +46,18 @@ async def kill_within(call: Coroutine[Any, Any, object]) -> None:
     await sleep(0.01)
 
 
+def done_late(is_late: Callable[[wire.Operation], bool]) -> AbstractContextManager[object]:
+    """Such changes wait at the namenode, as they do for a recall."""
+    change = Requests.change
+
+    async def late(*arguments: Any) -> Any:
+        if is_late(arguments[-1]):
+            await sleep(0.6)
+        return await change(*arguments)
+
+    return patch.object(Requests, "change", late)
+
+
 @scenario(1)
 async def test_what_a_killed_program_has_changed_is_seen(scene: Scene) -> None:
     mount, directory = await mount_with_files(scene, "f")
@@ -56,11 +71,8 @@ async def test_what_a_killed_program_has_changed_is_seen(scene: Scene) -> None:
             (b"created", lambda: vfs.create(caller(), directory, b"created", 0o644, os.O_WRONLY | os.O_CREAT)),
         ):
             await kill_within(make())
-            with pytest.raises(NotFound):
-                await kernel.read(vfs, (directory, name))
-            await sleep(5)
-            await vfs.statfs(ROOT)  # any answer renews its leave
             await kernel.read(vfs, (directory, name))
+        await sleep(5)  # until then an open is refused once
         opened = await vfs.open(caller(), attr.ino, os.O_RDONLY)
         await kill_within(vfs.setattr(caller(), attr.ino, AttrUpdate(size=0), None))
         await sleep(5)
@@ -159,12 +171,7 @@ async def test_a_name_that_a_killed_program_makes_late_takes_no_later_file_with_
     mount = Mount(scene.world, 4, completes=True)
     await mount.start()
     await sleep(5)
-    vfs, change = mount.vfs, Requests.change
-
-    async def make_late(*arguments: Any) -> Any:
-        if getattr(arguments[-1], "name", None) == b"f":
-            await sleep(0.6)
-        return await change(*arguments)
+    vfs = mount.vfs
 
     async def programs() -> None:
         directory = (await vfs.lookup(caller(), ROOT, b"d")).ino
@@ -175,7 +182,7 @@ async def test_a_name_that_a_killed_program_makes_late_takes_no_later_file_with_
         _, handle = await write_new(vfs, directory, b"later")
         await close(vfs, handle)
 
-    with patch.object(Requests, "change", make_late):
+    with done_late(lambda operation: getattr(operation, "name", None) == b"f"):
         await scene.world.run(mount.process, programs())
     await sleep(10)
     assert await scene.read("/d/f") == b"later"
@@ -190,7 +197,6 @@ async def test_a_file_that_a_killed_program_removes_late_stays_open_without_a_li
     async def programs() -> None:
         ino = (await vfs.lookup(caller(), directory, b"f")).ino
         await kill_within(vfs.unlink(caller(), directory, b"f"))
-        await mount.kernel.read(vfs, (directory, b"f"))
         opened = await vfs.open(caller(), ino, os.O_RDONLY)
         await sleep(2)
         assert (await vfs.getattr(caller(), ino, opened.handle)).nlink == 0
@@ -214,3 +220,133 @@ async def test_the_mode_that_a_killed_program_gives_a_mounts_own_directory_is_se
         assert (await vfs.getattr(caller(), directory, None)).mode == 0o700
 
     await scene.world.run(mount.process, programs())
+
+
+@scenario(1)
+async def test_a_file_grows_behind_what_a_killed_program_cuts_off(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "f")
+    vfs = mount.vfs
+    slow_down_commits(0.3)
+
+    async def programs() -> None:
+        ino = (await vfs.lookup(caller(), directory, b"f")).ino
+        handle = (await vfs.open(caller(), ino, os.O_RDWR)).handle
+        await kill_within(vfs.setattr(caller(), ino, AttrUpdate(size=0), None))
+        await vfs.fallocate(caller(), handle, 0, 0, 1)
+
+    await scene.world.run(mount.process, programs())
+    await sleep(5)
+    assert await scene.read("/d/f") == b"\0"
+
+
+@scenario(1)
+async def test_what_is_synced_stays_though_a_killed_truncate_has_waited_for_another_mount(scene: Scene) -> None:
+    """The other one gives its leave back: the write need not wait for it, as the truncate has."""
+    mount, directory = await mount_with_files(scene, "f")
+    vfs, recall = mount.vfs, Leaves.recall
+    other = Mount(scene.world, 5, completes=False)
+    await other.start()
+    await scene.world.run(other.process, other.kernel.read(other.vfs, (directory, b"f")))
+
+    async def go_on_late(*arguments: Any) -> None:
+        await recall(*arguments)
+        await sleep(0.5)
+
+    async def programs() -> None:
+        ino = (await vfs.lookup(caller(), directory, b"f")).ino
+        handle = (await vfs.open(caller(), ino, os.O_RDWR)).handle
+        await kill_within(vfs.setattr(caller(), ino, AttrUpdate(size=0), None))
+        await vfs.write(caller(), handle, 0, b"later", append=False)
+        await vfs.fsync(handle, data_only=False)
+
+    with patch.object(Leaves, "recall", go_on_late):
+        await scene.world.run(mount.process, programs())
+    await sleep(5)
+    assert await scene.read("/d/f") == b"later"
+
+
+@scenario(1)
+async def test_a_killed_copy_takes_nothing_along_that_is_done_to_its_source_later(scene: Scene) -> None:
+    """It waits for a mount that has read the target, and is cut off."""
+    mount, directory = await mount_with_files(scene, "abcd")
+    world, vfs = scene.world, mount.vfs
+    other = Mount(world, 5, completes=False)
+    await other.start()
+    for name in (b"b", b"d"):
+        await world.run(other.process, other.kernel.read(other.vfs, (directory, name)))
+    world.network.cut(other.process, scene.namenode.process)
+
+    async def programs() -> None:
+        inodes = [(await vfs.lookup(caller(), directory, name.encode())).ino for name in "abcd"]
+        a, b, c, d = [(await vfs.open(caller(), ino, os.O_RDWR)).handle for ino in inodes]
+        for source, target in ((a, b), (c, d)):
+            await kill_within(vfs.copy_range(caller(), source, 0, target, 0, 1))
+        await vfs.write(caller(), a, 0, b"later", append=False)
+        await asyncio.gather(close(vfs, a), vfs.setattr(caller(), inodes[2], AttrUpdate(size=0), c))
+
+    await world.run(mount.process, programs())
+    await sleep(5)
+    assert [await scene.read("/d/b"), await scene.read("/d/d")] == [b"a", b"c"]
+
+
+@scenario(1)
+async def test_what_is_being_cut_off_is_not_read_as_zeros(scene: Scene) -> None:
+    """The namenode has done it, and not answered: first to a program that waits, then to one that is killed."""
+    mount, directory = await mount_with_files(scene, "f")
+    vfs, change = mount.vfs, Requests.change
+
+    async def answer_late(*arguments: Any) -> Any:
+        answer = await change(*arguments)
+        await sleep(1)
+        return answer
+
+    async def programs() -> None:
+        ino = (await vfs.lookup(caller(), directory, b"f")).ino
+        handle = (await vfs.open(caller(), ino, os.O_RDWR)).handle
+        await vfs.write(caller(), handle, 0, b"first", append=False)
+        await vfs.fsync(handle, data_only=False)
+        cutting = asyncio.create_task(vfs.setattr(caller(), ino, AttrUpdate(size=4), handle))
+        await sleep(0.1)
+        assert b"".join(await vfs.read(handle, 0, 9)) in (b"first", b"firs")
+        await cutting
+        await kill_within(vfs.setattr(caller(), ino, AttrUpdate(size=1), handle))
+        await vfs.write(caller(), handle, 4, b"+", append=True)
+        assert b"".join(await vfs.read(handle, 0, 9)) in (b"firs+", b"f+")
+
+    with patch.object(Requests, "change", answer_late):
+        await scene.world.run(mount.process, programs())
+
+
+@scenario(1)
+async def test_a_killed_unlink_takes_no_later_file_with_it(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "abc")
+    vfs = mount.vfs
+
+    async def programs() -> None:
+        await kill_within(vfs.unlink(caller(), directory, b"a"))
+        await vfs.rename(caller(), directory, b"b", directory, b"a", 0)
+        await kill_within(vfs.unlink(caller(), directory, b"c"))
+        with pytest.raises(NotFound):  # else `>>` would write into a file that is about to go
+            await vfs.lookup(caller(), directory, b"c")
+
+    with done_late(lambda operation: isinstance(operation, wire.Unlink)):
+        await scene.world.run(mount.process, programs())
+    await sleep(5)
+    assert await scene.read("/d/a") == b"b"
+
+
+@scenario(1)
+async def test_a_killed_programs_lock_goes_behind_its_truncate(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "f")
+    vfs = mount.vfs
+
+    async def program() -> None:
+        ino = (await vfs.lookup(caller(), directory, b"f")).ino
+        handle = (await vfs.open(caller(), ino, os.O_RDWR)).handle
+        await vfs.set_lock(handle, LockOwner(1), Lock(LockKind.WRITE, 0, 9, 1), flock=False, wait=False)
+        await kill_within(vfs.setattr(caller(), ino, AttrUpdate(size=0), handle))
+        await close(vfs, handle)
+
+    with done_late(lambda operation: isinstance(operation, wire.SetAttr)):
+        await scene.world.run(mount.process, program())
+    assert await scene.read("/d/f") == b""

@@ -69,6 +69,9 @@ class OneFile:
 
     # As mount.session.SessionClient.
 
+    async def until_settled(self, ino: InodeId) -> None:
+        """No program is killed."""
+
     def at_once(self, operation: Any) -> None:
         """It completes nothing itself."""
 
