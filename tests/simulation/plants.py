@@ -12,6 +12,8 @@ from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
 from dfslib.mount import completing
+from dfslib.mount.layout import Layouts
+from dfslib.mount.locks import Locks
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import SessionClient
 from dfslib.namenode.blocks.in_flight import InFlight
@@ -167,6 +169,16 @@ def overtaken_steps() -> None:
     vars(completing)["_CHANGES"] = ()
 
 
+def old_layout() -> None:
+    """A mount reads from where the bytes lay before it wrote a block over them."""
+    Layouts.committed = lambda *_: None  # type: ignore[method-assign]
+
+
+def unclaimed_locks() -> None:
+    """A mount does not tell a namenode that has started which locks it holds."""
+    Locks._claim = lambda *_: asyncio.sleep(0, result=True)  # type: ignore[method-assign]
+
+
 PLANTS: Final[dict[str, Callable[[], None]]] = {
     "dropped-push": dropped_push,
     "early-answer": early_answer,
@@ -177,6 +189,7 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "false-sync": false_sync,
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
+    "old-layout": old_layout,
     "overtaken-steps": overtaken_steps,
     "put-leak": put_leak,
     "rebuilt-directory": rebuilt_directory,
@@ -184,5 +197,6 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "stale-backup": stale_backup,
     "stale-leader": stale_leader,
     "unchecked-reads": unchecked_reads,
+    "unclaimed-locks": unclaimed_locks,
     "unfollowed-log": unfollowed_log,
 }

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, World
+from tests.simulation.contents import change_contents
 from tests.simulation.copies import Copies
 from tests.simulation.faults import Faults
 from tests.simulation.locks import contend
@@ -134,10 +135,11 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "orders": _orders_alone,
     "opens": count_opens,
     "locks": contend,
+    "contents": change_contents,
     "views": compare_views,
 }
-"""What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone,
-files that are kept open, locks, or what mounts show behind killed programs."""
+"""What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
+the narrow trial in the file of that name."""
 
 
 async def _until(condition: Callable[[], Any], what: str, deadline_s: float) -> None:
