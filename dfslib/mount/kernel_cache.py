@@ -138,7 +138,9 @@ class KernelCache:
         try:
             for delay_s in _TAKEN_S:
                 await asyncio.sleep(delay_s)
-                if self._notifier is not None:
+                if self._notifier is not None and self._notifier.can_expire:  # it may be right, and be worked in
+                    await self._notifier.expire([(parent, name)], [])
+                elif self._notifier is not None:
                     await self._notifier.invalidate_entry(parent, name)
         finally:
             self.names.dropped(led_to)

@@ -9,9 +9,9 @@ import errno
 import os
 import stat
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 
@@ -92,17 +92,31 @@ def test_mounts_show_what_a_new_one_does(folder: Path, other_mount: Mount, make_
     new.stop()
 
 
-def test_a_name_is_moved_while_others_give_it_to_another_file(folder: Path, other_mount: Mount) -> None:
-    there = other_mount.path / folder.name
-    (folder / "log").write_text("first")
-    (there / "log").stat()
-    other_mount.pause()
-    with subprocess.Popen(["mv", "-T", there / "log", there / "taken"]) as moving:
+@contextmanager
+def moving(mount: Mount, old: Path, new: Path) -> Iterator[None]:
+    """Inside, the kernel has found what it is to move, and the namenode has not heard of that."""
+    old.stat()
+    mount.pause()
+    with subprocess.Popen(["mv", "-T", old, new]) as mover:
         try:
-            wait_until(lambda: waits_for_mount(moving.pid), "the kernel has found the first file")
+            wait_until(lambda: waits_for_mount(mover.pid), "it waits for the mount")
+            yield
+        finally:
+            mount.resume()
+    assert mover.returncode == 0
+
+
+def test_names_are_moved_while_others_change_them(folder: Path, other_mount: Mount) -> None:
+    """The kernel corrects the name that leads elsewhere. Before, it has heard of one that is right, and kept it."""
+    there = other_mount.path / folder.name
+    (folder / "home").mkdir()
+    (folder / "log").write_text("first")
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=there / "home") as worker:
+        with moving(other_mount, there / "home", there / "moved"):
+            (folder / "home").rename(folder / "away")
+            (folder / "away").rename(folder / "home")
+        with moving(other_mount, there / "log", there / "taken"):
             (folder / "log").rename(folder / "rotated")
             (folder / "log").write_text("second")
-        finally:
-            other_mount.resume()
-    assert moving.returncode == 0
-    wait_until(lambda: attributes(there / "taken") == attributes(folder / "taken"), "they agree", SOON_S)
+        wait_until(lambda: attributes(there / "taken") == attributes(folder / "taken"), "they agree", SOON_S)
+        assert Path(f"/proc/{worker.pid}/cwd").readlink() == there / "moved"
