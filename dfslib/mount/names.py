@@ -151,10 +151,12 @@ class Names:
         suspicions = self._suspicions
         if suspicions:
             self._forget_settled(self._monotonic())
+        passed: set[InodeId] = set()  # names that changed while nobody told of it may form a ring with new ones
         while ino != ROOT:
             names = self._names.get(ino, ())
-            if len(names) != 1 or ino in suspicions or None in suspicions:
+            if len(names) != 1 or ino in passed or ino in suspicions or None in suspicions:
                 return False
+            passed.add(ino)
             parent, name = names[0]
             if find(parent, name) != ino:
                 return False

@@ -5,6 +5,10 @@ from __future__ import annotations
 import os
 from asyncio import sleep
 
+import pytest
+
+from dfslib.errors import NotFound, Stale
+from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import AttrUpdate
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -40,3 +44,35 @@ async def test_a_name_is_moved_while_others_give_it_to_another_file(scene: Scene
     await sleep(5)
     assert await world.run(mount.process, mount.kernel.read(mount.vfs, (directory, b"c"))) == b"a"
     assert await world.run(mount.process, mount.kernel.read(mount.vfs, (directory, b"taken"))) == b"b"
+
+
+@scenario(1)
+async def test_a_mount_answers_when_two_directories_have_changed_places_while_it_was_away(scene: Scene) -> None:
+    world, (mount, outer) = scene.world, await mount_with_files(scene, "a")
+
+    async def find(parent: InodeId, name: bytes) -> InodeId:
+        ino = (await world.run(mount.process, mount.vfs.lookup(caller(), parent, name))).ino
+        mount.kernel.used.add(ino)
+        return ino
+
+    await scene.write("/d/inner/gone/f", b"")
+    inner = await find(outer, b"inner")  # programs work in these two
+    gone = await find(inner, b"gone")
+    world.network.cut(mount.process, scene.namenode.process)
+    world.network.reset_between(mount.process, scene.namenode.process)
+    for old, new in (("d/inner", "inner"), ("d", "inner/d")):
+        assert (await scene.call("POST", f"/fs/{old}?op=rename&to=/{new}")).status < 300
+    assert (await scene.call("DELETE", "/fs/inner/gone?recursive=true")).status < 300
+    await scene.write("/d/new", b"")
+    world.network.mend()
+    await sleep(15)
+    busy = await find(ROOT, b"d")
+    assert await find(inner, b"d") == outer  # Linux says ELOOP, and the mount does not hear of that
+    await find(busy, b"new")
+    other = Mount(world, 5, completes=True)
+    await other.start()
+    for name in (b"x", b"y", b"z"):  # it is given the directory, which the first mount has to forget
+        await world.run(other.process, other.vfs.mkdir(caller(), busy, name, 0o755))
+    await sleep(1)
+    with pytest.raises((NotFound, Stale)):
+        await world.run(mount.process, mount.vfs.listxattr(caller(), gone))
