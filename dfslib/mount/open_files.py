@@ -277,7 +277,7 @@ class OpenFiles:
             mode=attr.unprivileged_mode if writer.kills_privileges else attr.mode,
             size=max(attr.size, writer.size),
             allocated=min(max(attr.size, writer.size), attr.allocated + writer.pending_bytes),  # tar -S believes a 0
-            mtime_ns=max(attr.mtime_ns, mtime_ns),
+            mtime_ns=mtime_ns or attr.mtime_ns,
             ctime_ns=max(attr.ctime_ns, mtime_ns),
         )
 
@@ -314,6 +314,8 @@ class OpenFiles:
     def committed(self, file: File, answer: wire.Attributes) -> None:
         """A batch of writes is part of the file now. Layouts are the writer's to bring up to date."""
         self._invalidations.changed(file.ino)
+        if answer.attr.ctime_ns < file.attr.ctime_ns:  # it is that of the write now, and `present` has shown the later
+            self._kernel.drop_attributes(file.ino)
         file.learn(answer.attr, fresh=file.fresh)
         if file.fresh:
             self._tree.learn(answer.attr)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from asyncio import sleep
+from unittest.mock import patch
 
 import pytest
 
@@ -76,3 +77,24 @@ async def test_a_mount_answers_when_two_directories_have_changed_places_while_it
     await sleep(1)
     with pytest.raises((NotFound, Stale)):
         await world.run(mount.process, mount.vfs.listxattr(caller(), gone))
+
+
+@scenario(1)
+async def test_the_kernel_keeps_no_times_that_a_commit_has_set_back(scene: Scene) -> None:
+    world, (mount, directory) = scene.world, await mount_with_files(scene, "a")
+    vfs = mount.vfs
+
+    async def write() -> None:
+        attr, opened = await vfs.create(caller(), directory, b"a", 0o644, os.O_RDWR | os.O_CREAT)
+        ahead_ns = 2 * attr.mtime_ns
+        await vfs.setattr(caller(), attr.ino, AttrUpdate(mtime_ns=ahead_ns), None)
+        await vfs.write(caller(), opened.handle, 0, b"b", append=False)
+        await sleep(0.5)
+        shown = await vfs.setattr(caller(), attr.ino, AttrUpdate(mode=0o600), None)
+        with patch.object(mount.kernel, "invalidate_inode") as dropped:
+            await vfs.fsync(opened.handle, data_only=False)
+        final = await vfs.getattr(caller(), attr.ino, None)
+        assert shown.mtime_ns == final.mtime_ns < ahead_ns
+        assert shown.ctime_ns == final.ctime_ns or dropped.called
+
+    await world.run(mount.process, write())
