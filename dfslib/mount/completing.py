@@ -62,6 +62,7 @@ class Completing:
         self.completed = 0
         """Changes that the namenode was told of afterwards."""
         self.give_back: Final = self._directories.give_back
+        self.others_changed: Final = self._directories.others_changed
         self.connected: Final = self._directories.connected
         self._completers: dict[type, Callable[[Any], wire.Result]] = {
             wire.Lookup: self._look,

@@ -196,6 +196,11 @@ class OwnDirectories:
             await asyncio.wait(asking)
         await self.let_go(directories)
 
+    def others_changed(self, inodes: Sequence[InodeId]) -> None:
+        """A tree that was removed is reaped without a recall."""
+        if given := [ino for ino in inodes if self._given.has_names(ino)]:
+            self.let_go(given)
+
     def let_go(self, directories: Collection[InodeId]) -> asyncio.Task[None]:
         """From this step on nothing is completed there."""
         self.doubts += 1

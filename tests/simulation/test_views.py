@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from asyncio import sleep
+from asyncio import create_task, sleep
 from unittest.mock import patch
 
 import pytest
@@ -98,3 +98,46 @@ async def test_the_kernel_keeps_no_times_that_a_commit_has_set_back(scene: Scene
         assert shown.ctime_ns == final.ctime_ns or dropped.called
 
     await world.run(mount.process, write())
+
+
+async def _mount_deep_in_a_tree(scene: Scene) -> tuple[Mount, InodeId]:
+    """A program works in /t/d/e."""
+    await scene.write("/t/d/e/f", b"")
+    mount, directory = Mount(scene.world, 4, completes=True), ROOT
+    await mount.start()
+    for name in (b"t", b"d", b"e"):
+        directory = (await scene.world.run(mount.process, mount.vfs.lookup(caller(), directory, name))).ino
+        mount.kernel.used.add(directory)
+    return mount, directory
+
+
+async def _make_names(mount: Mount, directory: InodeId) -> None:
+    """So many that the mount asks for the directory."""
+    for name in (b"x", b"y", b"z"):
+        await mount.vfs.symlink(caller(), directory, name, b"f")
+        await sleep(0.1)
+
+
+@scenario(1)
+async def test_no_directory_of_a_removed_tree_is_given_to_a_mount(scene: Scene) -> None:
+    mount, directory = await _mount_deep_in_a_tree(scene)
+    with patch("dfslib.namenode.blocks.garbage.reap", return_value=0):  # it is not its turn yet
+        assert (await scene.call("DELETE", "/fs/t?recursive=true")).status < 300
+        await scene.world.run(mount.process, _make_names(mount, directory))
+    assert not mount.vfs._completing.completed
+
+
+@scenario(1)
+async def test_a_mount_gives_up_a_directory_that_it_got_while_its_tree_was_being_removed(scene: Scene) -> None:
+    world, (mount, directory) = scene.world, await _mount_deep_in_a_tree(scene)
+    silent = Mount(world, 5, completes=False)  # the removal waits for it
+    await silent.start()
+    await world.run(silent.process, silent.vfs.lookup(caller(), ROOT, b"t"))
+    world.network.cut(silent.process, scene.namenode.process)
+    removing = create_task(scene.call("DELETE", "/fs/t?recursive=true"))
+    await sleep(0.1)
+    await world.run(mount.process, _make_names(mount, directory))
+    assert (await removing).status < 300
+    await sleep(30)
+    with pytest.raises(NotFound):
+        await world.run(mount.process, mount.vfs.mkdir(caller(), directory, b"late", 0o755))

@@ -14,6 +14,7 @@ from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.requested import followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking
@@ -28,7 +29,7 @@ _NAMES_MAX: Final = 1024
 def _names_of(txn: ReadTxn, ino: InodeId) -> wire.Delegation:
     """A directory as it is given to a mount; without attributes where it is not."""
     attr = records.get_directory(txn, ino)
-    if txn.get(keys.export(ino)) is not None:
+    if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # what is reaped is not recalled
         return wire.Delegation(None)
     found = list(islice(records.scan_entries(txn, ino), _NAMES_MAX + 1))
     return wire.Delegation(attr, found) if len(found) <= _NAMES_MAX else wire.Delegation(attr, whole=False)
