@@ -93,4 +93,6 @@ class ChangingAttributes:
         else:
             self._files.learn(answer.attr, mark)
             self._lookups.learn([answer.attr], mark)
+        if self._invalidations.others_have_changed(ino, mark):
+            self._kernel.attributes_are_old(ino)
         return self._files.present(answer.attr)

@@ -143,8 +143,6 @@ class Completing:
                 for ino in files:
                     self._given.disown(ino)
                     self._given.forget(ino)
-                    if self._given.has_names(ino):  # its old attributes could be learned again
-                        self._directories.let_go([ino])
             raise
 
     def _require_no_loss(self, operation: wire.Operation, losses: int) -> None:

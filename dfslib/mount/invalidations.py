@@ -26,6 +26,7 @@ class Invalidations:
         """Of changes up to this one nothing is known any more."""
         self._names: OrderedDict[tuple[InodeId, bytes], int] = OrderedDict()
         self._names_floor = 0
+        self._all_changed = 0
         self._recalled = 0
         self._name_changed = 0
         """When others changed one last."""
@@ -72,7 +73,7 @@ class Invalidations:
     def all_changed(self) -> None:
         """Nothing is known for a while."""
         self._count += 1
-        self._floor = self._names_floor = self._count
+        self._floor = self._names_floor = self._all_changed = self._count
         self._names.clear()
         self._inodes.clear()
         self._by_others.clear()
@@ -90,5 +91,5 @@ class Invalidations:
         return self._names_floor > mark or self._name_changed > mark
 
     def others_have_changed(self, ino: InodeId, mark: int) -> bool:
-        """Whether others may have, as far as that is known."""
-        return self._by_others.get(ino, 0) > mark
+        """Whether others may have, as far as that is known; or may later, without a word from the namenode."""
+        return self._all_changed > mark or self._by_others.get(ino, 0) > mark

@@ -197,7 +197,7 @@ class OwnDirectories:
         await self.let_go(directories)
 
     def others_changed(self, inodes: Sequence[InodeId]) -> None:
-        """A tree that was removed is reaped without a recall."""
+        """No recall comes before a removed tree is reaped, nor before a change that this mount has abandoned."""
         if given := [ino for ino in inodes if self._given.has_names(ino)]:
             self.let_go(given)
 

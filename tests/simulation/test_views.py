@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from asyncio import create_task, sleep
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -141,3 +142,24 @@ async def test_a_mount_gives_up_a_directory_that_it_got_while_its_tree_was_being
     await sleep(30)
     with pytest.raises(NotFound):
         await world.run(mount.process, mount.vfs.mkdir(caller(), directory, b"late", 0o755))
+
+
+@scenario(1)
+async def test_the_kernel_keeps_no_attributes_from_an_answer_that_is_repeated(scene: Scene) -> None:
+    """Behind a new connection the namenode takes nothing for cached, and would tell of no change."""
+    world, (mount, directory) = scene.world, await mount_with_files(scene, "a")
+    vfs = mount.vfs
+    for call in (
+        partial(vfs.mkdir, caller(), directory, b"new", 0o777),
+        partial(vfs.setattr, caller(), directory, AttrUpdate(mode=0o700), None),
+    ):
+        world.network.cut(scene.namenode.process, mount.process)
+        calling = world.start(mount.process, call())
+        await sleep(0.5)
+        world.network.reset_between(mount.process, scene.namenode.process)
+        await sleep(0.1)
+        world.network.mend()
+        attr = await calling
+        with patch.object(mount.kernel, "invalidate_inode") as dropped:
+            await sleep(2)
+        dropped.assert_any_call(attr.ino, attributes_only=True)
