@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from random import Random
 from typing import Any, Final, Protocol
@@ -26,7 +26,6 @@ from dfslib.errors import (
     AccessDenied,
     DfsError,
     InvalidArgument,
-    LimitReached,
     NoToken,
     SessionLost,
     Stale,
@@ -36,19 +35,16 @@ from dfslib.errors import (
 )
 from dfslib.model import InodeId, Rights
 from dfslib.mount.abandoned_requests import AbandonedRequests
+from dfslib.mount.dialing import CONNECT_TIMEOUT_S, Dialing
 from dfslib.mount.outbox import Outbox, Pending
 from dfslib.mount.predecessors import Predecessors
 from dfslib.runtime.logs import event
-from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization, why_refused
+from dfslib.runtime.shown_token import ShownToken, TokenSource
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
-from dfslib.transfer.peer_session import why_no_answer
 from dfslib.version import VERSION
-from dfslib.wire import routes
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, Role, named
-from dfslib.wire.servers import wrong_server
 from dfslib.wire.session import (
-    FRAME_MAX,
     SESSION_PROTOCOL,
     Answer,
     Failure,
@@ -70,18 +66,12 @@ from dfslib.wire.session import (
 
 log = logging.getLogger("dfs.session")
 
-_CONNECT_TIMEOUT_S: Final = 5.0
-_HANDSHAKE_S: Final = 15.0
-"""A namenode of a group may have to wait for another one that leads; one that hangs takes connections all the same."""
-_HEARTBEAT_S: Final = 5.0
-"""A connection on which not even a pong comes for half of this is given up: the peer may be gone without a word."""
 _RETRY_FIRST_S: Final = 0.05
 _RETRY_MOST_S: Final = 1.0
 """A namenode that has started waits for little longer until mounts tell what they have completed."""
 _SHORT_S: Final = 1.0
 """A connection that ends before."""
 _GOODBYE_S: Final = 2.0
-_TOKEN_SHOWN_BY: Final = "-o token_file=FILE, DFS_TOKEN, or the file that DFS_TOKEN_FILE names"
 
 Call = Callable[[Operation], Awaitable[Result]]
 
@@ -152,8 +142,7 @@ class SessionClient:
         self.timeout_s = timeout_s
         self._chance = chance
         self._since_boot_s = since_boot_s
-        self._token = ShownToken(token)
-        self._tls = tls or ClientTls()
+        self._dialing = Dialing(ShownToken(token), tls or ClientTls())
         self._predecessors = predecessors or Predecessors((), url)
         self._id = ""
         self._seq = 0
@@ -162,7 +151,6 @@ class SessionClient:
             self._pending, partial(self._new, first=False), self._send, listener.may_have_changed
         )
         self._outbox: Outbox | None = None
-        self._http: aiohttp.ClientSession | None = None
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._ready = False
         self._ready_until_s = float("-inf")
@@ -181,7 +169,6 @@ class SessionClient:
         """How long the namenode waits for a mount that is away."""
         self._leave_s = 0.0
         self._has_leave_until_s = 0.0
-        self._reading: asyncio.Task[str] | None = None
         self._reader: asyncio.Task[None] | None = None
         self.completing: Completing | None = None
         """Answers what it can, if there is one."""
@@ -225,15 +212,11 @@ class SessionClient:
     async def start(self) -> None:
         """Connect, and stay connected until closed. Raises Unavailable, InvalidArgument where the namenode and
         this mount do not understand each other, NoToken, AccessDenied."""
-        # aiohttp counts the pong with half of the heartbeat's interval.
-        self._http = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(ssl=self._tls.for_aiohttp),
-            timeout=aiohttp.ClientTimeout(sock_connect=_CONNECT_TIMEOUT_S),
-        )
+        self._dialing.start()
         try:
             welcome = await self._connect_first()
         except BaseException:
-            await self._http.close()
+            await self._dialing.close()
             raise
         self._task = asyncio.create_task(self._stay_connected(welcome), name="session")
 
@@ -273,8 +256,7 @@ class SessionClient:
         for pending in self._pending.values():
             if not pending.answer.done():
                 pending.answer.set_exception(Unavailable("the mount is ending"))
-        if self._http is not None:
-            await self._http.close()
+        await self._dialing.close()
 
     async def call(self, operation: Operation, *, patient: bool = False) -> Result:
         """The answer. `patient`: it may take for ever while the namenode is there (a lock that is waited for).
@@ -378,46 +360,9 @@ class SessionClient:
             self.refusal = TokenRefused(error.message)
             self._listener.refused(self.refusal)
 
-    async def _read_token(self) -> str:
-        """Anew, since it may have been replaced. In a thread: the file may lie on a disk that hangs, or in this mount.
-        Raises NoToken, Unavailable."""
-        if not self._token.may_change:
-            return self._token.text()
-        try:
-            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-                if self._reading is None or self._reading.done():  # one that hangs keeps no more than a thread
-                    self._reading = asyncio.create_task(asyncio.to_thread(self._token.read))
-                return await asyncio.shield(self._reading)
-        except TimeoutError:
-            raise Unavailable(f"the token's file cannot be read within {_CONNECT_TIMEOUT_S:g} s") from None
-
     async def _connect(self) -> Welcome:
         """Raises Unavailable, Stale, InvalidArgument, NoToken, and what else the namenode refuses with."""
-        assert self._http is not None
-        token = await self._read_token()
-        try:
-            async with asyncio.timeout(_HANDSHAKE_S):
-                socket = await self._http.ws_connect(
-                    self._url + routes.SESSION,
-                    heartbeat=_HEARTBEAT_S,
-                    max_msg_size=FRAME_MAX,
-                    compress=0,
-                    headers=authorization(token),
-                )
-        except aiohttp.WSServerHandshakeError as error:  # which has the token: it is the cause of none of ours
-            headers: Mapping[str, str] = error.headers or {}
-            if wrong := wrong_server(error.status, headers, Role.NAMENODE):
-                raise InvalidArgument(f"{self._url}/ {wrong}") from None
-            match headers.get(routes.HEADER_ERROR):
-                case NoToken.code:
-                    raise NoToken(why_refused(f"{self._url}/", token, _TOKEN_SHOWN_BY)) from None
-                case AccessDenied.code:
-                    raise AccessDenied(f"{self._url}/ refuses this mount") from None
-                case LimitReached.code:
-                    raise LimitReached(f"{self._url}/: this client asks for too much at the moment") from None
-            raise Unavailable(f"{self._url}: {error.status} {error.message}") from None
-        except (aiohttp.ClientError, OSError, TimeoutError) as error:
-            raise Unavailable(f"cannot reach {self._url}/: {why_no_answer(error)}") from error
+        socket = await self._dialing.open(self._url)
         try:
             first = await self._greet(socket)
         except BaseException:
@@ -436,7 +381,7 @@ class SessionClient:
     async def _greet(self, socket: aiohttp.ClientWebSocketResponse) -> Welcome:
         """Raises as `_connect`."""
         try:
-            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 dead = [] if self._id else self._predecessors.find()
                 hello = Hello(SESSION_PROTOCOL, self._name, self._id, named(Role.MOUNT), VERSION, dead)
                 await socket.send_bytes(encode(hello))

@@ -1,0 +1,92 @@
+"""Opens the WebSockets of a mount's session: shows the token, and says why a namenode refuses."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Final
+
+import aiohttp
+
+from dfslib.errors import (
+    AccessDenied,
+    InvalidArgument,
+    LimitReached,
+    NoToken,
+    Unavailable,
+)
+from dfslib.runtime.shown_token import ShownToken, authorization, why_refused
+from dfslib.runtime.tls import ClientTls
+from dfslib.transfer.peer_session import why_no_answer
+from dfslib.wire import routes
+from dfslib.wire.features import Role
+from dfslib.wire.servers import wrong_server
+from dfslib.wire.session import (
+    FRAME_MAX,
+)
+
+CONNECT_TIMEOUT_S: Final = 5.0
+_HANDSHAKE_S: Final = 15.0
+"""A namenode of a group may have to wait for another one that leads; one that hangs takes connections all the same."""
+_HEARTBEAT_S: Final = 5.0
+"""A connection on which not even a pong comes for half of this is given up: the peer may be gone without a word."""
+_TOKEN_SHOWN_BY: Final = "-o token_file=FILE, DFS_TOKEN, or the file that DFS_TOKEN_FILE names"
+
+
+class Dialing:
+    def __init__(self, token: ShownToken, tls: ClientTls) -> None:
+        self._token = token
+        self._tls = tls
+        self._http: aiohttp.ClientSession | None = None
+        self._reading: asyncio.Task[str] | None = None
+
+    def start(self) -> None:
+        self._http = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(ssl=self._tls.for_aiohttp),
+            timeout=aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S),
+        )
+
+    async def close(self) -> None:
+        if self._http is not None:
+            await self._http.close()
+
+    async def open(self, url: str) -> aiohttp.ClientWebSocketResponse:
+        """`url`: of a namenode. Raises Unavailable, InvalidArgument, NoToken, AccessDenied, LimitReached."""
+        assert self._http is not None
+        token = await self._read_token()
+        try:
+            async with asyncio.timeout(_HANDSHAKE_S):
+                return await self._http.ws_connect(
+                    url + routes.SESSION,
+                    heartbeat=_HEARTBEAT_S,
+                    max_msg_size=FRAME_MAX,
+                    compress=0,
+                    headers=authorization(token),
+                )
+        except aiohttp.WSServerHandshakeError as error:  # which has the token: it is the cause of none of ours
+            headers: Mapping[str, str] = error.headers or {}
+            if wrong := wrong_server(error.status, headers, Role.NAMENODE):
+                raise InvalidArgument(f"{url}/ {wrong}") from None
+            match headers.get(routes.HEADER_ERROR):
+                case NoToken.code:
+                    raise NoToken(why_refused(f"{url}/", token, _TOKEN_SHOWN_BY)) from None
+                case AccessDenied.code:
+                    raise AccessDenied(f"{url}/ refuses this mount") from None
+                case LimitReached.code:
+                    raise LimitReached(f"{url}/: this client asks for too much at the moment") from None
+            raise Unavailable(f"{url}: {error.status} {error.message}") from None
+        except (aiohttp.ClientError, OSError, TimeoutError) as error:
+            raise Unavailable(f"cannot reach {url}/: {why_no_answer(error)}") from error
+
+    async def _read_token(self) -> str:
+        """Anew, since it may have been replaced. In a thread: the file may lie on a disk that hangs, or in this mount.
+        Raises NoToken, Unavailable."""
+        if not self._token.may_change:
+            return self._token.text()
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                if self._reading is None or self._reading.done():  # one that hangs keeps no more than a thread
+                    self._reading = asyncio.create_task(asyncio.to_thread(self._token.read))
+                return await asyncio.shield(self._reading)
+        except TimeoutError:
+            raise Unavailable(f"the token's file cannot be read within {CONNECT_TIMEOUT_S:g} s") from None
