@@ -164,8 +164,9 @@ class Cluster:
                 possible = min(wanted, possible)
             if self.up.intersection(record.nodes):  # else it is lost, unless one comes back that has it
                 assert len(have) == possible, f"{len(have)} copies of block {block}, wanted {wanted}"
-            if len(have) < (possible if wanted == REPLICATION_ALL else wanted):
-                short += 1
+            is_short = len(have) < (possible if wanted == REPLICATION_ALL else wanted)
+            short += is_short
+            if is_short or not have:  # where all are drained, each has some of the only copies
                 for node in record.nodes:
                     held_back[node] = held_back.get(node, 0) + 1
         assert self.repair.progress.short == short
