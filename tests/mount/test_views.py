@@ -48,8 +48,8 @@ def call(tree: Path, chance: Random) -> None:
             raise
 
 
-def program(tree: Path) -> None:
-    chance = Random()
+def program(tree: Path, seed: str) -> None:
+    chance = Random(seed)
     for _ in range(CALLS):
         call(tree, chance)
 
@@ -78,13 +78,15 @@ def agree(top: Path, new: Path, look: Callable[[Path], object]) -> None:
 
 
 def test_mounts_show_what_a_new_one_does(folder: Path, other_mount: Mount, make_shared_mount: MakeSharedMount) -> None:
+    seed = os.environ.get("DFS_SEED") or Random().randrange(1 << 30)
+    print(f"DFS_SEED={seed}")
     tops = [folder, other_mount.path / folder.name]
     with ThreadPoolExecutor(4) as pool:
         for tree in map(str, range(TREES)):
             for name in FILES[:4]:
                 (folder / tree / name).parent.mkdir(parents=True, exist_ok=True)
                 (folder / tree / name).write_text(name)
-            list(pool.map(program, [top / tree for top in tops * 2]))
+            list(pool.map(program, [top / tree for top in tops * 2], [f"{seed} {tree} {one}" for one in range(4)]))
     new = make_shared_mount()
     for look in (attributes, content):  # in this order, since an open corrects a name
         for top in tops:
