@@ -58,6 +58,18 @@ def done_late(is_late: Callable[[wire.Operation], bool]) -> AbstractContextManag
     return patch.object(Requests, "change", late)
 
 
+def answered_late() -> AbstractContextManager[object]:
+    """Others see a change a second before the mount that has asked for it."""
+    change = Requests.change
+
+    async def late(*arguments: Any) -> Any:
+        answer = await change(*arguments)
+        await sleep(1)
+        return answer
+
+    return patch.object(Requests, "change", late)
+
+
 @scenario(1)
 async def test_what_a_killed_program_has_changed_is_seen(scene: Scene) -> None:
     mount, directory = await mount_with_files(scene, "f")
@@ -104,16 +116,10 @@ async def test_a_call_that_is_killed_in_a_full_connection_takes_no_other_with_it
 @scenario(1)
 async def test_a_name_is_not_opened_as_it_was_where_others_have_seen_this_mounts_change(scene: Scene) -> None:
     mount, directory = await mount_with_files(scene, "ab")
-    world, vfs, change = scene.world, mount.vfs, Requests.change
-
-    async def answer_late(*arguments: Any) -> Any:
-        answer = await change(*arguments)
-        await sleep(1)
-        return answer
-
+    world, vfs = scene.world, mount.vfs
     for name in (b"a", b"b"):
         await world.run(mount.process, mount.kernel.read(vfs, (directory, name)))
-    with patch.object(Requests, "change", answer_late):
+    with answered_late():
         exchanging = world.start(mount.process, vfs.rename(caller(), directory, b"a", directory, b"b", 2))
         await sleep(0.3)
         assert await scene.read("/d/b") == b"a"
@@ -293,12 +299,7 @@ async def test_a_killed_copy_takes_nothing_along_that_is_done_to_its_source_late
 async def test_what_is_being_cut_off_is_not_read_as_zeros(scene: Scene) -> None:
     """The namenode has done it, and not answered: first to a program that waits, then to one that is killed."""
     mount, directory = await mount_with_files(scene, "f")
-    vfs, change = mount.vfs, Requests.change
-
-    async def answer_late(*arguments: Any) -> Any:
-        answer = await change(*arguments)
-        await sleep(1)
-        return answer
+    vfs = mount.vfs
 
     async def programs() -> None:
         ino = (await vfs.lookup(caller(), directory, b"f")).ino
@@ -313,7 +314,7 @@ async def test_what_is_being_cut_off_is_not_read_as_zeros(scene: Scene) -> None:
         await vfs.write(caller(), handle, 4, b"+", append=True)
         assert b"".join(await vfs.read(handle, 0, 9)) in (b"firs+", b"f+")
 
-    with patch.object(Requests, "change", answer_late):
+    with answered_late():
         await scene.world.run(mount.process, programs())
 
 

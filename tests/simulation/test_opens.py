@@ -49,6 +49,13 @@ class Program:
         with pytest.raises(Unavailable):
             await self.scene.world.run(self.mount.process, self.mount.vfs.open(caller(), self.attr.ino, os.O_RDWR))
 
+    async def close_and_get_leave(self) -> None:
+        """The next open for reading does not ask the namenode."""
+        run, mount = self.scene.world.run, self.mount
+        await run(mount.process, mount.vfs.release(self.opened.handle))
+        await run(mount.process, mount.kernel.read(mount.vfs, (ROOT, b"f")))
+        await sleep(0.1)
+
     async def check(self) -> None:
         await stays_until_closed(self.scene, self.mount, "/f", self.opened.handle)
 
@@ -133,9 +140,7 @@ async def test_an_open_that_is_told_for_a_program_is_not_given_up(scene: Scene) 
     """The program has opened the file without the namenode, and keeps it however late that answers."""
     program = await Program(scene).begin()
     run, mount = scene.world.run, program.mount
-    await run(mount.process, mount.vfs.release(program.opened.handle))
-    await run(mount.process, mount.kernel.read(mount.vfs, (ROOT, b"f")))
-    await sleep(0.1)
+    await program.close_and_get_leave()
     with patch.object(Sessions, "closed", autospec=True, side_effect=Sessions.closed) as closed:
         with answers_held_back():
             program.opened = await run(mount.process, mount.vfs.open(caller(), program.attr.ino, os.O_RDONLY))
@@ -223,9 +228,7 @@ async def test_the_time_is_up_between_the_answer_and_the_end_of_an_open(scene: S
 async def test_a_file_is_closed_while_its_open_is_told_and_then_opened_again(scene: Scene) -> None:
     program = await Program(scene).begin()
     world, mount, vfs = scene.world, program.mount, program.mount.vfs
-    await world.run(mount.process, vfs.release(program.opened.handle))
-    await world.run(mount.process, mount.kernel.read(vfs, (ROOT, b"f")))
-    await sleep(0.1)
+    await program.close_and_get_leave()
     with answers_held_back():
         first = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))
         world.start(mount.process, vfs._files.untold.tell())
@@ -243,9 +246,7 @@ async def test_a_file_is_closed_while_its_open_is_told_and_then_opened_again(sce
 async def test_a_file_is_closed_opened_and_removed_while_its_first_open_is_told(scene: Scene) -> None:
     program = await Program(scene).begin()
     world, mount, vfs = scene.world, program.mount, program.mount.vfs
-    await world.run(mount.process, vfs.release(program.opened.handle))
-    await world.run(mount.process, mount.kernel.read(vfs, (ROOT, b"f")))
-    await sleep(0.1)
+    await program.close_and_get_leave()
     with answers_held_back():
         first = await world.run(mount.process, vfs.open(caller(), program.attr.ino, os.O_RDONLY))
         world.start(mount.process, vfs._files.untold.tell())
@@ -258,3 +259,14 @@ async def test_a_file_is_closed_opened_and_removed_while_its_first_open_is_told(
     assert await files_left(scene) == 1
     await world.run(mount.process, vfs.release(second.handle))
     assert await files_left(scene) == 0
+
+
+@patient
+async def test_a_new_name_costs_open_files_no_question(scene: Scene) -> None:
+    """It changes no link count of theirs. Else each create would take as long as there are open files."""
+    program = await Program(scene).begin()
+    world, mount, vfs = scene.world, program.mount, program.mount.vfs
+    await world.run(mount.process, vfs.create(caller(), ROOT, b"new", 0o644, os.O_RDWR | os.O_CREAT))
+    world.network.cut(mount.process, scene.namenode.process)
+    attr = await world.run(mount.process, vfs.getattr(caller(), program.attr.ino, program.opened.handle))
+    assert attr.size == len(b"kept")
