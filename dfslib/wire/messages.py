@@ -271,7 +271,7 @@ class JoinRequest(msgspec.Struct, frozen=True):
     version: Version = ""
     position: str = ""
     incarnation: Incarnation = ""
-    starts: Annotated[int, Meta(ge=0)] = 0
+    starts: Amount = 0
     ancestors: Annotated[list[Incarnation], Meta(max_length=1000)] = []
 
     def __post_init__(self) -> None:

@@ -145,6 +145,7 @@ BAD_URLS = [
         *((name, value) for name in ("url", "public_url") for value in BAD_URLS),
         *((name, value) for name in ("capacity", "used", "free", "blocks") for value in (-1, 1 << 64, 1e30, "1")),
         *(("port", value) for value in (0, -1, 65536)),
+        ("starts", 1 << 64),
     ],
 )
 def test_a_datanode_that_cannot_be_right_is_refused_by_the_field(cluster: Cluster, field: str, value: Any) -> None:
