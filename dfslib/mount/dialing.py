@@ -8,22 +8,14 @@ from typing import Final
 
 import aiohttp
 
-from dfslib.errors import (
-    AccessDenied,
-    InvalidArgument,
-    LimitReached,
-    NoToken,
-    Unavailable,
-)
+from dfslib.errors import AccessDenied, InvalidArgument, LimitReached, NoToken, Unavailable
 from dfslib.runtime.shown_token import ShownToken, authorization, why_refused
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire import routes
 from dfslib.wire.features import Role
 from dfslib.wire.servers import wrong_server
-from dfslib.wire.session import (
-    FRAME_MAX,
-)
+from dfslib.wire.session import FRAME_MAX
 
 CONNECT_TIMEOUT_S: Final = 5.0
 _HANDSHAKE_S: Final = 15.0
