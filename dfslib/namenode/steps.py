@@ -23,7 +23,7 @@ ENTRIES: Final = 64
 """Of a directory in one step, below 1 ms: a request of somebody else needs some turns of the loop, each behind such a
 step."""
 EXTENTS: Final = 1024
-"""Of a file in one step, which may have to decode all of a chunk for them: 5 ms."""
+"""Of a file in one step. The first step in a chunk decodes all of it: 15 ms for 100,000 extents."""
 LIMITS: Final = (EXTENTS, EXTENTS, EXTENTS, sys.maxsize)
 """What changes all the time is read in one step in the end."""
 _REST_S: Final = 0.001
@@ -75,10 +75,11 @@ class Steps:
             if attr.type is not FileType.FILE:
                 raise InvalidArgument("not a regular file")
             content.require_whole(txn, attr)
-            found, rest = content.read_some(txn, ino, at, span.stop, limit)
+            found, rest = content.read_some(txn, ino, at, span.stop, limit, last_chunk.decode)
             return attr, use(txn, found), rest
 
         made: list[T] = []
+        last_chunk = records.LastChunk()
         at, version = span.start, None
         while True:
             attr, one, rest = self._engine.read(read)

@@ -109,16 +109,22 @@ def read_range(txn: ReadTxn, ino: InodeId, start: int, end: int) -> list[Extent]
     return read_some(txn, ino, start, end, sys.maxsize)[0]
 
 
-def read_some(txn: ReadTxn, ino: InodeId, start: int, end: int, limit: int) -> tuple[list[Extent], int | None]:
+def read_some(
+    txn: ReadTxn, ino: InodeId, start: int, end: int, limit: int, decode: records.DecodeChunk = records.decode_chunk
+) -> tuple[list[Extent], int | None]:
     """The first `limit` of these extents, and where the rest begins, None where there is none."""
     found: list[Extent] = []
     first, last = keys.chunk_of(start), keys.chunk_of(max(start, end - 1))
     # A cursor costs several times what one key does, and most files have one chunk.
-    chunks = [(first, records.get_chunk(txn, ino, first))] if first == last else records.scan_chunks(txn, ino, first)
+    chunks = (
+        [(first, records.get_chunk(txn, ino, first, decode))]
+        if first == last
+        else records.scan_chunks(txn, ino, first, decode)
+    )
     for index, chunk in chunks:
         if index > last:
             break
-        found += extents.cut(extents.cut(chunk, 0, start), end, FILE_SIZE_MAX)
+        found += extents.cut(extents.first_from(chunk, start, limit + 1), end, FILE_SIZE_MAX)
         if len(found) > limit:
             return found[:limit], found[limit].offset
     return found, None

@@ -27,6 +27,12 @@ def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
     return result
 
 
+def first_from(extents: list[Extent], start: int, count: int) -> list[Extent]:
+    """The first `count` extents of the bytes from `start` on, cut to that."""
+    first = bisect_right(extents, start, key=_end)
+    return cut(extents[first : first + count], 0, start)
+
+
 def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
     """The extents with each of `new` over whatever was in its place, also over those of `new` before it.
 

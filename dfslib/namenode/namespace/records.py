@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 from crc32c import crc32c
@@ -122,7 +122,7 @@ class Totals(msgspec.Struct, frozen=True, array_like=True):
 encode = msgspec.msgpack.Encoder().encode
 decode_attr = msgspec.msgpack.Decoder(Attr).decode
 decode_dentry = msgspec.msgpack.Decoder(Dentry).decode
-_decode_extents = msgspec.msgpack.Decoder(list[Extent]).decode
+decode_chunk = msgspec.msgpack.Decoder(list[Extent]).decode
 decode_block = msgspec.msgpack.Decoder(BlockRecord).decode
 _decode_totals = msgspec.msgpack.Decoder(Totals).decode
 _decode_node = msgspec.msgpack.Decoder(NodeRecord).decode
@@ -216,9 +216,27 @@ def is_empty(txn: ReadTxn, directory: InodeId) -> bool:
     return next(scan_dentries(txn, directory), None) is None and txn.get(keys.export(directory)) is None
 
 
-def get_chunk(txn: ReadTxn, ino: InodeId, index: int) -> list[Extent]:
+DecodeChunk = Callable[[bytes], list[Extent]]
+
+
+class LastChunk:
+    """For who reads a chunk in several snapshots: it is decoded again only where it has changed. The file's version
+    does not tell that, since compaction moves bytes without one."""
+
+    def __init__(self) -> None:
+        self._data = b""
+        self._extents: list[Extent] = []
+
+    def decode(self, data: bytes) -> list[Extent]:
+        """The list is not to be changed."""
+        if (copy := bytes(data)) != self._data:
+            self._data, self._extents = copy, decode_chunk(copy)
+        return self._extents
+
+
+def get_chunk(txn: ReadTxn, ino: InodeId, index: int, decode: DecodeChunk = decode_chunk) -> list[Extent]:
     data = txn.get(keys.chunk(ino, index))
-    return [] if data is None else _decode_extents(data)
+    return [] if data is None else decode(data)
 
 
 def put_chunk(txn: Txn, ino: InodeId, index: int, extents: list[Extent]) -> None:
@@ -228,10 +246,12 @@ def put_chunk(txn: Txn, ino: InodeId, index: int, extents: list[Extent]) -> None
         txn.delete(keys.chunk(ino, index))
 
 
-def scan_chunks(txn: ReadTxn, ino: InodeId, first: int = 0) -> Iterator[tuple[int, list[Extent]]]:
+def scan_chunks(
+    txn: ReadTxn, ino: InodeId, first: int = 0, decode: DecodeChunk = decode_chunk
+) -> Iterator[tuple[int, list[Extent]]]:
     """A file's chunks that hold anything, from chunk `first` on."""
     for key, value in txn.scan(keys.chunk(ino, first), prefix_end(keys.chunks(ino))):
-        yield keys.chunk_index(key), _decode_extents(value)
+        yield keys.chunk_index(key), decode(value)
 
 
 def find_block(txn: ReadTxn, block: BlockId) -> BlockRecord | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, TypeVar, cast
+from unittest.mock import patch
 
 import pytest
 
@@ -12,7 +13,7 @@ from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, Nod
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.namenode.namespace import content, extents
+from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
@@ -114,6 +115,20 @@ def test_a_file_that_changes_while_its_layout_is_read_is_told_as_such() -> None:
         await asyncio.sleep(0)
         await engine.transact(lambda txn: content.truncate(txn, ino, 7, 3))
         assert await reading is None
+
+    scenario(test)
+
+
+def test_a_chunk_is_decoded_again_only_where_its_bytes_have_moved() -> None:
+    async def test(engine: CountingEngine, ino: InodeId) -> None:
+        moved = [Extent(2 * number, 1, BlockId(1)) for number in range(MANY)]
+        with patch.object(records, "decode_chunk", wraps=records.decode_chunk) as decode:
+            reading = asyncio.create_task(Steps(engine).read_layout(ino, range(2 * MANY), lambda _, some: some, 50))
+            await asyncio.sleep(0)
+            await engine.transact(lambda txn: records.put_chunk(txn, ino, 0, moved))
+            found = await reading
+        assert found is not None and found[1][-1] == moved[-50:]
+        assert decode.call_count == 2
 
     scenario(test)
 
