@@ -148,6 +148,9 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
             invocation.write_error(
                 "dfs: whoever uses the cluster needs one from now on, mounts too, unless DFS_AUTH=open"
             )
+            invocation.write_error(
+                "dfs: new datanodes need none, and read everything: DFS_SECRET_FILE of the servers keeps strangers out"
+            )
     invocation.line(made.token)
 
 

@@ -13,7 +13,7 @@ from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.checkpoint.comparing import Comparing
 from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.quorum import HOW_TO_OPEN, Known, Outdated, Quorum, Serve, Undecided, Verdict
+from dfslib.namenode.checkpoint.quorum import HOW_TO_OPEN, Heard, Known, Outdated, Quorum, Serve, Undecided, Verdict
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship
 from dfslib.namenode.namespace import records
@@ -29,6 +29,8 @@ _OTHERS_S: Final = 3.0
 """Once half of them agree, the others have this long. One that calls a host which was down pauses for up to 2.5 s."""
 _LAST_BLOCKS: Final = 20
 """A datanode that was there got one of so many blocks, unless each lies on few of a great many."""
+_REFUSED_MAX: Final = 100
+"""That are remembered: anybody may come."""
 
 
 class _Refused(NamedTuple):
@@ -42,6 +44,7 @@ class Admission:
         self, session: PeerSession, engine: MetadataEngine, cluster: Cluster, monotonic: Callable[[], float]
     ) -> None:
         self._engine = engine
+        self._cluster = cluster
         self._comparing = Comparing(session, engine, cluster)
         self._monotonic = monotonic
         self._quorum: Quorum | None = None
@@ -92,7 +95,19 @@ class Admission:
     async def judge(self, joiner: Joiner) -> Verdict:
         """What a datanode of this cluster makes of the store. Raises Unavailable where it is not to join, or cannot be
         compared now; InvalidArgument."""
-        heard = await self._comparing.compare(joiner)
+        return self._verdict(joiner, await self._comparing.compare(joiner))
+
+    async def judge_doubted(self, joiner: Joiner) -> Verdict:
+        """As `judge`, of one for whose word the store is not given up."""
+        if (joiner.epoch, joiner.level) > (self._cluster.epoch, self._cluster.level.current):
+            met = f"has met epoch {joiner.epoch} at level {joiner.level}, which the metadata here has not"
+            heard = Heard(Kinship.LATER, f"datanode {joiner.node[:8]} at {joiner.url} {met}")
+        else:
+            heard = await self._comparing.compare(joiner)
+        detail = f"{heard.detail} (so says {joiner.node}, and nobody has vouched for it: docs/security.md, Guests)"
+        return self._verdict(joiner, Heard(heard.place, detail, is_doubted=True))
+
+    def _verdict(self, joiner: Joiner, heard: Heard) -> Verdict:
         if self._quorum is not None:
             self._quorum.hear(joiner, heard)
             verdict = self.decide()
@@ -100,13 +115,16 @@ class Admission:
                 return Undecided(heard.detail)
             return verdict
         before = self._refused.pop(joiner.node, None)
-        if heard.place is Kinship.LATER:
+        if heard.place is Kinship.LATER and not heard.is_doubted:
             return Outdated(heard.detail)
-        if heard.place is Kinship.APART:
+        if heard.place is not Kinship.PAST:
+            if len(self._refused) == _REFUSED_MAX:
+                del self._refused[next(iter(self._refused))]
             self._refused[joiner.node] = _Refused(joiner, heard.detail, self._monotonic())
             if before is None or before.joiner != joiner:
                 log.critical(event("datanode refused", reason=heard.detail, action="a person has to choose"))
-            raise Unavailable(f"this namenode and another one have both gone on: {heard.detail}")
+            parted = "this namenode and another one have both gone on: " if heard.place is Kinship.APART else ""
+            raise Unavailable(parted + heard.detail)
         return Serve()
 
     def agrees(self, position: str) -> bool:

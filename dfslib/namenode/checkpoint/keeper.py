@@ -151,22 +151,21 @@ class Keeper:
         await clear(self._engine)
         self._opening = Opening(new_cluster=False, only=unwhole.cluster_id)
 
-    async def admit_newcomer(self, joiner: Joiner) -> None:
-        """As `admit`, of a datanode that has only just been given its key. Anybody may have one, so nothing is given up
-        for its word: where it says that there is later metadata, it is refused."""
+    @property
+    def _has_metadata(self) -> bool:
+        return self.cluster.state is State.OPEN or self._admission.is_waiting
+
+    async def admit_doubted(self, joiner: Joiner) -> None:
+        """As `admit`, where there is metadata, of a datanode that may be a stranger's. Nothing is given up for its
+        word: where it says that there is other metadata, it is refused, and a person has to choose."""
+        if self._has_metadata and joiner.cluster_id == self.cluster.id and not self.ending.has_begun:
+            self._follow(await self._admission.judge_doubted(joiner))
         self.cluster.require_open()
-        if joiner.cluster_id != self.cluster.id:
-            return
-        is_ahead = joiner.epoch > self.cluster.epoch or joiner.level > self.cluster.level.current
-        if is_ahead or isinstance(await self._admission.judge(joiner), Outdated):
-            raise Unavailable(
-                f"datanode {joiner.node} is new, and says that it was brought later metadata than is here"
-            )
 
     async def admit(self, joiner: Joiner) -> None:
         """Whether this datanode can be spoken to now. Raises Unavailable: it is to come again; InvalidArgument; what
         the store fails with."""
-        if self.cluster.state is State.OPEN or self._admission.is_waiting:
+        if self._has_metadata:
             if joiner.cluster_id == self.cluster.id and not self.ending.has_begun:
                 self._compare(joiner)
                 if not self.ending.has_begun:
@@ -319,7 +318,7 @@ class Keeper:
         """Raises InvalidArgument where there is metadata, Unavailable while that is not known."""
         if self.cluster.state is State.CHECKING:
             self.cluster.require_open()
-        if self.cluster.state is State.OPEN or self._admission.is_waiting:
+        if self._has_metadata:
             raise InvalidArgument(f"this namenode has metadata; it is restored into an empty one only: {remedy}")
 
     async def lacking(self, header: Header) -> str:

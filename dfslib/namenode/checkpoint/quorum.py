@@ -9,6 +9,9 @@ tells who was there.)
 One that was brought commits of which the store's last one is the past shows that the store is old, whatever others say:
 nothing is lost by giving it up. Where the store and a datanode have parted, each has something that the other has not;
 then the greater part of all datanodes decides, and where there is none, a person.
+
+A datanode that may be a stranger's is doubted: the store is never given up for its word. But it may be the only one
+that has the last commits, so where it tells of later ones, a person decides, too.
 """
 
 from __future__ import annotations
@@ -35,6 +38,7 @@ class Heard(NamedTuple):
 
     place: Kinship
     detail: str
+    is_doubted: bool = False
 
 
 class Serve(NamedTuple):
@@ -60,10 +64,15 @@ class Quorum:
     def __init__(self, known: Iterable[Known]) -> None:
         self._known = {one.node: one for one in known}
         self._heard: dict[NodeId, Heard] = {}
+        self._doubt = ""
+        """What a doubted one has told of later commits."""
 
     def hear(self, joiner: Joiner, heard: Heard) -> None:
         """What was found out of a datanode of the cluster, which may be one that the store does not know."""
-        self._heard[joiner.node] = heard
+        if heard.is_doubted and heard.place is Kinship.LATER:
+            self._doubt = self._doubt or heard.detail
+        elif joiner.node in self._known or not heard.is_doubted:  # strangers have any number of ids
+            self._heard[joiner.node] = heard
 
     @property
     def has_heard_all(self) -> bool:
@@ -73,12 +82,14 @@ class Quorum:
         for heard in self._heard.values():
             if heard.place is Kinship.LATER:
                 return Outdated(heard.detail)
+        if self._doubt:
+            return Undecided(f"{self._doubt}; {HOW_TO_OPEN}")
         counted = {node: heard for node, heard in self._heard.items() if node in self._known}
         agreeing = [node for node, heard in counted.items() if heard.place is Kinship.PAST]
         parted = [heard for heard in counted.values() if heard.place is Kinship.APART]
         if 2 * len(agreeing) >= len(self._known):
             return Serve()
-        if 2 * len(parted) > len(self._known):
+        if 2 * sum(not heard.is_doubted for heard in parted) > len(self._known):
             return Outdated(f"most of its datanodes have other metadata: {parted[0].detail}")
         return Undecided(self._waiting_for(len(agreeing), parted))
 

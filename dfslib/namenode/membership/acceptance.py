@@ -57,6 +57,7 @@ class Acceptance:
         orders: Orders,
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
+        clients_need_tokens: Callable[[], bool],
         *,
         is_asked: bool,
     ) -> None:
@@ -69,6 +70,7 @@ class Acceptance:
         self._orders = orders
         self._monotonic = monotonic
         self._now_ns = now_ns
+        self._clients_need_tokens = clients_need_tokens
         self._is_asked = is_asked
         self._waiting = WaitingList()
         self._revoking = asyncio.Lock()
@@ -94,19 +96,28 @@ class Acceptance:
         is_let_in = not self._is_closed or (known is not None and not self._trust.has_secret)
         if not is_approved and not (is_free and is_let_in):
             raise self._wait(node, address)
-        salt, key = self._trust.enrol(node, is_known=known is not None)
+        is_guest = not is_approved and self._clients_need_tokens()
+        salt, key = self._trust.enrol(node, is_known=known is not None, is_approved=is_approved, is_guest=is_guest)
         if record is not None:
             await self._put(replace(record, salt=salt))
-        log.info(event("datanode is given a key", node=node, address=address))
+        log.info(event("datanode is given a key", node=node, address=address, guest=is_guest))
         return EnrolAnswer(salt, key.hex())
 
     def require(self, by: Signed, address: str) -> None:
         """That a datanode which joins is one, as is known now. Raises Unproven."""
         self._trust.require_worth(by)
-        node, salt = by.node, by.signature.salt
-        is_new = self._standings.get(node) is None and self._registry.admitted(node, self._monotonic()) is None
-        if is_new and self._is_closed and salt != OF_SECRET:  # it got its key before it was known who is new
-            raise self._wait(node, address)
+        if self._has_to_wait(by):
+            raise self._wait(by.node, address)
+
+    def is_doubted(self, by: Signed) -> bool:
+        """Whether this may be a stranger. If the metadata were given up for his word, he would put his own in its
+        place, which asks for no token."""
+        return by.is_guest or self._trust.is_newcomer(by) or (self._has_to_wait(by) and not by.is_approved)
+
+    def _has_to_wait(self, by: Signed) -> bool:
+        """Though it has a key: it got that before it was known who is new."""
+        is_new = self._standings.get(by.node) is None and self._registry.admitted(by.node, self._monotonic()) is None
+        return is_new and self._is_closed and by.signature.salt != OF_SECRET
 
     def _wait(self, node: NodeId, address: str) -> Unproven:
         """Why it is not let in now. An operator sees it."""

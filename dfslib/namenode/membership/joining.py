@@ -88,8 +88,11 @@ class Joining:
         )
         if cluster.state is not State.OPEN:
             self._refuse_copies(message)
-        if said.by is not None and cluster.level.has(NODE_KEYS) and self._trust.is_newcomer(said.by):
-            await self._keeper.admit_newcomer(joiner)
+        # An empty store has the oldest level, and doubts nobody: it has no other metadata than theirs.
+        if said.by is not None and cluster.level.has(NODE_KEYS) and self._acceptance.is_doubted(said.by):
+            if self._trust.is_newcomer(said.by):  # it is not to hold up the start
+                cluster.require_open()
+            await self._keeper.admit_doubted(joiner)
         else:
             await self._keeper.admit(joiner)
         if message.cluster_id and message.cluster_id != cluster.id:

@@ -32,6 +32,10 @@ from dfslib.transfer.fan_out import Recipient
 from dfslib.wire import routes
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 
+_GUEST: Final = "0" * 8
+_APPROVED: Final = "1" * 8
+"""Beginnings of salts, which tell how a key was come by. Whoever alters one has no key for what results."""
+
 
 class Signed(NamedTuple):
     """What a datanode has signed with, and `root`, the name of the root key from which that comes."""
@@ -43,6 +47,16 @@ class Signed(NamedTuple):
     @property
     def node(self) -> NodeId:
         return NodeId(self.signature.node)
+
+    @property
+    def is_guest(self) -> bool:
+        """Whether it got its key for the asking, while clients needed tokens."""
+        return self.signature.salt.startswith(_GUEST)
+
+    @property
+    def is_approved(self) -> bool:
+        """Whether an operator has let it in, of which an old copy of the metadata may know nothing."""
+        return self.signature.salt.startswith(_APPROVED)
 
 
 class _Process(NamedTuple):
@@ -110,12 +124,16 @@ class Trust:
         """What a datanode has to know in order to sign."""
         return f"{self._life} {self.root.first.name}"
 
-    def enrol(self, node: NodeId, *, is_known: bool) -> tuple[str, bytes]:
+    def enrol(self, node: NodeId, *, is_known: bool, is_approved: bool, is_guest: bool) -> tuple[str, bytes]:
         """A new key for a datanode, with its salt. Whether it may have one is the caller's to know. `is_known`: to the
         metadata."""
-        salt = self._chance.randbytes(8).hex()
-        if not is_known:  # the salt says so: whoever alters it has no key for what results
-            salt = self._newcomer + salt[len(self._newcomer) :]
+        if is_approved:
+            mark = _APPROVED
+        elif is_guest:
+            mark = _GUEST
+        else:
+            mark = "" if is_known else self._newcomer
+        salt = mark + self._chance.randbytes(8).hex()[len(mark) :]
         return salt, self.root.first.of_datanode(node, salt)
 
     def hear(self, text: str, message: Message) -> Signed | None:

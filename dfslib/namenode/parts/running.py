@@ -67,6 +67,7 @@ class Running:
             blocks.orders,
             monotonic_s,
             wall_ns,
+            clients.are_asked,
             is_asked=settings["DFS_JOIN"],
         )
         cluster_routes = ClusterRoutes(

@@ -33,7 +33,7 @@ async def _approve_twice() -> None:
     cluster.state = State.OPEN
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.standings.accepts, has_secret=True)
     acceptance = Acceptance(
-        engine, trust, cluster, registry, Orders(), CLOCK.monotonic_s, CLOCK.wall_ns, is_asked=False
+        engine, trust, cluster, registry, Orders(), CLOCK.monotonic_s, CLOCK.wall_ns, lambda: False, is_asked=False
     )
     with pytest.raises(Unproven):
         await acceptance.enrol(NODE, ADDRESS)

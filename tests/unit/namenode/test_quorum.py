@@ -92,3 +92,22 @@ def test_it_is_served_only_with_half_and_given_up_only_where_nothing_is_lost_or_
         assert isinstance(decision, Serve)
     else:
         assert isinstance(decision, Outdated) == (2 * counted.count(Kinship.APART) > count)
+
+
+@given(st.lists(st.tuples(st.integers(0, 4), st.sampled_from(Kinship))))
+def test_nothing_is_given_up_for_those_that_are_doubted(words: list[tuple[int, Kinship]]) -> None:
+    quorum = Quorum(known(3))
+    for number, place in words:
+        quorum.hear(joiner(number), Heard(place, "", is_doubted=True))
+        assert not isinstance(quorum.decide(), Outdated)
+
+
+@pytest.mark.parametrize("doubted", [2, "not known"])
+def test_a_doubted_one_with_later_commits_holds_the_store_back(doubted: int | str) -> None:
+    quorum = Quorum(known(3))
+    for number in (0, 1):
+        heard(quorum, number, Kinship.PAST)
+    quorum.hear(joiner(doubted), Heard(Kinship.LATER, "later", is_doubted=True))
+    assert isinstance(quorum.decide(), Undecided)
+    heard(quorum, 0, Kinship.LATER)
+    assert isinstance(quorum.decide(), Outdated)
