@@ -2,12 +2,16 @@
 
 The kernel walks along the names that it has. When others change one, a program may have passed it already, or pass it
 until the kernel has dropped it. Suspect is what that name led to, and all that lies below; nothing else is.
+
+A call that waits for the namenode asks with `since_s`, the time at which it came. A suspicion may have begun and ended
+while it waited, and its program has come by that name all the same.
 """
 
 from __future__ import annotations
 
+import math
 import os
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
@@ -20,6 +24,7 @@ _FORGOTTEN_S: Final = 5.0
 """By then no program is on its way through a name that was forgotten, and nobody has kept what it led to from it."""
 _KEPT: Final = 1 << 16
 """At least; some 350 bytes each."""
+_SETTLED_MAX: Final = 4096
 
 Name = tuple[InodeId, bytes]
 
@@ -33,6 +38,29 @@ class _Suspicion:
         self.dropping = 0
         self.until_s = 0.0
         self.names: set[Name] = set()
+
+
+class _Settled:
+    """The last suspicions that have ended. `lost_until_s`: those that are not here any more had ended by then."""
+
+    def __init__(self) -> None:
+        self._last: deque[tuple[float, InodeId | None, _Suspicion]] = deque()
+        self.lost_until_s = 0.0
+
+    def add(self, ino: InodeId | None, suspicion: _Suspicion, now_s: float) -> None:
+        self._last.append((now_s, ino, suspicion))
+        if len(self._last) > _SETTLED_MAX:
+            self.lost_until_s = max(self.lost_until_s, self._last.popleft()[2].until_s)
+
+    def since(self, since_s: float) -> dict[InodeId | None, set[Name]]:
+        """What was suspect behind that time, and for which names."""
+        found: dict[InodeId | None, set[Name]] = {}
+        for added_s, ino, suspicion in reversed(self._last):
+            if added_s <= since_s:
+                break
+            if suspicion.until_s > since_s:
+                found.setdefault(ino, set()).update(suspicion.names)
+        return found
 
 
 class _Forgotten:
@@ -84,10 +112,15 @@ class Names:
         """The kernel may know names that are not here."""
         self._suspicions: dict[InodeId | None, _Suspicion] = {}
         """Under None: of what a name led to that is not here."""
+        self._settled = _Settled()
         self._moving: Counter[InodeId] = Counter()
         self._all_until_s = 0.0
         self._forgot_until_s = 0.0
         self._forgotten = _Forgotten(monotonic)
+
+    def now_s(self) -> float:
+        """For `since_s`."""
+        return self._monotonic()
 
     # What the kernel knows.
 
@@ -141,9 +174,9 @@ class Names:
         self._forgot_until_s = self._monotonic() + _FORGOTTEN_S
         return names
 
-    def may_have_forgotten(self, ino: InodeId) -> bool:
+    def may_have_forgotten(self, ino: InodeId, since_s: float) -> bool:
         """Whether a program may have come here by a name that was forgotten lately."""
-        return self._monotonic() < self._forgot_until_s and not self.leads_to(ino, self.find)
+        return since_s < self._forgot_until_s and not self.leads_to(ino, self.find)
 
     def leads_to(self, ino: InodeId, find: Callable[[InodeId, bytes], InodeId | None]) -> bool:
         """Whether the kernel came to it by one way only, of which others have changed nothing, and on which each name
@@ -163,16 +196,17 @@ class Names:
             ino = parent
         return True
 
-    def only_way_to(self, directory: InodeId) -> list[tuple[Name, InodeId]] | None:
+    def only_way_to(self, directory: InodeId, since_s: float = math.inf) -> list[tuple[Name, InodeId]] | None:
         """The names by which the kernel came to a directory, upwards, and where each led; also those that others have
         changed, or made. None where there may be two ways."""
         self._forget_settled(self._monotonic())
+        settled = self._settled.since(since_s)
         way: dict[InodeId, Name] = {}
         while directory != ROOT:
-            names = set(self._names.get(directory, ()))
+            names = {*self.of(directory), *settled.get(directory, ())}
             if (suspicion := self._suspicions.get(directory)) is not None:
                 names |= suspicion.names
-            if len(names) != 1 or None in self._suspicions or directory in way:
+            if len(names) != 1 or None in self._suspicions or None in settled or directory in way:
                 return None
             way[directory] = names.pop()
             directory = way[directory][0]
@@ -260,17 +294,21 @@ class Names:
         """Whether that is so for as long as nobody says otherwise."""
         return self._all_until_s == float("inf")
 
-    def are_suspect(self, ino: InodeId, links: int = 1) -> bool:
+    def are_suspect(self, ino: InodeId, links: int = 1, *, since_s: float = math.inf) -> bool:
         """Whether a program may have come to this inode, which has so many links, by a name that others have changed:
         its own, or one of a directory on the way."""
         now_s = self._monotonic()
-        if now_s < self._all_until_s:
-            return ino != ROOT
-        if not self._suspicions:
-            return False
         self._forget_settled(now_s)
+        if min(now_s, since_s) < max(self._all_until_s, self._settled.lost_until_s):
+            return ino != ROOT
+        settled = self._settled.since(since_s)
+        if not self._suspicions and not settled:
+            return False
+        is_unknown = None in self._suspicions or None in settled
         return any(
-            one in self._suspicions or (None in self._suspicions and len(self.of(one)) < (links if one == ino else 1))
+            one in self._suspicions
+            or one in settled
+            or (is_unknown and len(self.of(one)) < (links if one == ino else 1))
             for one in self._on_ways_to(ino)
         )
 
@@ -288,4 +326,4 @@ class Names:
 
     def _forget_settled(self, now_s: float) -> None:
         for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:
-            del self._suspicions[old]
+            self._settled.add(old, self._suspicions.pop(old), now_s)

@@ -78,18 +78,18 @@ class Opening:
     async def open_if_current(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool) -> Handle:
         """Raises Stale where the caller's path may lead elsewhere by now: the kernel walks it once more."""
         is_moving = self._kernel.names.is_moving(ino)  # that may have ended when the answer comes
+        refuse = partial(self._refuse, caller, is_moving, self._kernel.names.now_s())
         try:
-            _, number = await self._files.open(
-                ino, flags, kill_privileges=kill_privileges, refuse=partial(self._refuse, caller, is_moving)
-            )
+            _, number = await self._files.open(ino, flags, kill_privileges=kill_privileges, refuse=refuse)
         except NotFound:
             self._retries.refuse(caller, ino, OPEN_S)
             raise Stale from None
         self._retries.done(caller)
         return number
 
-    def _refuse(self, caller: Caller, was_moving: bool, attr: Attr) -> bool:
-        if not was_moving and not self._kernel.names.are_suspect(attr.ino, 1 if attr.is_dir else attr.nlink):
+    def _refuse(self, caller: Caller, was_moving: bool, since_s: float, attr: Attr) -> bool:
+        links = 1 if attr.is_dir else attr.nlink
+        if not was_moving and not self._kernel.names.are_suspect(attr.ino, links, since_s=since_s):
             return False
         return self._retries.refuse(caller, attr.ino, OPEN_S, is_open=self._files.is_open(attr.ino))
 

@@ -28,8 +28,9 @@ class ReadingDirectories:
 
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
         directory = OpenDirectory(ino, self._lookups.entries, self._changes)
+        since_s = self._names.now_s()
         await directory.begin()  # when that is answered, all is heard of that others did before
-        if self._names.are_suspect(ino) and self._retries.refuse(caller, ino, OPEN_S):
+        if self._names.are_suspect(ino, since_s=since_s) and self._retries.refuse(caller, ino, OPEN_S):
             raise Stale
         self._retries.done(caller)
         return Opened(self._directories.add(directory))

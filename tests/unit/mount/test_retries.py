@@ -148,3 +148,16 @@ def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
         names.learn(D, b"%d" % number, InodeId(number))
     assert not names.are_all
     assert names.leads_to(InodeId(number), names.find)
+
+
+@pytest.mark.parametrize("others", [0, 10_000])
+def test_a_suspicion_that_has_ended_counts_for_calls_from_before(clock: Clock, others: int) -> None:
+    names = Names(clock)
+    came_s = names.now_s()
+    for ino in (X, *range(100, 100 + others)):
+        names.learn(ROOT, b"name", InodeId(ino))
+        names.dropped(names.changed(ROOT, b"name"))
+    clock.now_s += 30
+    assert not names.are_suspect(X, since_s=came_s + 2)
+    assert names.are_suspect(X, since_s=came_s)
+    assert names.are_suspect(Y, since_s=came_s) == bool(others), "of so many it is not known which they were"
