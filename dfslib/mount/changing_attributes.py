@@ -53,7 +53,8 @@ class ChangingAttributes:
             self._files.release(opened)
 
     async def _set(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
-        now_ns, since_s = self._clock.wall_ns(), self._kernel.names.now_s()
+        is_stale = self._lookups.staleness(caller, ino)
+        now_ns = self._clock.wall_ns()
         atime_ns = now_ns if update.now_atime else update.atime_ns
         mtime_ns = now_ns if update.now_mtime else update.mtime_ns
         atime_ns = None if atime_ns is None else clamped_time(atime_ns)
@@ -85,7 +86,7 @@ class ChangingAttributes:
         try:
             answer = await self._files.change(ino, under)
         except NotFound:
-            if handle is None and self._lookups.is_stale(caller, ino, since_s):
+            if handle is None and is_stale():
                 raise Stale from None
             raise
         if update.size is not None:

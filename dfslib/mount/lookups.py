@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -108,15 +108,14 @@ class Lookups:
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         """As `FileSystem.lookup`."""
-        since_s = self._names.now_s()
         for _ in range(_FINDS_MAX):
             mark = self._invalidations.now()
             try:
                 return await self._find(caller, parent, name)
             except NotFound:
                 # the directory may have been moved away, and another one with the name be in its place
-                is_suspect = self._names.are_suspect(parent, since_s=since_s) and not self._retries.begins_again(caller)
-                way = self._names.only_way_to(parent, since_s) if is_suspect else []
+                is_suspect = self._names.are_suspect(parent) and not self._retries.begins_again(caller)
+                way = self._names.only_way_to(parent) if is_suspect else []
                 is_in_place = way is not None and await self._leads_there(way)
                 if way and is_in_place and any(self._invalidations.name_has_changed(*one, mark) for one, _ in way):
                     continue  # which was in its place when this was asked is not known
@@ -226,7 +225,7 @@ class Lookups:
         """As `FileSystem.getattr`."""
         if (known := self.find_attr(ino)) is not None:
             return known
-        since_s = self._names.now_s()
+        is_stale = self.staleness(caller, ino)
         try:
             return await self.ask(wire.GetAttr(ino), self._invalidations.now())
         except NotFound:
@@ -239,7 +238,7 @@ class Lookups:
                 return attr
             if (attr := self._specials.get(ino)) is not None:
                 return replace(attr, nlink=0)  # removed, and still open
-            if self.is_stale(caller, ino, since_s):
+            if is_stale():
                 raise Stale from None
             if removed is not None:  # no name has led here: it is somebody's working directory
                 return removed
@@ -256,11 +255,11 @@ class Lookups:
 
     async def attribute(self, caller: Caller, ino: InodeId, operation: wire.Operation) -> wire.Result:
         """As `call`. Where others have given the inode's name to another one, the caller is to come again."""
-        since_s = self._names.now_s()
+        is_stale = self.staleness(caller, ino)
         try:
             return await self.call(ino, operation)
         except NotFound:
-            if self.is_stale(caller, ino, since_s):
+            if is_stale():
                 raise Stale from None
             raise
 
@@ -316,12 +315,16 @@ class Lookups:
         if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(parent, name, mark):
             self._tree.removed(parent, name)
 
-    def is_stale(self, caller: Caller, ino: InodeId, since_s: float) -> bool:
-        """Of an inode that is not there: whether its name may lead elsewhere by now, so that the kernel is to look
-        it up again. `since_s`: as in names.py."""
-        names = self._names
-        may_lead_elsewhere = names.are_suspect(ino, since_s=since_s) or names.may_have_forgotten(ino, since_s)
-        return may_lead_elsewhere and self._retries.refuse(caller, ino, LOOK_S)
+    def staleness(self, caller: Caller, ino: InodeId) -> Callable[[], bool]:
+        """To be had when a call comes, and called where the inode is not there: whether its name may lead elsewhere by
+        now, so that the kernel is to look it up again."""
+        names, since_s = self._names, self._retries.since_s(caller, ino)
+
+        def is_stale() -> bool:
+            may_lead_elsewhere = names.are_suspect(ino, since_s=since_s) or names.may_have_forgotten(ino, since_s)
+            return may_lead_elsewhere and self._retries.refuse(caller, ino, LOOK_S)
+
+        return is_stale
 
     # What is told.
 

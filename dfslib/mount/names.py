@@ -3,8 +3,8 @@
 The kernel walks along the names that it has. When others change one, a program may have passed it already, or pass it
 until the kernel has dropped it. Suspect is what that name led to, and all that lies below; nothing else is.
 
-A call that waits for the namenode asks with `since_s`, the time at which it came. A suspicion may have begun and ended
-while it waited, and its program has come by that name all the same.
+A suspicion may begin and end while a program waits for the namenode, and it has come by that name all the same. So
+calls ask what was suspect since a time, `since_s` (retries.py), or just NOW.
 """
 
 from __future__ import annotations
@@ -14,11 +14,13 @@ import os
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import takewhile
 from typing import Final
 
 from dfslib.model import ROOT, InodeId
 
-_SETTLING_S: Final = 1.0
+NOW: Final = math.inf
+SETTLING_S: Final = 1.0
 """A program may be on its way through a name that was dropped this short a time ago."""
 _FORGOTTEN_S: Final = 5.0
 """By then no program is on its way through a name that was forgotten, and nobody has kept what it led to from it."""
@@ -44,23 +46,19 @@ class _Settled:
     """The last suspicions that have ended. `lost_until_s`: those that are not here any more had ended by then."""
 
     def __init__(self) -> None:
-        self._last: deque[tuple[float, InodeId | None, _Suspicion]] = deque()
+        self._last: deque[tuple[float, float, InodeId | None]] = deque()
+        """When each was added, until when it held, and of what."""
         self.lost_until_s = 0.0
 
-    def add(self, ino: InodeId | None, suspicion: _Suspicion, now_s: float) -> None:
-        self._last.append((now_s, ino, suspicion))
+    def add(self, ino: InodeId | None, until_s: float, now_s: float) -> None:
+        self._last.append((now_s, until_s, ino))
         if len(self._last) > _SETTLED_MAX:
-            self.lost_until_s = max(self.lost_until_s, self._last.popleft()[2].until_s)
+            self.lost_until_s = max(self.lost_until_s, self._last.popleft()[1])
 
-    def since(self, since_s: float) -> dict[InodeId | None, set[Name]]:
-        """What was suspect behind that time, and for which names."""
-        found: dict[InodeId | None, set[Name]] = {}
-        for added_s, ino, suspicion in reversed(self._last):
-            if added_s <= since_s:
-                break
-            if suspicion.until_s > since_s:
-                found.setdefault(ino, set()).update(suspicion.names)
-        return found
+    def since(self, since_s: float) -> set[InodeId | None]:
+        """What was suspect behind that time."""
+        added = takewhile(lambda one: one[0] > since_s, reversed(self._last))
+        return {ino for _, until_s, ino in added if until_s > since_s}
 
 
 class _Forgotten:
@@ -118,10 +116,6 @@ class Names:
         self._forgot_until_s = 0.0
         self._forgotten = _Forgotten(monotonic)
 
-    def now_s(self) -> float:
-        """For `since_s`."""
-        return self._monotonic()
-
     # What the kernel knows.
 
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
@@ -176,7 +170,7 @@ class Names:
 
     def may_have_forgotten(self, ino: InodeId, since_s: float) -> bool:
         """Whether a program may have come here by a name that was forgotten lately."""
-        return since_s < self._forgot_until_s and not self.leads_to(ino, self.find)
+        return min(self._monotonic(), since_s) < self._forgot_until_s and not self.leads_to(ino, self.find)
 
     def leads_to(self, ino: InodeId, find: Callable[[InodeId, bytes], InodeId | None]) -> bool:
         """Whether the kernel came to it by one way only, of which others have changed nothing, and on which each name
@@ -196,17 +190,16 @@ class Names:
             ino = parent
         return True
 
-    def only_way_to(self, directory: InodeId, since_s: float = math.inf) -> list[tuple[Name, InodeId]] | None:
+    def only_way_to(self, directory: InodeId) -> list[tuple[Name, InodeId]] | None:
         """The names by which the kernel came to a directory, upwards, and where each led; also those that others have
         changed, or made. None where there may be two ways."""
         self._forget_settled(self._monotonic())
-        settled = self._settled.since(since_s)
         way: dict[InodeId, Name] = {}
         while directory != ROOT:
-            names = {*self.of(directory), *settled.get(directory, ())}
+            names = set(self._names.get(directory, ()))
             if (suspicion := self._suspicions.get(directory)) is not None:
                 names |= suspicion.names
-            if len(names) != 1 or None in self._suspicions or None in settled or directory in way:
+            if len(names) != 1 or None in self._suspicions or directory in way:
                 return None
             way[directory] = names.pop()
             directory = way[directory][0]
@@ -279,7 +272,7 @@ class Names:
         """The kernel has dropped a name that led there."""
         if (suspicion := self._suspicions.get(ino)) is not None and suspicion.dropping:
             suspicion.dropping -= 1
-            suspicion.until_s = self._monotonic() + _SETTLING_S
+            suspicion.until_s = self._monotonic() + SETTLING_S
 
     def everything_changed(self, until_s: float) -> None:
         """Until then, on the monotonic clock, nothing that the kernel knows can be trusted."""
@@ -287,14 +280,14 @@ class Names:
 
     def everything_dropped(self) -> None:
         """The kernel has asked for all that it knows since others have changed it, or is going to."""
-        self._all_until_s = self._monotonic() + _SETTLING_S
+        self._all_until_s = self._monotonic() + SETTLING_S
 
     @property
     def nothing_is_known(self) -> bool:
         """Whether that is so for as long as nobody says otherwise."""
         return self._all_until_s == float("inf")
 
-    def are_suspect(self, ino: InodeId, links: int = 1, *, since_s: float = math.inf) -> bool:
+    def are_suspect(self, ino: InodeId, links: int = 1, *, since_s: float = NOW) -> bool:
         """Whether a program may have come to this inode, which has so many links, by a name that others have changed:
         its own, or one of a directory on the way."""
         now_s = self._monotonic()
@@ -304,6 +297,8 @@ class Names:
         settled = self._settled.since(since_s)
         if not self._suspicions and not settled:
             return False
+        if now_s - since_s > SETTLING_S and self.may_have_forgotten(ino, since_s):
+            return True  # its way is not known any more
         is_unknown = None in self._suspicions or None in settled
         return any(
             one in self._suspicions
@@ -326,4 +321,4 @@ class Names:
 
     def _forget_settled(self, now_s: float) -> None:
         for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:
-            self._settled.add(old, self._suspicions.pop(old), now_s)
+            self._settled.add(old, self._suspicions.pop(old).until_s, now_s)

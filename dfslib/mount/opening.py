@@ -50,6 +50,10 @@ class Opening:
             return None
         if self._retries.is_expected(caller) or self._kernel.is_being_told(ino) or self._passthrough.has_open(ino):
             return None
+        if self._retries.waited_s(caller) and self._kernel.names.are_suspect(
+            ino, since_s=self._retries.since_s(caller, ino)
+        ):
+            return None
         answer = self._leaves.find(ino) or self._files.find_own(ino)
         if answer is None or answer.attr.immutable:
             return None
@@ -78,7 +82,7 @@ class Opening:
     async def open_if_current(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool) -> Handle:
         """Raises Stale where the caller's path may lead elsewhere by now: the kernel walks it once more."""
         is_moving = self._kernel.names.is_moving(ino)  # that may have ended when the answer comes
-        refuse = partial(self._refuse, caller, is_moving, self._kernel.names.now_s())
+        refuse = partial(self._refuse, caller, is_moving, self._retries.since_s(caller, ino))
         try:
             _, number = await self._files.open(ino, flags, kill_privileges=kill_privileges, refuse=refuse)
         except NotFound:

@@ -28,7 +28,7 @@ class ReadingDirectories:
 
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
         directory = OpenDirectory(ino, self._lookups.entries, self._changes)
-        since_s = self._names.now_s()
+        since_s = self._retries.since_s(caller, ino)
         await directory.begin()  # when that is answered, all is heard of that others did before
         if self._names.are_suspect(ino, since_s=since_s) and self._retries.refuse(caller, ino, OPEN_S):
             raise Stale
@@ -37,7 +37,8 @@ class ReadingDirectories:
 
     def find_open(self, caller: Caller, ino: InodeId) -> Opened | None:
         """See FileSystem.find_directory."""
-        if self._names.are_suspect(ino) or (entries := self._lookups.known_entries(ino)) is None:
+        since_s = self._retries.since_s(caller, ino)
+        if self._names.are_suspect(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
             return None
         directory = OpenDirectory(ino, self._lookups.entries, self._changes)
         directory.begin_with(entries)

@@ -12,16 +12,20 @@ them each lookup of an inode is good for one attempt.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from dfslib.model import Attr, InodeId
 from dfslib.mount.filesystem import Caller, Handle
+from dfslib.mount.names import NOW, SETTLING_S
 
 OPEN_S: Final = 60.0
 """By then a refused open has come back, on the most loaded machine."""
 LOOK_S: Final = 5.0
 """After a refused stat(2) the second way ends with a lookup, of which nothing tells what it was for."""
+_LONG_S: Final = SETTLING_S / 10
+"""Of a wait on a thread's way along a path: for shorter ones, suspicions last long enough."""
 
 
 class Found(NamedTuple):
@@ -29,6 +33,13 @@ class Found(NamedTuple):
 
     attr: Attr
     handle: Handle | None
+
+
+class _Waited(NamedTuple):
+    """How long a thread has, on its way along a path. Behind `until_s` it is taken to be in another system call."""
+
+    total_s: float
+    until_s: float
 
 
 class _Retry:
@@ -50,12 +61,38 @@ class Retries:
         self._monotonic = monotonic
         self._release = release
         self._retries: dict[Caller, _Retry] = {}
+        self._waited: dict[Caller, _Waited] = {}
+
+    @contextmanager
+    def waiting(self, caller: Caller) -> Iterator[None]:
+        """Inside, the caller waits for a step along a path. That counts on its first way only."""
+        began_s, before_s, is_first = self._monotonic(), self.waited_s(caller), not self.is_expected(caller)
+        try:
+            yield
+        finally:
+            now_s = self._monotonic()
+            if is_first and now_s - began_s > _LONG_S and not self.is_expected(caller):
+                self._waited[caller] = _Waited(before_s + now_s - began_s, now_s + SETTLING_S)
+
+    def waited_s(self, caller: Caller) -> float:
+        """For how long slow answers have held it up on its present way."""
+        waited = self._waited.get(caller)
+        return waited.total_s if waited is not None and self._monotonic() < waited.until_s else 0.0
+
+    def since_s(self, caller: Caller, ino: InodeId) -> float:
+        """To be asked when a call comes: since when suspicions count for it (names.py). A second attempt has come by
+        new names, and may be forgotten as such before its answer is there."""
+        retry = self._find(caller)
+        if retry is not None and (ino in retry.found or ino == retry.refused):
+            return NOW
+        return self._monotonic() - self.waited_s(caller)
 
     def refuse(
         self, caller: Caller, ino: InodeId, life_s: float, *, is_open: bool = False, making: bool = False
     ) -> bool:
         """Whether what the caller asks of this inode is to be answered ESTALE; False: it has been, and this is its
         second attempt. `is_open`: the inode is open in this mount. `making`: a name is to be made in it."""
+        self._waited.pop(caller, None)
         retry = self._find(caller)
         if retry is not None and self._is_second(retry, caller, ino, is_open=is_open, making=making):
             return False
@@ -117,6 +154,7 @@ class Retries:
 
     def done(self, caller: Caller) -> None:
         """The caller has opened what it wanted."""
+        self._waited.pop(caller, None)
         if caller.pid:
             self.end(caller)
 
@@ -126,6 +164,7 @@ class Retries:
 
     def expire(self) -> None:
         now_s = self._monotonic()
+        self._waited = {caller: waited for caller, waited in self._waited.items() if now_s < waited.until_s}
         for caller in [caller for caller, retry in self._retries.items() if retry.until_s <= now_s]:
             self.end(caller)
 

@@ -291,7 +291,8 @@ class VFS:
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         check_name(name)
-        return await self._lookups.lookup(caller, parent, name)
+        with self._retries.waiting(caller):
+            return await self._lookups.lookup(caller, parent, name)
 
     def find_name(self, caller: Caller, parent: InodeId, name: bytes) -> Attr | None:
         return self._lookups.find_name(caller, parent, name)
@@ -303,7 +304,8 @@ class VFS:
         self._lookups.forget(ino)
 
     async def getattr(self, caller: Caller, ino: InodeId, handle: Handle | None) -> Attr:
-        return await self._lookups.getattr(caller, ino)
+        with self._retries.waiting(caller):
+            return await self._lookups.getattr(caller, ino)
 
     def find_attr(self, ino: InodeId) -> Attr | None:
         return self._lookups.find_attr(ino)
@@ -313,7 +315,8 @@ class VFS:
         return await self._attributes.set(caller, ino, update, handle)
 
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes:
-        return await self._lookups.readlink(caller, ino)
+        with self._retries.waiting(caller):
+            return await self._lookups.readlink(caller, ino)
 
     async def mknod(self, caller: Caller, parent: InodeId, name: bytes, mode: int, rdev: int) -> Attr:
         kind = _TYPES.get(stat.S_IFMT(mode))
@@ -351,7 +354,8 @@ class VFS:
     ) -> tuple[Attr, Opened]:
         check_name(name)
         self._passthrough.check(None, writes=writes(flags))
-        if self._names.are_suspect(parent) and self._retries.refuse(caller, parent, OPEN_S, making=True):
+        is_suspect = self._names.are_suspect(parent, since_s=self._retries.since_s(caller, parent))
+        if is_suspect and self._retries.refuse(caller, parent, OPEN_S, making=True):
             raise Stale
         operation = wire.Create(
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,

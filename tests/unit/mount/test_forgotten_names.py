@@ -24,3 +24,16 @@ def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspe
     names.changed(*changed)
     assert names.are_suspect(FILE) == is_suspect
     assert not names.are_suspect(BESIDE)
+
+
+def test_a_call_waits_for_longer_than_its_way_is_remembered() -> None:
+    now_s = 0.0
+    names = Names(lambda: now_s)
+    names.learn(ROOT, b"directory", DIRECTORY)
+    names.learn(DIRECTORY, b"file", FILE)
+    names.learn(ROOT, b"beside", BESIDE)
+    names.forget_below(DIRECTORY)
+    names.dropped(names.changed(ROOT, b"directory"))
+    now_s = 60.0
+    assert names.are_suspect(FILE, since_s=0)
+    assert not names.are_suspect(BESIDE, since_s=0)

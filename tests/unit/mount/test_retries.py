@@ -153,7 +153,7 @@ def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
 @pytest.mark.parametrize("others", [0, 10_000])
 def test_a_suspicion_that_has_ended_counts_for_calls_from_before(clock: Clock, others: int) -> None:
     names = Names(clock)
-    came_s = names.now_s()
+    came_s = clock.now_s
     for ino in (X, *range(100, 100 + others)):
         names.learn(ROOT, b"name", InodeId(ino))
         names.dropped(names.changed(ROOT, b"name"))
