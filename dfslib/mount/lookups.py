@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, InvalidArgument, NotFound, Stale, Unavailable
-from dfslib.model import NAME_MAX, Attr, Entry, FileType, InodeId
+from dfslib.model import NAME_MAX, ROOT, Attr, Entry, FileType, InodeId
 from dfslib.mount.directories import OpenDirectories
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.forgetting import Forgetting
@@ -19,7 +19,7 @@ from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.leaves import Leaves
-from dfslib.mount.names import Name
+from dfslib.mount.names import Name, Way
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.retries import LOOK_S, Found, Retries
 from dfslib.mount.session import SessionClient
@@ -115,19 +115,50 @@ class Lookups:
             except NotFound:
                 # the directory may have been moved away, and another one with the name be in its place
                 is_suspect = self._names.are_suspect(parent) and not self._retries.begins_again(caller)
-                way = self._names.only_way_to(parent) if is_suspect else []
-                is_in_place = way is not None and await self._leads_there(way)
-                if way and is_in_place and any(self._invalidations.name_has_changed(*one, mark) for one, _ in way):
-                    continue  # which was in its place when this was asked is not known
-                if not is_in_place and self._retries.refuse(caller, parent, LOOK_S):
+                is_missing = await self._is_missing_by_all_ways(parent, name, mark) if is_suspect else True
+                if is_missing is None:
+                    continue
+                if not is_missing and self._retries.refuse(caller, parent, LOOK_S):
                     raise Stale from None
                 self._retries.not_found(caller, parent)
                 raise
         raise Unavailable("the names above this one change each time that it is looked up")
 
-    async def _leads_there(self, way: Sequence[tuple[Name, InodeId]]) -> bool:
-        """Whether the names by which the kernel came to a directory lead there. Told ESTALE it comes again, but not in
-        mkdir(2), link(2) and others that make names: programs would see it."""
+    async def _is_missing_by_all_ways(self, parent: InodeId, name: bytes, mark: int) -> bool | None:
+        """Of a name that was not in a suspect directory behind the mark: whether ENOENT is right, whichever way the
+        kernel came. Told ESTALE it comes again, but not in mkdir(2), link(2) and others that make names: programs would
+        see it. None: the name is to be looked up again."""
+        ways = self._names.ways_to(parent)
+        if len(ways) == 1:
+            if not await self._leads_there(ways[0]):
+                return False
+            # Else it is not known which directory was in its place when this was asked.
+            return None if any(self._invalidations.name_has_changed(*one, mark) for one, _ in ways[0]) else True
+        is_reached = False
+        for way in ways:
+            last, is_missing = await self._walk([*(one for (_, one), _ in reversed(way)), name])
+            if not is_missing:
+                return None if last == (parent, name) else False
+            is_reached |= last == (parent, name)
+        return is_reached  # else the name would be made where no path of the program leads
+
+    async def _walk(self, path: Sequence[bytes]) -> tuple[Name, bool]:
+        """From the root, as far as there are directories: the last name asked for, and whether it is missing."""
+        directory = ROOT
+        for name in path:
+            last = directory, name
+            try:
+                answer = await self._session.call(wire.Lookup(*last))
+            except (AccessDenied, NotFound) as error:
+                return last, isinstance(error, NotFound)
+            assert isinstance(answer, wire.Attributes)
+            if not answer.attr.is_dir:
+                break
+            directory = answer.attr.ino
+        return last, False
+
+    async def _leads_there(self, way: Way) -> bool:
+        """Whether the names by which the kernel came to a directory lead there."""
         for (parent, name), ino in way:
             if self._tree.find(parent, name) != ino:
                 asked, seen = self._invalidations.now(), self._tree.mark()

@@ -27,8 +27,11 @@ _FORGOTTEN_S: Final = 5.0
 _KEPT: Final = 1 << 16
 """At least; some 350 bytes each."""
 _SETTLED_MAX: Final = 4096
+_WAYS_MAX: Final = 8
 
 Name = tuple[InodeId, bytes]
+Way = list[tuple[Name, InodeId]]
+"""The names of a path, upwards to the root, and where each led."""
 
 
 class _Suspicion:
@@ -190,20 +193,24 @@ class Names:
             ino = parent
         return True
 
-    def only_way_to(self, directory: InodeId) -> list[tuple[Name, InodeId]] | None:
-        """The names by which the kernel came to a directory, upwards, and where each led; also those that others have
-        changed, or made. None where there may be two ways."""
+    def ways_to(self, directory: InodeId) -> list[Way]:
+        """By which the kernel may have come to it, also by names that others have changed, or made. Empty where they
+        are not all known, or too many."""
         self._forget_settled(self._monotonic())
-        way: dict[InodeId, Name] = {}
-        while directory != ROOT:
-            names = set(self._names.get(directory, ()))
-            if (suspicion := self._suspicions.get(directory)) is not None:
+        ways: list[Way] = []
+        pending: list[tuple[InodeId, dict[InodeId, Name]]] = [(directory, {})]
+        while pending:
+            ino, below = pending.pop()
+            if ino == ROOT:
+                ways.append([(name, led_to) for led_to, name in below.items()])
+                continue
+            names = set(self.of(ino))
+            if (suspicion := self._suspicions.get(ino)) is not None:
                 names |= suspicion.names
-            if len(names) != 1 or None in self._suspicions or directory in way:
-                return None
-            way[directory] = names.pop()
-            directory = way[directory][0]
-        return [(name, ino) for ino, name in way.items()]
+            pending += [(name[0], below | {ino: name}) for name in sorted(names)]
+            if not names or None in self._suspicions or ino in below or len(ways) + len(pending) > _WAYS_MAX:
+                return []
+        return ways
 
     def remove(self, parent: InodeId, name: bytes) -> InodeId | None:
         """The kernel knows this name no more; where it led."""

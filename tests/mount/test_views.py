@@ -15,6 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 
+import pytest
+
 from dfslib.mount.kernel_cache import CACHE_S
 from tests.cluster.real_cluster import wait_until
 from tests.mount.real_mount import MakeSharedMount, Mount, waits_for_mount
@@ -122,3 +124,19 @@ def test_names_are_moved_while_others_change_them(folder: Path, other_mount: Mou
             (folder / "log").write_text("second")
         wait_until(lambda: attributes(there / "taken") == attributes(folder / "taken"), "they agree", SOON_S)
         assert Path(f"/proc/{worker.pid}/cwd").readlink() == there / "moved"
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_names_are_made_in_a_directory_that_another_host_has_just_moved(
+    folder: Path, other_mount: Mount, is_replaced: bool
+) -> None:
+    """The kernel does not try these calls again: programs would see ESTALE."""
+    there = other_mount.path / folder.name
+    (folder / "old/below").mkdir(parents=True)
+    (there / "old/below").stat()
+    (folder / "old").rename(folder / "new")
+    if is_replaced:
+        (folder / "old/below").mkdir(parents=True)
+    (there / "new/made").mkdir()
+    (there / "new/below/link").symlink_to("anywhere")
+    assert (folder / "new/made").is_dir() and (folder / "new/below/link").is_symlink()

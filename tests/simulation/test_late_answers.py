@@ -120,3 +120,13 @@ async def test_a_second_attempt_is_taken_however_late_its_answer(scene: Scene) -
         ino = (await scene.world.run(mount.process, mount.vfs.lookup(caller(), ino, name))).ino
     assert (await scene.call("POST", "/fs/d/new?op=rename&to=/d/moved")).status < 300
     assert not await refused(scene, mount, LOOK_S + 1, open=mount.vfs.open(caller(), ino, os.O_RDONLY))
+
+
+@scenario(1)
+async def test_what_the_old_path_has_is_not_missing_where_the_new_one_is_known(scene: Scene) -> None:
+    mount, directory, _ = await unheard(scene, "POST", "/fs/d?op=rename&to=/e")
+    await scene.write("/d/there", b"")
+    lookup = mount.vfs.lookup
+    assert not await refused(scene, mount, 0, new=lookup(caller(), ROOT, b"e"))
+    calls = {name: lookup(caller(uid), directory, name.encode()) for uid, name in enumerate(("there", "nowhere"))}
+    assert await refused(scene, mount, 0.1, **calls) == {"there"}

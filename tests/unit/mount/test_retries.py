@@ -105,19 +105,21 @@ def test_what_a_changed_name_led_to_is_suspect_and_all_below(clock: Clock) -> No
     assert not names.are_suspect(X)
 
 
-def test_there_is_one_way_to_what_others_have_made_and_none_to_what_they_have_moved(clock: Clock) -> None:
+def test_there_is_one_way_to_what_others_have_made_and_two_to_what_they_have_moved(clock: Clock) -> None:
     names = Names(clock)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
     names.changed(ROOT, b"d")
     way = [((D, b"e"), E), ((ROOT, b"d"), D)]
-    assert names.only_way_to(E) == way
+    assert names.ways_to(E) == [way]
     names.learn(ROOT, b"d", D)
-    assert names.only_way_to(E) == way
+    assert names.ways_to(E) == [way]
     assert not names.leads_to(E, names.find)
     names.changed(ROOT, b"d")
     names.learn(ROOT, b"moved", D)
-    assert names.only_way_to(E) is None
+    assert sorted(names.ways_to(E)) == [way, [way[0], ((ROOT, b"moved"), D)]]
+    names.learn(E, b"ring", D)
+    assert names.ways_to(E) == []
 
 
 def test_a_name_that_the_kernel_never_had_makes_nothing_suspect(clock: Clock) -> None:
