@@ -21,11 +21,13 @@ from tests.simulation.processes import CURRENT, OUTSIDE, Process
 
 BEGIN_S: Final = 1000.0
 """What its clock shows when it begins."""
+_TURNS_MAX: Final = 200_000
+"""Without any time passing. Who spins would else fill the machine's memory, since all tasks are kept."""
 _numbers: Final = itertools.count(1)
 
 
 class Stuck(Exception):
-    """Nothing will ever happen again."""
+    """Nothing will ever happen again, or no time will ever pass."""
 
 
 class Threads(Protocol):
@@ -117,8 +119,13 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         """Until the loop is stopped: all that is ready, and before that the threads that are. Where nothing is, it is
         time for the next timer, or for a thread that sleeps."""
         ready, timers, threads = self._steps, self._timers, self.threads
+        turns = 0
         while not self._stopping:  # type: ignore[attr-defined]
+            turns += 1
+            if turns > _TURNS_MAX:
+                raise Stuck(f"something spins at {self.now_s:.4f}; the last task is {self._kept[-1]}")
             if not threads.run_ready() and not ready:
+                turns = 0
                 while timers and timers[0][2].callback is None:
                     heapq.heappop(timers)
                 timer_s, thread_s = timers[0][0] if timers else math.inf, threads.next_s()
