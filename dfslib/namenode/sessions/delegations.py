@@ -175,8 +175,11 @@ class Delegations:
             self.is_sure(session.id)
             session.untold = 0
             directories = list(self._holders)
+        self._release(session.id, directories)
+
+    def _release(self, holder: str, directories: Collection[InodeId]) -> None:
         for one in directories:
-            if self._holders.get(one) == session.id:
+            if self._holders.get(one) == holder:
                 del self._holders[one]
                 if (returned := self._returning.pop(one, None)) is not None:
                     returned.set()
@@ -208,7 +211,8 @@ class Delegations:
     async def _recall(self, holder: str, directories: list[InodeId]) -> None:
         session = self._sessions.get(holder)
         directories = [one for one in directories if self._holders.get(one) == holder]  # some may be back by now
-        if session is None or not directories:
+        if session is None:
+            await self._wait_for_end(holder, directories)
             return
         if new := [one for one in directories if one not in self._returning]:
             self.recalls += len(new)
@@ -232,6 +236,15 @@ class Delegations:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(left_s):
                         await returned.wait()
+
+    async def _wait_for_end(self, holder: str, directories: list[InodeId]) -> None:
+        """The session has ended, and keeps them until that is committed, behind its last steps."""
+        returning = [self._returning.setdefault(one, asyncio.Event()) for one in directories]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_TELLING_S):
+                for returned in returning:
+                    await returned.wait()
+        self._release(holder, directories)
 
     def _fence(self, session: Session, directories: list[InodeId]) -> None:
         """Nobody waits for what it has not told. It has been told that these are not its own any more, and hears that
