@@ -59,6 +59,9 @@ class Disk(ABC):
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             self.sync_file(fd)
+        except OSError as error:
+            error.filename = os.fspath(path)  # a server that cannot start tells which of its disks that is
+            raise
         finally:
             os.close(fd)
 

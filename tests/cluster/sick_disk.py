@@ -12,6 +12,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.cluster.loop_mounts import attach, detach
 from tests.cluster.real_cluster import wait_until
 
 AVAILABLE = os.geteuid() == 0 and shutil.which("mkfs.ext4") is not None
@@ -29,16 +30,13 @@ class SickDisk:
             path.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={_ROOM_BYTES}", "tmpfs", str(self._host)], check=True)
         self._ballast = self._host / "ballast"
-        image = self._host / "image"
+        self._image = image = self._host / "image"
         with image.open("wb") as file:
             file.truncate(_IMAGE_BYTES)
         features = [] if journal else ["-O", "^has_journal"]
         options = "lazy_itable_init=0,lazy_journal_init=0"
         subprocess.run(["mkfs.ext4", "-q", "-F", "-b", "4096", "-E", options, *features, str(image)], check=True)
-        self._mount()
-
-    def _mount(self) -> None:
-        subprocess.run(["mount", "-o", "loop", str(self._host / "image"), str(self.mount)], check=True)
+        attach(image, self.mount)
 
     def fail(self) -> None:
         """From now on what is written to new places fails."""
@@ -55,10 +53,10 @@ class SickDisk:
 
     def cut_power(self) -> None:
         """What is on disk is there, and nothing else. Nobody may use it now."""
-        subprocess.run(["umount", str(self.mount)], check=True)
-        self._mount()
+        detach(self._image, self.mount)
+        attach(self._image, self.mount)
 
     def close(self) -> None:
-        subprocess.run(["umount", str(self.mount)], check=True)
+        detach(self._image, self.mount)
         # The loop device lets go of the image a moment later.
         wait_until(lambda: subprocess.run(["umount", str(self._host)]).returncode == 0, "the image is free")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -52,6 +53,7 @@ class Sick:
         wait_until(self._answers, "the datanode answers")
 
     def _answers(self) -> bool:
+        assert self.server.running(), self.server.log.read_text()
         try:
             return requests.get(f"{self.server.url}/healthz", timeout=60).status_code == 503
         except requests.ConnectionError:
@@ -71,7 +73,12 @@ class Sick:
 
     def after_a_power_cut(self) -> None:
         self.server.kill()
-        self.disk.cut_power()
+        # Any container that starts on this machine may keep the file system in memory, as this namespace tries to.
+        keeping = ["unshare", "--mount", "sh", "-c", "exec cat >/dev/null"]
+        with subprocess.Popen(keeping, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as keeper:
+            assert keeper.stdout is not None
+            keeper.stdout.read()
+            self.disk.cut_power()
         self.start()
 
 
@@ -128,6 +135,17 @@ def test_a_file_system_that_has_given_up_acknowledges_nothing_more(sick: Sick) -
     acknowledged = 204 in statuses
     sick.after_a_power_cut()
     assert not acknowledged or sick.get(block) == SMALL
+
+
+@pytest.mark.parametrize("sick", ["journal"], indirect=True)
+def test_a_datanode_that_cannot_start_on_such_a_one_names_its_folder(sick: Sick) -> None:
+    assert sick.put(new_id(), SMALL, sync=False) == 201
+    sick.disk.fail()
+    wait_until(lambda: sick.sync() == 500 and "Read-only" in sick.server.log.read_text(), "it has given up")
+    sick.server.kill()
+    sick.server.start()
+    wait_until(lambda: not sick.server.running(), "it ends")
+    assert sick.server.env["DFS_FS_ROOT"] in sick.server.log.read_text().splitlines()[-1]
 
 
 @pytest.mark.parametrize("sick", ["no journal"], indirect=True)

@@ -10,7 +10,8 @@ import subprocess
 from pathlib import Path
 
 from dfslib.runtime.system import DISK
-from tests.cluster.real_cluster import Server, wait_until
+from tests.cluster.loop_mounts import attach, detach
+from tests.cluster.real_cluster import Server
 
 AVAILABLE = os.geteuid() == 0 and shutil.which("mkfs.ext4") is not None
 _SIZE_BYTES = 1 << 30
@@ -29,7 +30,7 @@ class SmallDisk:
         with image.open("wb") as file:
             file.truncate(_SIZE_BYTES)
         subprocess.run(["mkfs.ext4", "-q", "-F", str(image)], check=True)
-        self._attach()
+        attach(image, self._mount)
         variable = "DFS_FS_ROOT" if "DFS_FS_ROOT" in server.env else "DFS_DB_PATH"
         server.env[variable] = str(self._mount / "folder")
         self._ballast = self._mount / "ballast"
@@ -55,18 +56,8 @@ class SmallDisk:
 
     def mend(self) -> None:
         """Once the server has ended: it is mounted anew, when the processes that the server has begun are gone, too."""
-        umount = ["umount", str(self._mount)]
-        wait_until(lambda: subprocess.run(umount, capture_output=True).returncode == 0, "nobody uses the disk")
-        # A mount namespace that anybody has made meanwhile keeps the failed file system, and `mount` would give that
-        # one again. It is taken from there with its mount point (mount_namespaces(7)).
-        self._mount.rmdir()
-        self._mount.mkdir()
-        devices = ["losetup", "--associated", str(self._image)]
-        wait_until(lambda: not subprocess.check_output(devices), "the failed file system is gone")
-        self._attach()
-
-    def _attach(self) -> None:
-        subprocess.run(["mount", "-o", "loop", str(self._image), str(self._mount)], check=True)
+        detach(self._image, self._mount)
+        attach(self._image, self._mount)
 
     def close(self) -> None:
         """Lazily: a process that the server has begun may still use it. A mount that stays fails the next run of
