@@ -10,7 +10,7 @@ if __name__ == "__main__":
         from dfslib.runtime.checkout import import_only_ours
 
         import_only_ours(__file__)
-        from dfslib.cli.held_signals import hold
+        from dfslib.runtime.held_signals import hold
         from dfslib.runtime.virtualenv import use_project_virtualenv
 
         hold()

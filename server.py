@@ -9,8 +9,12 @@ if __name__ == "__main__":
     from dfslib.runtime.checkout import import_only_ours
 
     import_only_ours(__file__)
+    import signal
+
+    from dfslib.runtime.held_signals import hold
     from dfslib.runtime.virtualenv import use_project_virtualenv
 
+    hold(signal.SIGHUP)
     use_project_virtualenv(__file__)
     from dfslib.runtime.packages import packages_needed
 

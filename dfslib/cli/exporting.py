@@ -84,4 +84,4 @@ class Exporting:
         tls = None if files.certificate is None else ServerTls(files, _GREETINGS)
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         host, port = settings["DFS_HOST"], settings["DFS_PORT"]
-        await serve_in_loop(node, host, port, _STOP_S, self._is_there.set, tls, self._stop)
+        await serve_in_loop(node, host, port, _STOP_S, self._is_there.set, tls, stop=self._stop)

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import Final, NoReturn
 
-from dfslib.cli.held_signals import SIGNALS
+from dfslib.runtime.held_signals import SIGNALS
 
 _CLEANING_S: Final = 5.0
 """Cleaning up takes less; who presses Ctrl-C after that wants the end, whatever is left behind."""

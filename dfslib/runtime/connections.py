@@ -12,7 +12,7 @@ import resource
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from aiohttp import web
 
@@ -36,6 +36,21 @@ def descriptors() -> int:
     if soft != resource.RLIM_INFINITY and soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
     return max(soft, wanted)
+
+
+def tell_seldom_of_failed_accepts(loop: asyncio.AbstractEventLoop) -> None:
+    """Without a free descriptor asyncio logs a traceback for each place of the backlog, and more in each second."""
+    told_s = -_TELL_EVERY_S
+
+    def tell(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        nonlocal told_s
+        if not context["message"].startswith("socket.accept()"):
+            loop.default_exception_handler(context)
+        elif loop.time() - told_s > _TELL_EVERY_S:
+            told_s = loop.time()
+            log.warning(event("no connection can be taken", reason=context["exception"].strerror))
+
+    loop.set_exception_handler(tell)
 
 
 class Connections:

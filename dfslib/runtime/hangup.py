@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
-import signal
 from collections.abc import Callable, Mapping
 
 from dfslib.config import ConfigError
@@ -17,13 +15,8 @@ Rereads = Mapping[str, Callable[[], None]]
 nothing then."""
 
 
-def read_again_at_hangup(files: Rereads) -> None:
-    """In the event loop that runs. Without files SIGHUP ends the process, as that of a terminal that is closed."""
-    if files:
-        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, _read_all, files)
-
-
-def _read_all(files: Rereads) -> None:
+def read_again(files: Rereads) -> None:
+    """The log tells how each has fared."""
     for what, read in files.items():
         try:
             read()

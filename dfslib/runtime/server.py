@@ -19,6 +19,7 @@ from dfslib.config import ConfigError, load_for
 from dfslib.errors import DfsError
 from dfslib.runtime.checkout import import_also
 from dfslib.runtime.logs import configure_logging
+from dfslib.runtime.server_signals import ServerSignals
 from dfslib.runtime.serving import StartAgain, serve
 from dfslib.runtime.tls import ServerTls, TlsFiles
 
@@ -54,6 +55,11 @@ def main() -> int:
 def run(env: Mapping[str, str], name: str, on_serving: Callable[[], None] = lambda: None) -> int:
     """Serve as the variables in `env` say until SIGTERM or SIGINT; the exit status. `name` stands before messages."""
     os.umask(0o077)  # what is stored is for nobody else on this machine
+    with ServerSignals() as signals:
+        return _run(env, name, on_serving, signals)
+
+
+def _run(env: Mapping[str, str], name: str, on_serving: Callable[[], None], signals: ServerSignals) -> int:
     try:
         settings = load_for("server", env)
         configure_logging(settings["DFS_LOG_LEVEL"], as_json=settings["DFS_LOG_FORMAT"] == "json")
@@ -65,10 +71,10 @@ def run(env: Mapping[str, str], name: str, on_serving: Callable[[], None] = lamb
         print(f"{name}: {error}", file=sys.stderr)  # noqa: T201
         return 2
     try:
-        serve(node, settings["DFS_HOST"], settings["DFS_PORT"], settings["DFS_STOP_TIMEOUT"], on_serving, tls)
+        serve(node, settings["DFS_HOST"], settings["DFS_PORT"], settings["DFS_STOP_TIMEOUT"], on_serving, tls, signals)
     except StartAgain:
         # The same process to whoever watches it, and nothing that is out of date left in memory.
-        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+        signals.begin_anew()
     except (DfsError, OSError) as error:
         print(f"{name}: {error}", file=sys.stderr)  # noqa: T201
         return 1

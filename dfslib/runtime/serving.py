@@ -10,16 +10,18 @@ import logging
 import signal
 import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol
 
 from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument
-from dfslib.runtime.connections import CONNECTIONS, Connections, descriptors
-from dfslib.runtime.hangup import Rereads, read_again_at_hangup
+from dfslib.runtime.connections import CONNECTIONS, Connections, descriptors, tell_seldom_of_failed_accepts
+from dfslib.runtime.hangup import Rereads, read_again
 from dfslib.runtime.logs import event
 from dfslib.runtime.server_certificates import servers_alone
+from dfslib.runtime.server_signals import ServerSignals
 from dfslib.runtime.tls import ServerTls
 from dfslib.runtime.tls_site import TlsSite
 from dfslib.wire import messages, routes
@@ -126,8 +128,9 @@ def serve(
     host: str,
     port: int,
     stop_timeout_s: float,
-    on_serving: Callable[[], None] = lambda: None,
-    tls: ServerTls | None = None,
+    on_serving: Callable[[], None],
+    tls: ServerTls | None,
+    signals: ServerSignals,
 ) -> None:
     """Serve until SIGTERM or SIGINT; `on_serving` is called when the socket accepts, and the node is ready. `tls`: None
     for plain HTTP. Raises OSError where the address cannot be had, DfsError where the node cannot start, StartAgain
@@ -145,7 +148,8 @@ def serve(
         on_serving()
 
     with asyncio.Runner(loop_factory=factory) as runner:
-        runner.run(serve_in_loop(node, host, port, stop_timeout_s, started, tls))
+        tell_seldom_of_failed_accepts(runner.get_loop())
+        runner.run(serve_in_loop(node, host, port, stop_timeout_s, started, tls, stop=asyncio.Event(), signals=signals))
 
 
 def _freeze() -> None:
@@ -284,19 +288,17 @@ async def serve_in_loop(
     stop_timeout_s: float,
     on_serving: Callable[[], None] = lambda: None,
     tls: ServerTls | None = None,
-    stop: asyncio.Event | None = None,
+    *,
+    stop: asyncio.Event,
+    signals: ServerSignals | None = None,
 ) -> None:
-    """As `serve`, within the event loop that runs. `stop`: it serves until that is set, and signals are for
-    others."""
-    is_alone = stop is None
-    if stop is None:
-        stop = asyncio.Event()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    """As `serve`, within the event loop that runs, until `stop` is set. `signals`: None where they are for others."""
+    if signals is not None:
+        await signals.at_stop(stop.set)
     app = node.app()
-    if is_alone:
-        own_files = node.rereads() if hasattr(node, "rereads") else {}
-        read_again_at_hangup({**(tls.rereads() if tls is not None else {}), **own_files})
+    if signals is not None:
+        files = {**(tls.rereads() if tls is not None else {}), **(node.rereads() if hasattr(node, "rereads") else {})}
+        signals.at_hangup(partial(read_again, files) if files else None)
     headers = {routes.HEADER_SERVER: identity(node.role)} if hasattr(node, "role") else {}
 
     async def say_who_it_is(_: web.Request, response: web.StreamResponse) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import re
+import resource
 import socket
 
 from dfslib.client.datanode import HttpDataNode
 from dfslib.model import BlockId
-from tests.cluster.real_cluster import MakeCluster
+from tests.cluster.real_cluster import MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 
 
@@ -31,3 +33,15 @@ def test_a_datanode_has_files_left_whatever_connections_are_held(make_cluster: M
         client.write_block(BlockId(1000), b"one more")
         assert client.read_block(BlockId(1000)) == b"one more"
     assert "Too many open files" not in datanode.log.read_text()
+
+
+def test_a_datanode_without_a_free_descriptor_says_so_in_a_line_and_gets_over_it(make_cluster: MakeCluster) -> None:
+    datanode = make_cluster(1).datanodes[0]
+    limits = resource.prlimit(datanode.pid, resource.RLIMIT_NOFILE)
+    resource.prlimit(datanode.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+    with socket.create_connection(("127.0.0.1", datanode.port), DEADLINE_S) as waiting:
+        waiting.sendall(b"GET /healthz HTTP/1.0\r\n\r\n")
+        wait_until(lambda: re.search("no connection can be taken|accept", datanode.log.read_text()), "it says so")
+        resource.prlimit(datanode.pid, resource.RLIMIT_NOFILE, limits)
+        assert waiting.recv(5) == b"HTTP/"
+    assert "accept" not in datanode.log.read_text()

@@ -176,7 +176,9 @@ class Server:
             {"DFS_HOST": self.process.ip, "DFS_PORT": str(PORT), "DFS_LOCAL_SOCKET": "off", **environment},
             self._world.ports_of(self.process),
         )
-        await serve_in_loop(node, self.process.ip, PORT, stop_s)
+        stop = asyncio.Event()
+        self._world.loop.add_signal_handler(signal.SIGTERM, stop.set)
+        await serve_in_loop(node, self.process.ip, PORT, stop_s, stop=stop)
 
     def _left(self, process: Process, task: asyncio.Task[None]) -> None:
         """It has ended by itself, or as it was told to."""

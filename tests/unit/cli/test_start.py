@@ -54,7 +54,7 @@ def test_nothing_slow_is_imported_that_is_not_needed(arguments: list[str], needs
 def test_the_interpreter_that_is_replaced_by_that_of_the_checkout_reads_next_to_nothing() -> None:
     script = (
         "import sys; sys.path.insert(0, sys.argv[1])\n"
-        "import dfslib.runtime.checkout, dfslib.cli.held_signals, dfslib.runtime.virtualenv\n"
+        "import dfslib.runtime.checkout, dfslib.runtime.held_signals, dfslib.runtime.virtualenv\n"
         "print(*sys.modules)"
     )
     done = subprocess.run([sys.executable, "-I", "-S", "-c", script, ROOT], capture_output=True, text=True, check=True)

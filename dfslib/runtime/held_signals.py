@@ -1,0 +1,11 @@
+"""Signals, kept back while one interpreter replaces another and imports."""
+
+import signal
+
+SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+
+def hold(*others: signal.Signals) -> None:
+    """Keep Ctrl-C, SIGTERM and those others back, also in the program that replaces this one. There a command lets
+    them in by `interruption.end_at_once`, and a server by `ServerSignals`."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, (*SIGNALS, *others))
