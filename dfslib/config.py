@@ -423,7 +423,8 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_INSECURE", _flag, "false", ("namenode",),
-        "`true`: namenodes on several machines are a group without a secret, too: whoever reaches one may be a member",
+        "`true`: namenodes on several machines are a group without a secret, too: whoever reaches one may be a member"
+        "; and `DFS_JOIN=approve` is accepted with `DFS_LOG_URL` and no secret",
     ),
     Setting("DFS_FS_ROOT", _path, None, ("datanode",), "folder of the blocks", required=True),
     Setting(

@@ -135,7 +135,7 @@ class NameNode:
             clients.opened()
             files.sessions.load()  # before anybody changes what mounts of before may rely on still
 
-        copies = Copies(given, store, peers, opened)
+        copies = Copies(given, store, peers, clients, opened)
         blocks = Blocks(given, store, peers, copies, clients.are_asked, self._namenodes.standing)
         files = Files(given, store, peers, copies, blocks, clients, limits)
         running = Running(given, store, peers, copies, blocks, files, clients, self._namenodes)

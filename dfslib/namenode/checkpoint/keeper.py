@@ -72,7 +72,7 @@ class Keeper:
         *,
         new_cluster: bool,
         has_others: bool = False,
-        is_newest: bool = False,
+        is_newest: Callable[[], bool] = lambda: False,
         has_log_copy: bool = False,
         on_open: Callable[[], None] = lambda: None,
     ) -> None:
@@ -133,7 +133,7 @@ class Keeper:
             raise Unavailable(too_late("the metadata", record.level))
         self.cluster.known(record.cluster_id, record.epoch, record.level)
         self._know_datanodes()
-        if self._is_newest:
+        if self._is_newest():
             self._open()
             return
         self._admission.begin(has_log_copy=self._has_log_copy)

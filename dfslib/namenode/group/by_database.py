@@ -84,6 +84,11 @@ class ByDatabase:
 
     def __init__(self, settings: Mapping[str, Any], ports: Ports) -> None:
         """Raises ConfigError, also where the database's package is not installed."""
+        if settings["DFS_JOIN"] and settings["DFS_SECRET_FILE"] is None and not settings["DFS_INSECURE"]:
+            raise ConfigError(
+                "DFS_JOIN=approve with DFS_LOG_URL: a namenode with another folder cannot tell your datanodes from "
+                "strangers. Give all servers one secret with DFS_SECRET_FILE, or go without it with DFS_INSECURE=true"
+            )
         self._settings = settings
         self._ports = ports
         self._database = _database_at(settings["DFS_LOG_URL"])

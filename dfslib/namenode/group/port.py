@@ -118,7 +118,7 @@ class SharedLog(Protocol):
 
     @property
     def is_newest(self) -> bool:
-        """Whether who leads knows that the log lacks nothing. Else nothing is served before datanodes agree."""
+        """Whether who leads has followed a leader that served, and so knows that the log is no old copy of itself."""
         ...
 
     @property

@@ -49,8 +49,6 @@ _TOO_FEW: Final = "not enough namenodes of the group answer"
 
 
 class RaftLog:
-    is_newest = True
-
     def __init__(
         self,
         folder: Path,
@@ -92,6 +90,9 @@ class RaftLog:
         self._failure: BaseException | None = None
         self._led: Leading | None = None
         """As whom it led at the last turn: it may have lost that, and have been elected again."""
+        self.is_newest = False
+        """True once it has seen a leader commit. Else all folders may be old copies: a leader that still waits for the
+        datanodes has a term, too."""
         self._is_deposed = False
         self._is_resigning = False
         self._successor: Peer | None = None
@@ -309,6 +310,8 @@ class RaftLog:
             if log.isEnabledFor(logging.DEBUG) and not isinstance(message, Beat | Heard):
                 log.debug(event("heard", id=peer.id, message=described(message)))
             self._core.step(message, self._clock())
+            if not self.is_newest and isinstance(message, Append | Beat):
+                self.is_newest = self._core.log.has_commit_of(message.term)
         if self._core.state.is_damaged and not was_damaged:
             log.warning(event("this folder has gone back to an older state", action="no vote until it has caught up"))
         self._turn()

@@ -135,6 +135,10 @@ class Entries:
                 return number
         return self.base.number
 
+    def has_commit_of(self, term: int) -> bool:
+        """Whether the last commit behind the base is of this term."""
+        return next((entry.term == term for entry in reversed(self._entries) if entry.number), False)
+
     def index_of(self, number: int, last: int) -> int | None:
         """The last entry, up to `last`, that a store with this commit has; None where that is not here any more."""
         if number < self.base.number:
