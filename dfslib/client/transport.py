@@ -344,8 +344,8 @@ class Transport:
             response = send({**headers, **authorization(token)})
             if response.headers.get(routes.HEADER_ERROR) != NoToken.code:
                 return response
-            if not token and urlsplit(url).path.endswith(routes.TOKENS):  # the answer tells how to come by one
-                return response
+            if not token and urlsplit(url).path.endswith(routes.TOKENS) and not self._token.read():
+                return response  # it tells how to come by one
             response.close()
             refused, token = token, token if is_new else self._token.read()
             if token == refused or (body is not None and not body.rewind()):

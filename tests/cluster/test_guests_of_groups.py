@@ -78,8 +78,12 @@ def test_who_follows_a_leader_that_has_served_waits_for_no_datanode(group: Group
 
 def test_who_is_refused_a_token_is_told_how_to_come_by_one(group: Group) -> None:
     group.start()
-    with group.client(group.follower()) as anybody, pytest.raises(PermissionError, match="--data-dir"):
-        anybody.create_token("/", "admin")
+    token = ""
+    with HttpNameNode(group.follower().url, token=lambda: token) as far, group.client(group.leader()) as near:
+        with pytest.raises(PermissionError, match="--data-dir"):
+            far.tokens()
+        token = near.create_token("/", "admin").token
+        assert len(far.tokens()) == 1
 
 
 def test_approvals_with_a_database_take_a_secret(tmp_path: Path) -> None:
