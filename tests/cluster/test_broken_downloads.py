@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
 SEED = random.randrange(1 << 32)
 MIB = 1 << 20
-SIZE_MIB = 72
+SIZE_MIB = 104
+"""Linux lets a connection hold 36 MiB (tcp_rmem and tcp_wmem), and a balancer makes two; most break at 20."""
 
 
 def content(seed: int = 1) -> bytes:
