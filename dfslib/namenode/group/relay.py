@@ -296,6 +296,14 @@ class _PassedOn(aiohttp.ClientRequest):
         with contextlib.suppress(ConnectionError):
             await super().write_bytes(*args, **kwargs)
 
+    async def send(self, conn: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
+        """From Python 3.12 on that task begins at once, and aiohttp would read from a connection that it has closed."""
+        answer = await super().send(conn)
+        if conn.protocol is None:
+            answer.close()
+            raise aiohttp.ClientConnectionError("the connection ended before the request was sent")
+        return answer
+
 
 async def _sent_once(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
     """After these two errors aiohttp would send a PUT or a DELETE again by itself, with what is left of its body."""
