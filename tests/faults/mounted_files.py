@@ -9,10 +9,13 @@ import errno
 import multiprocessing
 import os
 import shutil
+import sys
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
+
+from dfslib.runtime.checkout import FOLDER
 
 
 class MountedFiles:
@@ -59,13 +62,23 @@ class MountedFiles:
     def _real(self, path: str) -> str:
         return f"{self._root}{path}"
 
+    def _start(self) -> Connection:
+        """Raises EOFError where the process does not start: a client would take an OSError for the mount's."""
+        context = multiprocessing.get_context("spawn")
+        ours, theirs = context.Pipe()
+        self._process = context.Process(target=_serve, args=(theirs,), daemon=True)
+        sys.path.append(FOLDER)  # the process inherits the path, and imports this module
+        try:
+            self._process.start()
+        finally:
+            sys.path.pop()
+        theirs.close()
+        ours.recv()
+        return ours
+
     def _ask(self, function: Callable[..., object], path: str, *arguments: object) -> object:
         if self._connection is None:
-            context = multiprocessing.get_context("spawn")
-            self._connection, theirs = context.Pipe()
-            self._process = context.Process(target=_serve, args=(theirs,), daemon=True)
-            self._process.start()
-            theirs.close()
+            self._connection = self._start()
         self._connection.send((function, self._real(path), arguments))
         if not self._connection.poll(self._timeout_s):
             self._process.kill()
@@ -79,6 +92,7 @@ class MountedFiles:
 
 def _serve(connection: Connection) -> None:
     """Until nobody asks any more."""
+    connection.send("ready")
     while True:
         try:
             function, path, arguments = connection.recv()

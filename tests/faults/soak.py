@@ -18,7 +18,6 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from dfslib.runtime.checkout import FOLDER
 from tests.faults.database_trial import PAIRS, breakable_database
 from tests.faults.database_trial import run_trial as run_database_trial
 from tests.faults.group_trial import breakable_group
@@ -43,7 +42,6 @@ def main() -> int:
     parser.add_argument("--trial", choices=TURNS, default="any", help="only trials of this kind (default: all in turn)")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # what was begun is ended
-    sys.path.append(FOLDER)  # for the interpreter that works on the mount (mounted_files.py)
     harms = [ALL[name] for name in args.harm] if args.harm else None
     end = time.monotonic() + args.minutes * 60
     kinds = itertools.cycle(("single",) if harms and args.trial == "any" else TURNS[args.trial])
