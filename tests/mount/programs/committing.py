@@ -15,7 +15,6 @@ from typing import Final, Protocol
 import lmdb
 import psycopg
 import redis
-import rocksdict
 
 
 class Database(Protocol):
@@ -59,6 +58,8 @@ class Lmdb:
 
 class RocksDb:
     def __init__(self, place: str) -> None:
+        import rocksdict
+
         options = rocksdict.Options(raw_mode=True)
         options.set_paranoid_checks(True)
         options.set_write_buffer_size(64 << 10)  # it soon writes tables, and merges them

@@ -22,6 +22,9 @@ from tests.interleaving import chance
 from tests.mount.real_mount import MakeMount, run
 
 COMMITTING: Final = Path(__file__).with_name("committing.py")
+ROCKSDB: Final = pytest.param(
+    "rocksdb", marks=pytest.mark.skipif(sys.version_info >= (3, 15), reason="needs rocksdict")
+)
 
 
 class Embedded:
@@ -127,7 +130,7 @@ class Writer:
 
 
 @pytest.mark.parametrize("meta", ["local", "sync"])
-@pytest.mark.parametrize("kind", ["postgres", "redis", "sqlite-wal", "sqlite-rollback", "lmdb", "rocksdb"])
+@pytest.mark.parametrize("kind", ["postgres", "redis", "sqlite-wal", "sqlite-rollback", "lmdb", ROCKSDB])
 def test_whoever_is_killed_nothing_that_was_committed_is_lost(
     kind: str, meta: str, make_cluster: MakeCluster, make_mount: MakeMount
 ) -> None:

@@ -14,6 +14,8 @@ _SLOW = {
     "aiohttp", "asyncio", "crc32c", "dataclasses", "json", "lmdb", "msgspec", "prometheus_client", "requests", "rich",
     "socket", "subprocess", "tarfile", "urllib3", "uvloop",
 }  # fmt: skip
+if sys.version_info >= (3, 14):
+    _SLOW.remove("dataclasses")  # argparse imports it for its colours
 _SETTINGS = {"json", "msgspec"}
 _CLIENT = _SETTINGS | {"socket", "urllib3"}
 _SCRIPT = """

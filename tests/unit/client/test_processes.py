@@ -6,6 +6,8 @@ import multiprocessing
 import os
 import pickle
 
+import pytest
+
 from dfslib.client.datanode import HttpDataNode
 from dfslib.client.namenode import HttpNameNode
 from tests.unit.client.fake_cluster import FakeCluster
@@ -29,6 +31,7 @@ def test_a_spawned_pool_calls_its_methods(cluster: FakeCluster) -> None:
             assert pool.map_async(dfs.cat, ["/f", "/f"]).get(60) == [b"content"] * 2
 
 
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")  # the threads are those of the fake cluster
 def test_a_forked_process_uses_no_connection_of_its_parent(cluster: FakeCluster) -> None:
     with HttpNameNode(cluster.namenode.url) as dfs:
         assert dfs.exists("/")
