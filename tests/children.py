@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+import os
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -12,6 +14,8 @@ from typing import Any, Final
 from tests.deadline import DEADLINE_S
 
 _STOP_S: Final = 20.0
+_PIDFD_SEND_SIGNAL: Final = 424
+_PIDFD_OPEN: Final = 434
 
 
 @contextmanager
@@ -40,3 +44,20 @@ def hear_signals() -> None:
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, lambda *_: None)
+
+
+def pidfd_open(pid: int) -> int:
+    """As `os.pidfd_open`, which conda's Python lacks."""
+    return _system_call(_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(process: int, number: int) -> None:
+    """As `signal.pidfd_send_signal`, which conda's Python lacks."""
+    _system_call(_PIDFD_SEND_SIGNAL, process, number, 0, 0)
+
+
+def _system_call(*numbers: int) -> int:
+    result = int(ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, numbers)))
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result

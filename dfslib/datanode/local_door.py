@@ -29,6 +29,7 @@ from dfslib.errors import AccessDenied, DfsError, IncompleteBody, InputOutput, I
 from dfslib.model import BlockId
 from dfslib.runtime.audit import audit
 from dfslib.runtime.executor import Executor
+from dfslib.runtime.linux_calls import F_GET_SEALS
 from dfslib.runtime.local_sockets import listening, peer_user
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.tasks import Tasks
@@ -154,7 +155,7 @@ class LocalDoor:
 def _is_memory(descriptor: int) -> bool:
     """Reading anything else may take for ever. Only what can be sealed is a memfd (fcntl(2))."""
     try:
-        return fcntl.fcntl(descriptor, fcntl.F_GET_SEALS) >= 0
+        return fcntl.fcntl(descriptor, F_GET_SEALS) >= 0
     except OSError:
         return False
 

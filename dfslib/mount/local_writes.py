@@ -12,6 +12,7 @@ from dfslib.errors import DfsError, Unavailable
 from dfslib.model import NodeId
 from dfslib.mount.filesystem import Buffer
 from dfslib.mount.neighbours import Neighbours
+from dfslib.runtime.linux_calls import memfd_create
 from dfslib.wire import local
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import Grant
@@ -69,7 +70,7 @@ class LocalWrites:
 
     def _take(self) -> int:
         if not self._spare:
-            return os.memfd_create("block", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+            return memfd_create("block")
         memory, timer = self._spare.popitem()
         timer.cancel()
         return memory

@@ -19,6 +19,7 @@ from typing import Any, Final
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
+from dfslib.runtime.linux_calls import read_without_waiting
 from dfslib.runtime.ports import Ports
 
 _libc_syncfs: Final = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None) if os.name == "posix" else None
@@ -57,7 +58,7 @@ class SystemDisk(Disk):
         return time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
 
     def read_in_memory(self, fd: int, buffer: bytearray | memoryview, position: int) -> int:
-        return os.preadv(fd, [buffer], position, os.RWF_NOWAIT)
+        return read_without_waiting(fd, buffer, position)
 
 
 class SystemExecutor(Executor):

@@ -29,6 +29,7 @@ SOURCES = {
     "uuid": {"uuid1", "uuid4"},
     "os": {"RWF_NOWAIT", "fdatasync", "fstatvfs", "fsync", "statvfs", "sync", "urandom"},
     "shutil": {"disk_usage"},
+    "dfslib.runtime.linux_calls": {"read_without_waiting"},
     "dfslib.runtime.system": {"CHANCE", "CLOCK", "DISK", "EXECUTOR", "SYSTEM", "SystemDisk", "SystemExecutor"},
 }
 OF_THREADS = ("threading.", "_thread.", "queue.", "concurrent.futures.", "multiprocessing.")

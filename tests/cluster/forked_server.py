@@ -14,6 +14,7 @@ import threading
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests.children import pidfd_send_signal
 from tests.deadline import DEADLINE_S
 
 ZYGOTE = Path(__file__).with_name("server_zygote.py")
@@ -36,7 +37,7 @@ class ForkedServer:
         with self._lock:
             if self.returncode is None:
                 with contextlib.suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(self._process, number)
+                    pidfd_send_signal(self._process, number)
 
     def kill(self) -> None:
         self.send_signal(signal.SIGKILL)

@@ -34,6 +34,7 @@ import export_node  # noqa: E402, F401
 import name_node  # noqa: E402, F401
 from dfslib.runtime import server  # noqa: E402
 from dfslib.runtime.parent_death import die_with_parent  # noqa: E402
+from tests.children import pidfd_open  # noqa: E402
 
 ORDER_BYTES_MAX: Final = 1 << 17
 """An environment; below what a socket takes as one packet (212,992 bytes, net.core.wmem_default)."""
@@ -49,7 +50,7 @@ class _Children:
         return list(self._of)
 
     def add(self, pid: int, status: int) -> int:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
         self._of[descriptor] = (pid, status)
         return descriptor
 

@@ -17,6 +17,7 @@ import pytest
 
 from dfslib.model import BlockId
 from dfslib.runtime import local_sockets
+from dfslib.runtime.linux_calls import memfd_create
 from dfslib.security import passes
 from dfslib.wire import local, routes
 from dfslib.wire.api import DATANODE, PEERS_ALONE, Endpoint, Who
@@ -196,7 +197,7 @@ def test_the_datanodes_socket_gives_nobody_a_file_without_the_pass(cluster: Clus
 
 @contextmanager
 def memory(data: bytes) -> Iterator[int]:
-    descriptor = os.memfd_create("data", os.MFD_ALLOW_SEALING)
+    descriptor = memfd_create("data")
     try:
         os.write(descriptor, data)
         yield descriptor

@@ -19,6 +19,7 @@ from dfslib.errors import DfsError, IsADirectory, NotADirectory, NotFound, NotPe
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Caller, Handle, LockOwner
 from dfslib.mount.vfs import VFS
+from dfslib.runtime.linux_calls import copy_file_range
 from dfslib.wire import session as wire
 from tests.stale import again_where_stale
 
@@ -321,7 +322,7 @@ class Both:
         return found[number % len(found)] if found else None
 
     async def copy(self, source: Slot, at: int, target: Slot, to: int, length: int) -> tuple[Outcome, Outcome]:
-        return local(os.copy_file_range, source.descriptor, target.descriptor, length, at, to), await remote(
+        return local(copy_file_range, source.descriptor, target.descriptor, length, at, to), await remote(
             lambda: self.vfs.copy_range(CALLER, source.handle, at, target.handle, to, length)
         )
 

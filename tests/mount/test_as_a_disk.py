@@ -68,6 +68,7 @@ for turn in range(5):
 """
 
 
+@pytest.mark.skipif(not hasattr(os, "RWF_APPEND"), reason="this Python has no pwritev2")
 def test_who_gets_a_lock_finds_the_end_where_another_host_has_left_it(
     folder: Path, mount: Mount, other_mount: Mount
 ) -> None:

@@ -312,6 +312,7 @@ def test_where_new_bytes_do_not_fit_the_old_ones_stay(small: Small, mount: Mount
 
 STEPS = """
 import errno, mmap, os, sys
+from dfslib.runtime.linux_calls import copy_file_range
 what = sys.argv[1]
 f, g = os.open("x", os.O_RDWR | os.O_CREAT), os.open("x", os.O_RDWR)
 data = b"".join(b"%015d\\n" % n for n in range((40 << 20) // 16))
@@ -320,7 +321,7 @@ def follows():
     elif what == "truncate another": os.ftruncate(g, 60 << 20)
     elif what == "truncate by name": os.truncate("x", 60 << 20)
     elif what == "fallocate": os.posix_fallocate(g, 0, 60 << 20)
-    elif what == "copy": os.copy_file_range(f, g, 1 << 20, 0, 60 << 20)
+    elif what == "copy": copy_file_range(f, g, 1 << 20, 0, 60 << 20)
     elif what == "utime": os.utime("x", (1, 1))
     elif what == "rename": os.rename("x", "old")
     elif what == "write": os.pwrite(g, b"x", 60 << 20)

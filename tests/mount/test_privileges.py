@@ -30,7 +30,7 @@ def write(path, flags=0):
     fd = os.open(path, os.O_WRONLY | flags); os.write(fd, b"x" * 4096)
 def copy(path):
     source, fd = os.open("source", os.O_RDONLY), os.open(path, os.O_WRONLY)
-    assert os.copy_file_range(source, fd, 100, 0, 10) == 100
+    assert libc.copy_file_range(source, None, fd, ctypes.byref(ctypes.c_int64(10)), ctypes.c_size_t(100), 0) == 100
 def cut(path):
     fd = os.open(path, os.O_WRONLY); os.ftruncate(fd, 5)
 CALLS = {

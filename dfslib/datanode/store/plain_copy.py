@@ -17,6 +17,7 @@ from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.verity import seal
 from dfslib.errors import InputOutput, InvalidArgument, NoSpace, Unavailable
 from dfslib.model import format_block
+from dfslib.runtime.linux_calls import copy_file_range
 from dfslib.transfer.block_file import BadBlock, check_slices
 from dfslib.transfer.open_block import CHECK_BYTES, OpenBlock
 from dfslib.wire.local import WholeBlock
@@ -77,7 +78,7 @@ def _each(
 def _fill(copy: int, opened: OpenBlock, start: int) -> None:
     position = 0
     while position < opened.size:
-        count = os.copy_file_range(opened.file.fileno(), copy, opened.size - position, position, start + position)
+        count = copy_file_range(opened.file.fileno(), copy, opened.size - position, position, start + position)
         if not count:
             raise BadBlock(f"the file ends at {position}")
         position += count

@@ -12,6 +12,8 @@ import os
 import random
 import sys
 
+from dfslib.runtime.linux_calls import copy_file_range
+
 LARGEST = 1 << 20
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 1, 2, 16
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -139,7 +141,7 @@ class Exerciser:
         self.note(start, target, length)
         done = 0
         while done < length:
-            done += os.copy_file_range(self.file, self.file, length - done, start + done, target + done)
+            done += copy_file_range(self.file, self.file, length - done, start + done, target + done)
         self.put(target, bytes(self.model[start : start + length]))
 
     def reopen(self) -> None:

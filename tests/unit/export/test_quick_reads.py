@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from dfslib.export.quick_reads import QuickReads
@@ -17,18 +15,17 @@ class Disk:
         self.now_s = self.takes_s = 0.0
         self._ready_s: dict[int, float] = {}
 
-    def preadv(self, file: int, buffers: list[bytearray], start: int, flags: int) -> int:
-        assert flags == os.RWF_NOWAIT
+    def read_in_memory(self, file: int, buffer: bytearray, start: int) -> int:
         self.now_s += 0.00001
         if self.now_s < self._ready_s.setdefault(start, self.now_s + self.takes_s):
             raise BlockingIOError
-        buffers[0][0] = start
+        buffer[0] = start
         return 1
 
 
 def test_only_a_quick_disk_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = Disk()
-    monkeypatch.setattr(os, "preadv", disk.preadv)
+    monkeypatch.setattr(DISK, "read_in_memory", disk.read_in_memory)
     reads = QuickReads(lambda: disk.now_s, DISK)
     disk.takes_s = 0.01
     assert not any(reads.read(0, 200, [(at, at + 1)]) for at in range(100, 200))

@@ -27,6 +27,7 @@ from dfslib.mount.filesystem import Buffer
 from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.local_writes import LocalWrites
 from dfslib.runtime import local_sockets
+from dfslib.runtime.linux_calls import memfd_create
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import local
@@ -439,7 +440,7 @@ def test_a_datanode_takes_blocks_from_memory_alone(tmp_path: Path, lie: str) -> 
     async def test() -> None:
         async with host(tmp_path) as (made, here):
             grant = granted(made, here, 100)
-            memory, other = os.memfd_create("test", os.MFD_ALLOW_SEALING), -1
+            memory, other = memfd_create("test"), -1
             if lie == "a file":
                 memory = os.open(made.path(BLOCK), os.O_RDONLY)
             elif lie == "a pipe":

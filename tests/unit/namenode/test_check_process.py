@@ -12,7 +12,7 @@ import lmdb
 import msgspec
 
 from dfslib.namenode.verification.child import Order
-from tests.children import child
+from tests.children import child, pidfd_open
 from tests.cluster.real_cluster import ROOT
 from tests.deadline import DEADLINE_S
 
@@ -86,7 +86,7 @@ def test_the_kernel_ends_a_check_with_its_namenode(tmp_path: Path) -> None:
     with child(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as parent:
         assert parent.stdin is not None and parent.stdout is not None
         parent.stdin.write(order_to_copy(tmp_path))
-        with os.fdopen(os.pidfd_open(int(parent.stdout.readline())), "rb", buffering=0) as check:
+        with os.fdopen(pidfd_open(int(parent.stdout.readline())), "rb", buffering=0) as check:
             parent.kill()
             ended = select.poll()
             ended.register(check, select.POLLIN)
