@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from dfslib.runtime.checkout import FOLDER
+from tests.deadline import DEADLINE_S
 
 
 class MountedFiles:
@@ -73,6 +74,7 @@ class MountedFiles:
         finally:
             sys.path.pop()
         theirs.close()
+        assert ours.poll(DEADLINE_S), "the process that works on the mount starts"
         ours.recv()
         return ours
 

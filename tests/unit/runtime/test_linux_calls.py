@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import re
@@ -24,15 +25,26 @@ def python(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.usefixtures("python")
-def test_bytes_are_copied_and_read_where_they_are_asked_for(tmp_path: Path) -> None:
+def test_bytes_are_copied_where_they_are_asked_for(tmp_path: Path) -> None:
     with (tmp_path / "source").open("w+b") as source, (tmp_path / "target").open("w+b") as target:
         os.pwrite(source.fileno(), b"abcdef", FAR)
         assert copy_file_range(source.fileno(), target.fileno(), 3, FAR + 1, 2 * FAR) == 3
         assert os.pread(target.fileno(), 9, 2 * FAR) == b"bcd"
+
+
+@pytest.mark.usefixtures("python")
+def test_bytes_are_read_where_they_are_asked_for(tmp_path: Path) -> None:
+    with (tmp_path / "source").open("w+b") as source:
+        os.pwrite(source.fileno(), b"abcdef", FAR)
+        try:
+            assert read_without_waiting(source.fileno(), bytearray(6), FAR + 5) == 1
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
+                raise
+            pytest.skip("this file system cannot tell whether a read would wait")
         buffer = bytearray(b"......")
         assert read_without_waiting(source.fileno(), memoryview(buffer)[1:4], FAR + 2) == 3
         assert buffer == b".cde.."
-        assert read_without_waiting(source.fileno(), buffer, FAR + 5) == 1
         assert read_without_waiting(source.fileno(), bytearray(), 0) == 0
 
 
