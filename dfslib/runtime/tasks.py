@@ -40,6 +40,8 @@ class Tasks:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+            # From Python 3.12 on `gather` returns at once where all are done, and `_ended` may not have had its turn.
+            self._tasks.difference_update(tasks)
 
 
 class HeldRequest:

@@ -11,6 +11,18 @@ from dfslib.errors import NoSpace, Unavailable
 from dfslib.runtime.tasks import HeldRequest, Tasks, run_forever
 
 
+def test_a_task_that_has_just_ended_is_not_waited_for() -> None:
+    async def run() -> None:
+        tasks = Tasks()
+        task = tasks.spawn(asyncio.sleep(0), "short")
+        for _ in range(2):
+            await asyncio.sleep(0)
+        assert task.done()
+        await tasks.close()
+
+    asyncio.run(run())
+
+
 def test_what_ending_tasks_begin_has_ended_too() -> None:
     async def run() -> None:
         tasks = Tasks()
