@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -122,6 +123,7 @@ def test_rolled_one_by_one_old_and_new_work_together(made: Cluster, old: Path, o
 
 
 @pytest.mark.parametrize("lost", [False, True], ids=["whole", "without the metadata"])
+@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="the build before reads no block with this Python")
 def test_given_back_to_the_build_before_and_forward_again(made: Cluster, old: Path, lost: bool) -> None:
     """`lost`: the build before has only the copies that this one made."""
     made.namenode.env["DFS_SESSION_GRACE"] = "2"
