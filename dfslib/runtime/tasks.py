@@ -36,12 +36,11 @@ class Tasks:
 
     async def close(self) -> None:
         """End all of them, and those that they begin at their ends."""
-        while tasks := list(self._tasks):
+        # From Python 3.12 on `gather` returns at once where all are done: `_ended` would never get its turn.
+        while tasks := [task for task in self._tasks if not task.done()]:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-            # From Python 3.12 on `gather` returns at once where all are done, and `_ended` may not have had its turn.
-            self._tasks.difference_update(tasks)
 
 
 class HeldRequest:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
 import subprocess
 import sys
 
@@ -30,7 +29,7 @@ with sqlite3.connect(sys.argv[1], timeout=60) as rows:
 
 def test_a_database_is_used_from_everywhere(exporter: Exporter, mount: Mount, other_mount: Mount) -> None:
     places = [exporter.root / "db", mount.path / "alice/db", other_mount.path / "alice/db"]
-    sqlite3.connect(places[0]).execute("create table t(x)")
+    run(["sqlite3", str(places[0]), "create table t(x)"])
     inserting = [subprocess.Popen([sys.executable, "-c", INSERT, str(place)]) for place in places]
     assert [process.wait(DEADLINE_S) for process in inserting] == [0] * 3
     found = [run(["sqlite3", str(place), "select count(*) from t; pragma integrity_check"]) for place in places]
