@@ -44,6 +44,7 @@ def dfs(server: Server, *arguments: str) -> subprocess.CompletedProcess[str]:
 def test_one_goes_on_alone_and_those_of_before_never_come_back(group: Group) -> None:
     with group.client() as client:
         client.tee("/kept", b"by each of them")
+        wait_until(lambda: all(one.lag == 0 for one in client.namenodes()), "all have it, and not only most")
     left = group.follower()
     refused = dfs(left, "namenode", "open", "--force", "--yes")
     assert "served already" in refused.stdout, refused  # somebody leads
@@ -81,4 +82,7 @@ def test_one_goes_on_alone_and_those_of_before_never_come_back(group: Group) -> 
         wait_until(lambda: "dfs namenode add" in lost[0].log.read_text(), "it waits to be added")
         client.add_namenode(number, f"127.0.0.1:{lost[0].port}")
         wait_until(lambda: "follower" in [one.role for one in client.namenodes()], "it belongs to the new group")
-        assert {entry.name for entry in client.ls("/")} == {"kept", "alone"}
+        # The leader may have ended while it brought the small file to the datanode. Then its block is found there.
+        assert {entry.name for entry in client.ls("/")} - {"lost+found"} == {"kept", "alone"}
+        if client.exists("/lost+found"):
+            assert {client.cat(entry.path) for entry in client.ls("/lost+found")} == {b"by each of them"}
