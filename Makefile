@@ -3,6 +3,7 @@ PYTHON ?= python3
 PORT ?= 8180
 MINUTES ?= 30
 SEEDS ?= 1000
+TESTS =
 WORKERS ?= $(shell expr 2 \* $$(nproc)) # tests wait more than they compute
 PREFIX ?= /usr/local
 DESTDIR ?=
@@ -22,9 +23,11 @@ RUNTIME := $(VENV)/.runtime-installed
 DEV := $(VENV)/.dev-installed
 PACKER := build/python# what make dist works with, and nobody else
 PACKER_READY := $(PACKER)/.installed
+PYTHON_VERSION = $(shell sed -n 's/^ARG BASE_IMAGE=python:\([0-9.]*\).*/\1/p' Dockerfile)
+OTHER_PYTHON = $(CURDIR)/build/python-$(PYTHON_VERSION)
 
-.PHONY: help setup up test test-mount test-dist test-swarm test-mesh test-all soak simulate lint bench dist lock modules clean \
-	install uninstall
+.PHONY: help setup up test test-mount test-python test-dist test-swarm test-mesh test-all soak simulate lint bench dist lock \
+	modules clean install uninstall
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 10
@@ -34,11 +37,16 @@ setup: $(RUNTIME) ## make .venv from the lock file
 up: $(RUNTIME) ## a namenode, 3 datanodes and a mount at ./mnt (with FUSE), state in ./var, until Ctrl-C
 	@$(BIN)/python dfs.py up --datanodes 3 --data ./var --port $(PORT) $(if $(wildcard /dev/fuse),--mount ./mnt)
 
-test: $(DEV) ## run the tests of the cluster, WORKERS=4 side by side
-	$(BIN)/python -m pytest $(PARALLEL)
+test: $(DEV) ## run the tests of the cluster, WORKERS=4 side by side; TESTS=tests/unit: only these
+	$(BIN)/python -m pytest $(PARALLEL) $(TESTS)
 
 test-mount: $(DEV) ## run the tests of mounts: needs /dev/fuse
 	$(BIN)/python -m pytest $(PARALLEL) tests/mount
+
+test-python: TESTS = $(addprefix tests/unit/,runtime transfer mount namenode/group) tests/cluster/test_group.py
+test-python: ## run the tests of tasks and connections with the image's Python, or PYTHON_VERSION=3.14: needs micromamba
+	test -x "$(OTHER_PYTHON)/bin/python" || micromamba create -q -y -p "$(OTHER_PYTHON)" --override-channels -c conda-forge python=$(PYTHON_VERSION)
+	$(MAKE) test PYTHON="$(OTHER_PYTHON)/bin/python" VENV=build/venv-$(PYTHON_VERSION) TESTS="$(TESTS)"
 
 test-dist: $(DEV) dist ## make dist, and run the tests of dist/dfs: needs root, Debian
 	$(BIN)/python -m pytest tests/standalone
@@ -50,7 +58,7 @@ test-mesh: $(DEV) ## behind a swarm's true routing mesh, in a virtual machine: n
 	$(MODULE) pytest -p tests.swarm.passed --stamp mesh -s tests/swarm/mesh_vm
 
 test-all: ## lint and all tests, whatever has passed before
-	for target in lint test test-mount test-dist test-swarm test-mesh; do $(MAKE) $$target || exit; done
+	for target in lint test test-mount test-python test-dist test-swarm test-mesh; do $(MAKE) $$target || exit; done
 
 soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost; TRIAL=group: against groups with Raft alone; TRIAL=database (or redis, postgres): against namenodes on a database
 	$(MODULE) tests.faults.soak --minutes $(MINUTES) $(if $(TRIAL),--trial $(TRIAL))
