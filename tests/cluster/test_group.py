@@ -110,6 +110,7 @@ def test_an_emptied_member_is_a_stranger(group: Group) -> None:
 
 
 def test_a_folder_is_refused_under_another_number(group: Group) -> None:
+    group.wait_ready()  # until then a folder may be nobody's
     _, second, third = group.namenodes
     for server in (second, third):
         server.kill()

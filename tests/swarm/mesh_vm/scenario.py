@@ -248,7 +248,7 @@ def the_namenode_moves_to_an_empty_volume() -> None:
     wait_until(lambda: alive() == DATANODES, "the namenode is back on an empty volume")
     with new_client() as dfs:
         assert dfs.cat("/moved") == b"still here"
-        assert dfs.fsck().healthy
+        wait_until(lambda: dfs.fsck().healthy, "the cluster is whole")
 
 
 wait_until(lambda: alive() == DATANODES and settled(), f"{DATANODES} datanodes alive")
