@@ -24,6 +24,8 @@ BEGIN_S: Final = 1000.0
 _TURNS_MAX: Final = 200_000
 """Without any time passing. Who spins would else fill the machine's memory, since all tasks are kept."""
 _numbers: Final = itertools.count(1)
+_kept: Final[list[object]] = []
+"""Tasks of processes that have died are never to be finished, as a collected one would be."""
 
 
 class Stuck(Exception):
@@ -69,10 +71,14 @@ class _Step(msgspec.Struct, eq=False):
         return self.when_s
 
 
-class _Task(asyncio.Task[Any]):
-    """Sets of tasks are walked in the same order in each run."""
+class Task(asyncio.Task[Any]):
+    """It is never collected, and sets of tasks are walked in the same order in each run."""
 
     _number = 0
+
+    def __init__(self, coro: Any, **named: Any) -> None:
+        _kept.append(self)
+        super().__init__(coro, **named)
 
     def __hash__(self) -> int:
         """Few are ever asked for it."""
@@ -82,7 +88,7 @@ class _Task(asyncio.Task[Any]):
 
 class _Future(asyncio.Future[Any]):
     _number = 0
-    __hash__ = _Task.__hash__
+    __hash__ = Task.__hash__
     process = OUTSIDE
 
 
@@ -101,8 +107,6 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self._timers: list[tuple[float, int, _Step]] = []
         """Of the same time, the one that was asked for first is the first."""
         self._order = itertools.count()
-        self._kept: list[object] = []
-        """Tasks of processes that have died are never to be finished, as a collected one would be."""
 
     def time(self) -> float:
         return self.now_s
@@ -123,7 +127,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         while not self._stopping:  # type: ignore[attr-defined]
             turns += 1
             if turns > _TURNS_MAX:
-                raise Stuck(f"something spins at {self.now_s:.4f}; the last task is {self._kept[-1]}")
+                raise Stuck(f"something spins at {self.now_s:.4f}; the last task is {_kept[-1]}")
             if not threads.run_ready() and not ready:
                 turns = 0
                 while timers and timers[0][2].callback is None:
@@ -159,9 +163,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
             super().call_exception_handler(context)
 
     def create_task(self, coro: Any, **named: Any) -> asyncio.Task[Any]:
-        task = _Task(coro, loop=self, **named)
-        self._kept.append(task)
-        return task
+        return Task(coro, loop=self, **named)
 
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None

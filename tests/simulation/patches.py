@@ -15,7 +15,7 @@ import aiohappyeyeballs
 from aiohttp._websocket.writer import WebSocketWriter
 
 from tests.simulation import threads, virtual_time
-from tests.simulation.loop import SimulatedLoop
+from tests.simulation.loop import SimulatedLoop, Task
 from tests.simulation.network import Connected
 from tests.simulation.ports import SYNC_S
 
@@ -47,6 +47,7 @@ def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.
     aiohappyeyeballs.start_connection = _start_connection
     # As every wait, however short, it takes time: added to the loop's time, what is left of a lease may be nothing.
     vars(asyncio)["timeout"] = lambda delay_s: asyncio.timeout_at(None if delay_s is None else loop.after(delay_s))
+    vars(asyncio)["Task"] = Task  # from Python 3.12 on, aiohttp makes tasks without asking the loop
     _patch_parts(chance)
 
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import subprocess
+from contextvars import copy_context
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +16,7 @@ from dfslib.runtime.checkout import command_of
 from tests.deadline import DEADLINE_S
 from tests.simulation import threads
 from tests.simulation.cluster import Mount
+from tests.simulation.processes import CURRENT, Process
 from tests.simulation.scenario import Simulator, scenario
 from tests.simulation.scene import Scene
 
@@ -95,6 +98,26 @@ async def wait_for_a_mount_without_a_namenode(scene: Scene) -> None:
 def test_a_mount_that_cannot_begin_again_ends_the_seed(simulator: Simulator, tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="mount0 has not begun for 300 s"):
         wait_for_a_mount_without_a_namenode(simulator, tmp_path)
+
+
+@scenario(1)
+async def test_a_dead_process_finishes_no_task_however_that_was_made(scene: Scene) -> None:
+    process, context, steps = Process("program", "10.0.0.2"), copy_context(), []
+
+    async def wait() -> None:
+        try:
+            steps.append("begun")
+            await asyncio.Event().wait()
+        finally:
+            steps.append("finished")
+
+    context.run(CURRENT.set, process)
+    context.run(asyncio.create_task, wait())
+    context.run(asyncio.Task, wait())
+    await asyncio.sleep(0)
+    process.end()
+    gc.collect()
+    assert steps == ["begun", "begun"]
 
 
 @scenario(1)
