@@ -59,8 +59,8 @@ class Disk:
         """What a sync that failed was to write."""
         self._marks: dict[int, tuple[int, int]] = {}
         """Size and time of the last change of what has been looked at, so that it is not read again and again."""
-        self._rotten: dict[str, bytes] = {}
-        """Blocks of which a bit has changed, as they are since."""
+        self._wrong_bits: dict[tuple[str, bytes], set[tuple[int, int]]] = {}
+        """Of blocks, by name and content: which byte, and which bit. One that changes twice is right again."""
 
     # What processes do.
 
@@ -127,15 +127,17 @@ class Disk:
         chosen = [path for path in sorted(self.folder.glob(_BLOCKS)) if self._chance.random() < _ROTS]
         for path in chosen:
             content = bytearray(path.read_bytes() or b"\0")  # without power, it may have lost all
-            content[self._chance.randrange(len(content))] ^= 1 << self._chance.randrange(8)
+            wrong = self._wrong_bits.get((path.name, bytes(content)), set())
+            byte, bit = self._chance.randrange(len(content)), self._chance.randrange(8)
+            content[byte] ^= 1 << bit
             with path.open("r+b") as file:
                 file.write(content)
-            self._rotten[path.name] = bytes(content)
+            self._wrong_bits[path.name, bytes(content)] = wrong ^ {(byte, bit)}
         return len(chosen)
 
     def rotten(self) -> list[str]:
         """Those blocks that nobody has found yet."""
-        return [path.name for path in self.folder.glob(_BLOCKS) if self._rotten.get(path.name) == path.read_bytes()]
+        return [path.name for path in self.folder.glob(_BLOCKS) if self._wrong_bits.get((path.name, path.read_bytes()))]
 
     # What the next process finds.
 

@@ -87,6 +87,20 @@ def test_what_has_rotted_is_known_until_it_is_gone(tmp_path: Path) -> None:
     assert disk.rotten() == []
 
 
+def test_a_block_whose_bits_have_changed_back_is_not_rotten(tmp_path: Path) -> None:
+    """Seed 521643 changed one bit twice, and waited for the scrubber to find a block that was whole."""
+    disk = Disk(tmp_path, random.Random(1))
+    block = tmp_path / "blocks" / "00" / "0"
+    block.parent.mkdir(parents=True)
+    block.write_bytes(b"w")
+    changed_back = 0
+    for _ in range(3000):
+        count, is_whole = disk.rot(), block.read_bytes() == b"w"
+        assert disk.rotten() == ([] if is_whole else [block.name])
+        changed_back += count * is_whole
+    assert changed_back
+
+
 def test_a_directory_that_was_removed_comes_back_as_one(tmp_path: Path) -> None:
     """Only its name was ever synced."""
     found = set()
