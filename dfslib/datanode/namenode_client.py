@@ -166,7 +166,8 @@ class NamenodeClient:
         return await self._read("GET", routes.layout(ino, version, path), LayoutBody)
 
     async def locate(self, block: BlockId) -> list[str]:
-        """URLs of the datanodes that hold a block; none where it is not known."""
+        """URLs of the datanodes that hold a block; none where it is lost. Raises NotFound where it is not known, and
+        NotEnoughDatanodes while all that hold it are away."""
         return (await self._read("GET", routes.locate(block), LocateBody)).urls
 
     async def list_directory(self, path: bytes, after: bytes, within: bytes) -> EntriesBody:

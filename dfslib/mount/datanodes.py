@@ -222,7 +222,7 @@ class Datanodes:
                     if isinstance(error, AccessDenied):
                         raise NotFound(f"block {format_block(block)}: the pass is old, or was never given")
                     failures[url] = error
-                    if not isinstance(error, NotFound):
+                    if not isinstance(error, NotFound | NotEnoughDatanodes):  # neither is this datanode's fault
                         self._suspect(url)
                         log.warning(event("read failed", block=format_block(block), datanode=url, reason=str(error)))
             return None

@@ -36,7 +36,7 @@ class Representation:
 async def answer(request: web.Request, services: Services, content: Representation) -> web.StreamResponse:
     """Answer with the content, the ranges asked for, 304 or 416.
 
-    Raises ConditionFailed; NotFound, InputOutput or Unavailable where the first bytes cannot be had.
+    Raises ConditionFailed, and as Sender.read where the first bytes cannot be had.
     """
     selected = Selected(content.etag, content.mtime_ns)
     planned = plan(request, selected, content.size, content.headers, services.new_boundary)

@@ -19,7 +19,7 @@ from dfslib.datanode.services import Services
 from dfslib.datanode.web.reads import read_together
 from dfslib.datanode.web.sending import SMALL_BYTES, Sender
 from dfslib.datanode.web.whole_files import in_thread
-from dfslib.errors import InputOutput, NotFound
+from dfslib.errors import InputOutput, NotEnoughDatanodes, NotFound
 from dfslib.model import InodeId
 from dfslib.runtime.logs import event
 from dfslib.wire import tar
@@ -51,7 +51,7 @@ class Archive:
         self._is_within_member = False
 
     async def add(self, member: Member) -> None:
-        """Raises NotFound, InputOutput where bytes cannot be had: of this one, or of one that was added before."""
+        """Raises as Sender.read where bytes cannot be had: of this one, or of one that was added before."""
         self._waiting.append(member)
         self._waiting_bytes += len(member.header) + member.end - member.start
         if self._waiting_bytes >= _STEP:
@@ -115,7 +115,7 @@ class Archive:
         while at < end:
             try:
                 data = await sender.read(layout.pieces(at, min(end, at + _STEP)))
-            except (NotFound, InputOutput):
+            except (NotFound, InputOutput, NotEnoughDatanodes):
                 again = await self._services.layouts.refetch(ino, layout.body.version)
                 if again.body.version != layout.body.version or again.body == layout.body:
                     raise

@@ -14,7 +14,7 @@ from dfslib.datanode.layouts import BodyPiece, VersionLayout
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import Replan
-from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound
+from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotEnoughDatanodes, NotFound
 from dfslib.model import Attr, FileType, InodeId, format_etag
 from dfslib.runtime.logs import event
 from dfslib.wire import routes
@@ -46,11 +46,12 @@ async def get_file(request: web.Request) -> web.StreamResponse:
         layout = await layouts.get(ino, version, path, _mtime_ns(request))
     try:
         return await _answer(request, layout, encoded)
-    except (NotFound, InputOutput) as error:
+    except (NotFound, InputOutput, NotEnoughDatanodes) as error:
         # A block may be gone because the namenode has moved its bytes to another one.
         again = await layouts.refetch(ino, layout.body.version, path)
         if again.body == layout.body:
-            raise InputOutput(f"file {display(encoded)!r} (inode {ino}): {error}") from error
+            kind = NotEnoughDatanodes if isinstance(error, NotEnoughDatanodes) else InputOutput
+            raise kind(f"file {display(encoded)!r} (inode {ino}): {error}") from error
         log.info(event("layout has changed", ino=ino, name=display(encoded), reason=error))
         return await _answer(request, again, encoded)
 

@@ -56,7 +56,8 @@ class Sender:
         self._what = what
 
     async def read(self, pieces: list[BodyPiece]) -> bytes:
-        """The bytes of a small answer. Raises NotFound or InputOutput where a block cannot be had."""
+        """The bytes of a small answer. Raises NotFound or InputOutput where a block cannot be had, NotEnoughDatanodes
+        while its holders are away, Unavailable while the namenode is."""
         parts = [await self._read_piece(piece) for piece in pieces]
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
@@ -97,7 +98,7 @@ class Sender:
     async def send(
         self, request: web.Request, response: web.StreamResponse, pieces: list[BodyPiece], replan: Replan | None
     ) -> None:
-        """Send a large answer. Raises NotFound, InputOutput or Unavailable while nothing was sent.
+        """Send a large answer. Raises as `read` while nothing was sent.
 
         Once the headers are out, a block that nobody has ends the connection in the middle of the body, so
         that the client notices; raises ConnectionAbortedError then.

@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, IsADirectory, NotFound, Stale, Unavailable
+from dfslib.errors import InvalidArgument, IsADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
 from dfslib.model import FILE_SIZE_MAX, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.permissions import READ, require
@@ -167,6 +167,7 @@ class WhereaboutsRoutes:
         raise AssertionError("the last limit is none, and inside `none_of` nothing is deferred")
 
     async def locate(self, said: Said) -> web.Response:
+        """Raises NotEnoughDatanodes where a reader is to wait: he takes a block without URLs for gone."""
         text = said.request.match_info["block"]
         try:
             block = parse_block(text)
@@ -175,7 +176,11 @@ class WhereaboutsRoutes:
         record = self._engine.read(lambda txn: records.find_block(txn, block))
         if record is None:
             raise NotFound("no file uses this block", text)
-        return answer_json(messages.LocateBody(self._status.urls(record.nodes)))
+        urls = self._status.urls(record.nodes)
+        if not urls and record.live and (away := self._registry.not_dead(record.nodes, self._monotonic())):
+            names = ", ".join(node[:8] for node in away)
+            raise NotEnoughDatanodes(f"every copy of block {text} is on a datanode that is away: {names}")
+        return answer_json(messages.LocateBody(urls))
 
 
 def _is_stored(txn: ReadTxn, extents: Sequence[Extent]) -> bool:

@@ -384,6 +384,11 @@ class Registry:
         """Those that blocks can be fetched from: alive, or drained and still there."""
         return [node for node in self.all() if self._is_there(node, now_s)]
 
+    def not_dead(self, among: Iterable[NodeId], now_s: float) -> list[NodeId]:
+        """Those that are there or are waited for. One that was dead before this namenode started is neither."""
+        known = filter(None, map(self.get, among))
+        return [node.id for node in known if not node.dead and self.state(node, now_s) is not NodeState.DEAD]
+
     def _is_there(self, node: Datanode, now_s: float) -> bool:
         return self.state(node, now_s) in (NodeState.ALIVE, NodeState.DRAINING) and not node.leaving
 
