@@ -176,7 +176,8 @@ class Datanodes:
         of them were asked already.
 
         Raises NotFound where no datanode knows the block, or the mount has no pass for it: its layout is an old one;
-        InputOutput where none could give it in time.
+        NotEnoughDatanodes, at once, where its holders are known to be away; InputOutput where none could give it in
+        time.
         """
         deadline = self._monotonic() + self._timeout_s
         while True:
@@ -186,6 +187,8 @@ class Datanodes:
                 return data
             if failures and all(isinstance(error, NotFound) for error in failures.values()):
                 raise NotFound(f"block {format_block(block)} is on no datanode")
+            if away := next((error for error in failures.values() if isinstance(error, NotEnoughDatanodes)), None):
+                raise away
             if self._monotonic() >= deadline:
                 reasons = "; ".join(f"{url}: {error.message}" for url, error in failures.items())
                 raise InputOutput(f"block {format_block(block)} cannot be read: {reasons or 'there is no datanode'}")

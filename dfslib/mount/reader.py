@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import asyncio
+import logging
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import DfsError, InputOutput, NotFound
+from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound
 from dfslib.model import Extent
 from dfslib.mount.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.mount.file import File, OpenFile
@@ -19,7 +21,10 @@ from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.parts import Parts
 from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import Writer
+from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
+
+log = logging.getLogger("dfs.reader")
 
 _NEAR: Final = 1 << 20
 """The kernel reads ahead itself, several requests at a time and in any order: this far off is still in order."""
@@ -32,20 +37,26 @@ _FETCH: Final = 2 << 20
 _LONG: Final = 512 << 10
 """The kernel that asks for so much at a time asks for more meanwhile, and the disk need not be told what comes next."""
 _ATTEMPTS: Final = 5
+_PAUSE_FIRST_S: Final = 0.2
+_PAUSE_MOST_S: Final = 2.0
+"""While the holders of a block are away, each attempt has every other datanode ask the namenode."""
 _ZEROS: Final = memoryview(bytes(1 << 20))
 
 
 class Reader:
     def __init__(
         self, session: SessionClient, parts: Parts, invalidations: Invalidations, cache: BlockCache, local: LocalBlocks,
-        limit_bytes: int,
+        limit_bytes: int, timeout_s: float, monotonic: Callable[[], float],
     ) -> None:  # fmt: skip
+        """`timeout_s`: how long a read waits for the holders of a block. `monotonic`: seconds."""
         self._session = session
         self._parts = parts
         self._invalidations = invalidations
         self._cache = cache
         self._local = local
         self._window_most = min(_WINDOW_MOST, limit_bytes // 4)
+        self._timeout_s = timeout_s
+        self._monotonic = monotonic
 
     async def read(self, handle: OpenFile, writer: Writer | None, offset: int, size: int) -> list[Buffer]:
         """Up to `size` bytes from `offset`, fewer only at the end of the file.
@@ -56,7 +67,7 @@ class Reader:
         parts: list[Buffer] = []
         position = offset
         while position < offset + size:  # a part ends where the layout that is known here does
-            part = await self._read_part(handle.file, writer, position, offset + size, window)
+            part = await self._wait_for_part(handle.file, writer, position, offset + size, window)
             if not part:
                 break
             parts += part
@@ -109,6 +120,23 @@ class Reader:
         if window and size < _LONG and not extent.end + window // 2 <= handle.ahead <= extent.end + window:
             handle.ahead = extent.end + window
             self._prefetch(handle.file, extent.end, min(handle.file.attr.size, handle.ahead))
+
+    async def _wait_for_part(
+        self, file: File, writer: Writer | None, start: int, end: int, window: int
+    ) -> list[Buffer]:
+        """`_read_part`, again and again while the holders of a block are away."""
+        deadline_s, pause_s = self._monotonic() + self._timeout_s, _PAUSE_FIRST_S
+        while True:
+            try:
+                return await self._read_part(file, writer, start, end, window)
+            except NotEnoughDatanodes as error:
+                if (left_s := deadline_s - self._monotonic()) <= 0:
+                    raise InputOutput(error.message) from error
+                if pause_s == _PAUSE_FIRST_S:
+                    log.warning(event("read delayed", inode=file.ino, reason=error.message))
+            await asyncio.sleep(min(pause_s, left_s))
+            pause_s = min(2 * pause_s, _PAUSE_MOST_S)
+            file.layouts.forget()  # the bytes may lie in another block by now
 
     async def _read_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> list[Buffer]:
         """Bytes from `start` on, at most up to `end`; none at the end of the file."""
@@ -258,7 +286,7 @@ def _tell(piece: CachedPiece, start: int, end: int, file: File, done: ReadDone) 
             found = piece.part(start, end)
         except InputOutput as short:
             found = short
-    elif isinstance(piece.error, DfsError) and not isinstance(piece.error, NotFound | InputOutput):
+    elif isinstance(piece.error, DfsError) and not isinstance(piece.error, NotFound | InputOutput | NotEnoughDatanodes):
         found = piece.error
     else:
         file.layouts.forget()  # the block may have gone, since it was written over or has moved: see `_read_part`

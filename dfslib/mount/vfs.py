@@ -109,7 +109,16 @@ class VFS:
         self._datanodes = Datanodes(self._client, parts, options.timeout_s, clock.monotonic_s, self._local_writes)
         half = options.cache_bytes // 2
         self._cache = BlockCache(options.cache_bytes, BlockFetches(self._local, self._datanodes).begin)
-        reader = Reader(self._session, parts, self._invalidations, self._cache, self._local, half)
+        reader = Reader(
+            self._session,
+            parts,
+            self._invalidations,
+            self._cache,
+            self._local,
+            half,
+            options.timeout_s,
+            clock.monotonic_s,
+        )
         self._files = OpenFiles(
             self._session, reader, parts, self._invalidations, self._tree, self._leaves, self._kernel, self._tasks,
             clock,

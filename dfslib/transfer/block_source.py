@@ -14,7 +14,7 @@ from typing import Final
 
 import aiohttp
 
-from dfslib.errors import InputOutput, InvalidArgument, NotFound
+from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound
 from dfslib.model import BlockId, Origin, format_block
 from dfslib.runtime.logs import event
 from dfslib.wire import messages, routes
@@ -68,13 +68,16 @@ class PeerLacks(PeerFailed):
 
 
 async def read_block(
-    session: aiohttp.ClientSession, urls: Sequence[str], block: BlockId, start: int, end: int
-) -> AsyncGenerator[bytes, None]:
+    session: aiohttp.ClientSession, urls: Sequence[str], block: BlockId, start: int, end: int,
+    *, unreached: type[DfsError] = InputOutput,
+) -> AsyncGenerator[bytes, None]:  # fmt: skip
     """The bytes [start, end) of `block`, in pieces, from the first of `urls` (datanodes' own) that has them.
 
-    Where one breaks off, the next goes on at that byte. Raises InputOutput where none is left.
+    Where one breaks off, the next goes on at that byte. Raises InputOutput where none is left; `unreached` instead
+    where the connection to one has failed, which may have the bytes all the same.
     """
     position = start
+    kind: type[DfsError] = InputOutput
     failures: list[str] = []
     for url in urls:
         if position >= end:
@@ -87,12 +90,14 @@ async def read_block(
         except (PeerFailed, aiohttp.ClientError, TimeoutError, OSError) as error:
             reason = str(error) or type(error).__name__
             failures.append(f"{url}: {reason}")
+            if isinstance(error, aiohttp.ClientConnectionError | OSError):
+                kind = unreached
             if isinstance(error, PeerLacks):
                 continue  # no news for an operator: the namenode's knowledge is a second old
             log.warning(event("peer failed", block=format_block(block), peer=url, at=position, reason=reason))
     if position < end:
         tried = "; ".join(failures) or "no datanode has it"
-        raise InputOutput(f"block {format_block(block)} cannot be read from {position} to {end}: {tried}")
+        raise kind(f"block {format_block(block)} cannot be read from {position} to {end}: {tried}")
 
 
 async def _read_from(

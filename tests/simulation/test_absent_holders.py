@@ -13,6 +13,7 @@ from tests.simulation.clients import MountFiles, Unknown
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
+from tests.simulation.test_readers import sent_to
 
 CONTENT: Final = b"content" * 50_000
 DEAD_AFTER_S: Final = 100
@@ -76,9 +77,20 @@ async def test_a_client_is_told_to_ask_again_until_the_holders_are_dead(scene: S
 
 @two_copies_on_three
 async def test_a_mount_does_not_wait_for_a_block_that_was_written_over(scene: Scene) -> None:
+    """Though another file still uses it."""
     await write_and_kill_holders(scene)
+    assert (await scene.call("POST", "/fs/file?op=copy&to=/copy")).status < 300
     reading = create_task(MountFiles(scene.world, await mounted(scene)).get("file"))
     await sleep(2)
     assert (await scene.call("PUT", "/fs/file?replication=1", CONTENT.upper())).status == 200
-    await sleep(2)
+    await sleep(3)
     assert reading.result() == CONTENT.upper()
+
+
+@two_copies_on_three
+async def test_a_client_is_told_to_ask_again_before_the_holders_are_missed(scene: Scene) -> None:
+    address = await sent_to(scene, "/file")
+    (other,) = (one for one in scene.datanodes if not blocks(one))
+    for one in filter(blocks, scene.datanodes):
+        scene.kill(one, silently=True)
+    assert (await scene.call("GET", address, server=other)).status == 503

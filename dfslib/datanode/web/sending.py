@@ -21,7 +21,7 @@ from aiohttp import web
 
 from dfslib.datanode.layouts import BodyPiece, short_at_end
 from dfslib.datanode.services import Services
-from dfslib.errors import DfsError, NotFound
+from dfslib.errors import DfsError, NotEnoughDatanodes, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.logs import event
 from dfslib.transfer.block_file import BadBlock
@@ -93,7 +93,7 @@ class Sender:
             raise NotFound(f"block {format_block(block)} is not on this datanode: {reason}")
         self._services.metrics.peer_reads.inc()
         urls = await self._services.namenode.locate(block)
-        return read_block(self._services.peers, urls, block, start, end)
+        return read_block(self._services.peers, urls, block, start, end, unreached=NotEnoughDatanodes)
 
     async def send(
         self, request: web.Request, response: web.StreamResponse, pieces: list[BodyPiece], replan: Replan | None

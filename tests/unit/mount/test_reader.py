@@ -45,9 +45,8 @@ class Reading:
         self.source = Source(BLOCKS)
         no_session = cast(SessionClient, None)  # nothing here may ask the namenode
         cache = BlockCache(16 * MIB, self.source.begin)
-        self.reader = Reader(
-            no_session, Parts(), Invalidations(), cache, LocalBlocks((), time.monotonic, DISK, EXECUTOR), 16 * MIB
-        )
+        local = LocalBlocks((), time.monotonic, DISK, EXECUTOR)
+        self.reader = Reader(no_session, Parts(), Invalidations(), cache, local, 16 * MIB, 1.0, time.monotonic)
         self.handle = OpenFile(File(InodeId(5), Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)))
         self.file.layouts.learn_whole(KnownExtents(EXTENTS, {}, {DEFERRED: b""}))
 
