@@ -62,6 +62,7 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.namenode.blocks import tails
     from dfslib.namenode.group.raft import log
     from dfslib.namenode.metadata import fixed_commit, local_log
+    from dfslib.namenode.metadata.listeners import Listeners
     from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
     from dfslib.namenode.parts import blocks
     from dfslib.namenode.repair import worker
@@ -74,7 +75,7 @@ def _patch_parts(chance: random.Random) -> None:
     vars(fixed_commit)["_COMMITS"] = _COMMITS
     vars(log).update(_AHEAD_BYTES=_AHEAD_BYTES, _FILE_BYTES=_LOG_BYTES)
     vars(local_log)["_FILE_BYTES"] = _LOG_BYTES
-    store = LmdbEngine._store
+    store, tell = LmdbEngine._store, Listeners.tell
 
     def slow_store(engine: LmdbEngine, memtable: Any, chain: bytes) -> None:
         """The thread waits for LMDB's syncs, and is stopped behind them, too: committed, and nobody was told."""
@@ -82,4 +83,10 @@ def _patch_parts(chance: random.Random) -> None:
         store(engine, memtable, chain)
         threads.sleep(SYNC_S / 8 * chance.random())
 
+    def tell_late(listeners: Listeners, number: int, writes: Any) -> None:
+        """Readers see a commit while its thread writes the journal."""
+        threads.sleep(SYNC_S / 2 * chance.random())
+        tell(listeners, number, writes)
+
+    Listeners.tell = tell_late  # type: ignore[method-assign,assignment]
     LmdbEngine._store = slow_store  # type: ignore[method-assign,assignment]

@@ -5,11 +5,17 @@ from __future__ import annotations
 import os
 from asyncio import create_task, gather, sleep
 from contextlib import suppress
+from unittest.mock import patch
 
 from dfslib.errors import InputOutput
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.mount.vfs import VFS
+from dfslib.namenode.metadata.engine import Writes
+from dfslib.namenode.metadata.listeners import Listeners
+from dfslib.namenode.sessions.session import Session
+from dfslib.wire import session as wire
+from tests.simulation import threads
 from tests.simulation.clients import Missing, MountFiles, close
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -95,3 +101,32 @@ async def test_a_file_that_others_make_shorter_under_a_reader_is_not_filled_up_w
     writing = create_task(write())
     await scene.world.run(mount.process, read(mount.vfs))
     await writing
+
+
+@scenario(2)
+async def test_a_mount_hears_of_a_change_before_an_answer_shows_it(scene: Scene) -> None:
+    """Also where the thread that commits is held up behind the commit."""
+    tell = Listeners.tell
+
+    def tell_late(listeners: Listeners, number: int, writes: Writes) -> None:
+        threads.sleep(0.5)
+        tell(listeners, number, writes)
+
+    async def ask_until_changed(vfs: VFS) -> None:
+        while await vfs._session.call(wire.GetAttr(before.ino)) == wire.Attributes(before):
+            pass
+
+    await scene.write("/file", b"")
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    before = await scene.world.run(mount.process, mount.vfs.lookup(caller(), ROOT, b"file"))
+    with (
+        patch.object(Listeners, "tell", tell_late),
+        patch.object(Session, "send", autospec=True, side_effect=Session.send) as send,
+    ):
+        changing = scene.call("POST", "/fs/file?op=setattr&mode=600")
+        await gather(changing, scene.world.run(mount.process, ask_until_changed(mount.vfs)))
+    frames = [call.args[1] for call in send.call_args_list]
+    earlier = frames[: frames.index(wire.Invalidate([before.ino], [], []))]
+    results = [frame.result for frame in earlier if isinstance(frame, wire.Answer)]
+    assert {result.attr.mode for result in results if isinstance(result, wire.Attributes)} <= {before.mode}

@@ -33,7 +33,7 @@ class Tails:
         self._written: set[bytes] = set()
 
     def note(self, transactions: Sequence[tuple[object, Writes]]) -> None:
-        """A `Watch` of the engine, called in its thread."""
+        """A `Watch` of the engine, called in any thread."""
         for by, writes in transactions:
             if by is not MOVING:
                 for key, value in writes.items():

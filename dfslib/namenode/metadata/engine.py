@@ -143,8 +143,11 @@ class MetadataEngine(MetadataReader, Protocol):
         ...
 
     def watch(self, listener: Watch) -> None:
-        """Tell `listener` of every transaction that wrote something, from now on, behind those who watch already; when,
-        and in which thread, is as with `journal`."""
+        """Tell `listener` of every transaction that wrote something, from now on, behind those who watch already.
+
+        As with `journal`, and also before `read` shows the commit to anybody: so the listener may be called in a
+        reader's thread, and must not use the engine.
+        """
         ...
 
     def follow(self, follower: Follower) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 
-from dfslib.namenode.metadata.engine import Follower, Journal, Upcoming, Watch, Writes
+from dfslib.namenode.metadata.engine import Follower, Journal, ReadTxn, Upcoming, Watch, Writes
+from dfslib.runtime.executor import Executor
 
 log = logging.getLogger("dfs.metadata")
 
@@ -13,21 +14,30 @@ log = logging.getLogger("dfs.metadata")
 class Listeners:
     """What every engine does of `MetadataEngine.journal`, `watch` and `follow`."""
 
-    def __init__(self) -> None:
+    def __init__(self, executor: Executor) -> None:
         self.journal: Journal | None = None
         self.watches: list[Watch] = []
         self.follower: Follower | None = None
+        self._lock = executor.lock()
+        self._untold: tuple[int, Sequence[tuple[object, Writes]]] | None = None
+        """The number and the transactions of the commit that is being made, until the watches have heard of it."""
 
-    def prepare(self, commit: Upcoming) -> None:
-        """Of a commit that is going to be durable, unless it fails."""
+    def prepare(self, commit: Upcoming, each: Sequence[tuple[object, Writes]]) -> None:
+        """Of a commit that is going to be durable, unless it fails; `each`: the changes of its transactions."""
+        self._untold = commit.head.number, each
         if self.follower is not None:
             try:
                 self.follower.upcoming(commit)
             except Exception:
                 log.exception("the follower of commits failed at commit %d", commit.head.number)
 
-    def tell(self, number: int, writes: Writes, each: Sequence[tuple[object, Writes]]) -> None:
-        """Of commit `number`, durable by now: `writes` are all its changes, `each` those of its transactions."""
+    def before_reading(self, snapshot: ReadTxn) -> None:
+        """In any thread. A reader may see a commit long before the thread that made it has told of it."""
+        if self._untold is not None:
+            self._tell_watches(snapshot.number)
+
+    def tell(self, number: int, writes: Writes) -> None:
+        """Of commit `number`, durable by now: `writes` are all its changes."""
         if self.follower is not None:
             try:
                 self.follower.committed(number)
@@ -38,8 +48,17 @@ class Listeners:
                 self.journal(number, writes)
             except Exception:
                 log.exception("the journal of commits failed at commit %d", number)
-        for watch in self.watches:
-            try:
-                watch(each)
-            except Exception:
-                log.exception("the watch of commits failed at commit %d", number)
+        self._tell_watches(number)
+
+    def _tell_watches(self, number: int) -> None:
+        """Of that commit, unless they have heard of it."""
+        with self._lock:
+            untold = self._untold
+            if untold is None or untold[0] != number:
+                return
+            for watch in self.watches:
+                try:
+                    watch(untold[1])
+                except Exception:
+                    log.exception("the watch of commits failed at commit %d", number)
+            self._untold = None

@@ -160,7 +160,7 @@ class LmdbEngine:
         self._inode = 0
         self._written_ns: int | None = None
         """When this engine has written last; None while it writes, and once somebody else has."""
-        self._listeners = Listeners()
+        self._listeners = Listeners(ports.executor)
         self.undo: Final = UndoLog(path, ports.executor)
         """For long reads of other processes, too."""
         self._full = False
@@ -230,7 +230,9 @@ class LmdbEngine:
             if undo is None:
                 with Reader(self._env) as txn:
                     cached = self._cache.over(txn)
-                    result = fn(memtable.over(cached))
+                    snapshot = memtable.over(cached)
+                    self._listeners.before_reading(snapshot)
+                    result = fn(snapshot)
             else:
                 with past_commit(self._env, undo) as commit:
                     result = fn(memtable.over(commit))
@@ -495,7 +497,7 @@ class LmdbEngine:
         head = self.history.head
         step = self._recorder.step(draft.number, draft.written, draft.before)
         writes, memtable = draft.written | step.records, draft.finish(step.records)
-        self._listeners.prepare(Upcoming(head, step.history.head, draft.steps, draft.before))
+        self._listeners.prepare(Upcoming(head, step.history.head, draft.steps, draft.before), draft.each)
         lags = may_lag and _may_wait(memtable, writes)
         converts = CHECKSUMS in writes and writes[CHECKSUMS] != draft.before[CHECKSUMS]
         if converts or (self._agree is not None and not lags):
@@ -517,7 +519,7 @@ class LmdbEngine:
                 self._store_by_s = self._ports.clock.monotonic_s() + _LAG_S
             self._memtable = memtable
         self._recorder.adopted(step)
-        self._listeners.tell(draft.number, writes, draft.each)
+        self._listeners.tell(draft.number, writes)
         if not lags:
             self._on_stored()
         elif self._agree is None and max(self._log.used, len(memtable.keys) / _MEMTABLE_KEYS) >= _NEARLY_FULL:

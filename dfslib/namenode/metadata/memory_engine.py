@@ -93,7 +93,7 @@ class MemoryEngine:
         self._recorder = Recorder.load(self._state, next(_runs).to_bytes(RUN_BYTES, "big"), lambda: 0)
         self._readers = 0
         self._closed = False
-        self._listeners = Listeners()
+        self._listeners = Listeners(executor)
         self._queue: deque[_Request] = deque()
         self._looks: asyncio.AbstractEventLoop | None = None
         """Where the next look at the queue is due."""
@@ -226,9 +226,9 @@ class MemoryEngine:
             step = self._recorder.step(state.number, written, before)
             for key, record in step.records.items():
                 state.apply(key, record)
-            self._listeners.prepare(Upcoming(self.history.head, step.history.head, steps, before))
+            self._listeners.prepare(Upcoming(self.history.head, step.history.head, steps, before), each)
             self._recorder.adopted(step)
-            self._listeners.tell(state.number, written | step.records, each)
+            self._listeners.tell(state.number, written | step.records)
         else:
             state.number -= 1
         return outcomes

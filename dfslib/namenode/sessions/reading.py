@@ -1,7 +1,7 @@
 """What a mount asks without changing anything, answered in the step in which it was asked.
 
 What is answered is noted as cached by the session in the same step. So a change that the snapshot does not have yet is
-pushed afterwards.
+pushed, before the answer or behind it.
 """
 
 from __future__ import annotations
@@ -165,7 +165,7 @@ class Reading:
         ]
 
     async def long_layout(self, session: Session, request: wire.GetLayout) -> wire.Layout:
-        """In steps. What changes behind the last one is told to the session behind this answer."""
+        """In steps. What changes behind the last one is told to the session."""
         span = range(request.start, request.end)
 
         def told(txn: ReadTxn, some: list[Extent]) -> tuple[list[Extent], Whereabouts, list[str]]:

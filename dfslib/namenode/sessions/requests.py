@@ -95,7 +95,10 @@ class Requests:
     def look(self, session: Session, operation: wire.Operation) -> wire.Result | None:
         """The answer of what needs no transaction, no waiting and little time; None for everything else."""
         handler = self._looks.get(type(operation))
-        return None if handler is None else handler(session, operation)
+        try:
+            return None if handler is None else handler(session, operation)
+        finally:  # a mount hears of a change before any answer that shows it, and an error may show one, too
+            self._sessions.tell_changes()
 
     def in_the_way(self, session: Session, operation: wire.Operation) -> list[InodeId]:
         """Directories that others have to give back first. None for what the session may not use."""
@@ -107,7 +110,10 @@ class Requests:
         """Done once, however often it is sent."""
         if isinstance(operation, _MAY_CHANGE_NOTHING):
             session.inodes.update(ino for ino in wire.named_in(operation) if self._reading.has(session, ino))
-        return await self._changes[type(operation)](session, seq, operation)
+        try:
+            return await self._changes[type(operation)](session, seq, operation)
+        finally:  # as in `look`
+            self._sessions.tell_changes()
 
     # ------------------------------------------------------------------------------------------- held by a session
 

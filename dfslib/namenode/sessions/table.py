@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from random import Random
@@ -70,6 +70,8 @@ class Sessions:
         """Over, and perhaps still in the metadata: what they hold is nobody else's yet."""
         self._opens: Counter[InodeId] = Counter()
         self._told = Nodes([])
+        self._untold: deque[tuple[object, Writes]] = deque()
+        """Transactions that are committed, until the event loop comes to them."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting_for_old = False
         self.locks = LockWaits(stamp)
@@ -240,13 +242,16 @@ class Sessions:
     # ---------------------------------------------------------------------------------------------- coherence
 
     def _committed(self, transactions: Sequence[tuple[object, Writes]]) -> None:
-        """Called in the engine's thread, before those who wait for the transactions are answered."""
+        """A `Watch` of the engine, called in any thread."""
         if self._sessions and self._loop is not None:
-            self._loop.call_soon_threadsafe(self._tell, transactions)
+            self._untold.extend(transactions)
+            self._loop.call_soon_threadsafe(self.tell_changes)
 
-    def _tell(self, transactions: Sequence[tuple[object, Writes]]) -> None:
-        """A session that cannot be told has caches that are wrong, and takes nothing from the others."""
-        for by, writes in transactions:
+    def tell_changes(self) -> None:
+        """Tell mounts of all commits that anybody has seen. A session that cannot be told has caches that are wrong,
+        and takes nothing from the others."""
+        while self._untold:
+            by, writes = self._untold.popleft()
             if by is MOVING:
                 continue
             for session in self._sessions.values():
