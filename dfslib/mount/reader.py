@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -126,17 +127,21 @@ class Reader:
     ) -> list[Buffer]:
         """`_read_part`, again and again while the holders of a block are away."""
         deadline_s, pause_s = self._monotonic() + self._timeout_s, _PAUSE_FIRST_S
-        while True:
-            try:
-                return await self._read_part(file, writer, start, end, window)
-            except NotEnoughDatanodes as error:
-                if (left_s := deadline_s - self._monotonic()) <= 0:
-                    raise InputOutput(error.message) from error
-                if pause_s == _PAUSE_FIRST_S:
-                    log.warning(event("read delayed", inode=file.ino, reason=error.message))
-            await asyncio.sleep(min(pause_s, left_s))
-            pause_s = min(2 * pause_s, _PAUSE_MOST_S)
-            file.layouts.forget()  # the bytes may lie in another block by now
+        try:
+            return await self._read_part(file, writer, start, end, window)
+        except NotEnoughDatanodes as error:
+            reason = error.message
+        log.warning(event("read delayed", inode=file.ino, reason=reason))
+        try:
+            async with asyncio.timeout(max(0.0, deadline_s - self._monotonic())):
+                while True:
+                    await asyncio.sleep(pause_s)
+                    pause_s = min(2 * pause_s, _PAUSE_MOST_S)
+                    file.layouts.forget()  # the bytes may lie in another block by now
+                    with suppress(NotEnoughDatanodes):
+                        return await self._read_part(file, writer, start, end, window)
+        except TimeoutError:
+            raise InputOutput(reason) from None
 
     async def _read_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> list[Buffer]:
         """Bytes from `start` on, at most up to `end`; none at the end of the file."""

@@ -94,3 +94,14 @@ async def test_a_client_is_told_to_ask_again_before_the_holders_are_missed(scene
     for one in filter(blocks, scene.datanodes):
         scene.kill(one, silently=True)
     assert (await scene.call("GET", address, server=other)).status == 503
+
+
+@two_copies_on_three
+async def test_the_timeout_does_not_begin_anew_when_the_last_datanode_goes(scene: Scene) -> None:
+    holders = await write_and_kill_holders(scene)
+    reading = create_task(MountFiles(scene.world, await mounted(scene)).get("file"))
+    await sleep(15)
+    (other,) = (one for one in scene.datanodes if one not in holders)
+    scene.kill(other)
+    await sleep(10)
+    assert isinstance(reading.exception(), Unknown)
