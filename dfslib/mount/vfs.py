@@ -379,6 +379,8 @@ class VFS:
             raise
         attr, number, directories = made
         self._forgetting.is_given(attr.ino)
+        if self._invalidations.others_have_changed(attr.ino, mark):
+            self._kernel.attributes_are_old(attr.ino)
         self._lookups.learn(directories, mark)
         self._naming.made(parent, name, attr.ino, mark)
         self._retries.done(caller)

@@ -13,6 +13,7 @@ from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.engine import Writes
 from dfslib.namenode.metadata.listeners import Listeners
+from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import Session
 from dfslib.wire import session as wire
 from tests.simulation import threads
@@ -130,3 +131,26 @@ async def test_a_mount_hears_of_a_change_before_an_answer_shows_it(scene: Scene)
     earlier = frames[: frames.index(wire.Invalidate([before.ino], [], []))]
     results = [frame.result for frame in earlier if isinstance(frame, wire.Answer)]
     assert {result.attr.mode for result in results if isinstance(result, wire.Attributes)} <= {before.mode}
+
+
+@scenario(2)
+async def test_the_kernel_keeps_no_attributes_that_changed_while_the_file_was_created(scene: Scene) -> None:
+    change = Requests.change
+
+    async def answer_late(requests: Requests, session: Session, seq: int, operation: wire.Operation) -> wire.Result:
+        answer = await change(requests, session, seq, operation)
+        await sleep(3)
+        return answer
+
+    async def change_mode() -> None:
+        await sleep(1)
+        assert (await scene.call("POST", "/fs/file?op=setattr&mode=600")).status < 300
+
+    mount = Mount(scene.world, 0, completes=False)
+    await mount.start()
+    creating = mount.vfs.create(caller(), ROOT, b"file", 0o644, os.O_RDWR | os.O_CREAT)
+    with patch.object(Requests, "change", answer_late):
+        (attr, _), _ = await gather(scene.world.run(mount.process, creating), change_mode())
+    with patch.object(mount.kernel, "invalidate_inode") as invalidate:
+        await sleep(2)
+    invalidate.assert_called_with(attr.ino, attributes_only=True)
