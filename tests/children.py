@@ -39,6 +39,15 @@ def peak_rss(pid: int) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
 
 
+def stands_still(pid: int) -> bool:
+    """Whether each of its threads has stopped or ended: proc(5), stat. kill(2) returns before SIGSTOP has them stop."""
+    try:
+        threads = list(Path(f"/proc/{pid}/task").iterdir())
+        return all((thread / "stat").read_text().rpartition(")")[2].split()[0] in "TtZX" for thread in threads)
+    except (FileNotFoundError, ProcessLookupError):  # a thread has ended meanwhile, or all
+        return not Path(f"/proc/{pid}").exists()
+
+
 def hear_signals() -> None:
     """Children inherit that signals are ignored, as under nohup(1) or in a shell's background; but no handler."""
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):

@@ -17,6 +17,7 @@ from typing import ClassVar, Final, Protocol
 
 import requests
 
+from tests.children import stands_still
 from tests.cluster.forked_server import ForkedServer, Zygote
 from tests.deadline import DEADLINE_S
 
@@ -133,6 +134,8 @@ class Server:
         """SIGSTOP: it is there, and does nothing."""
         assert self.process is not None
         self.process.send_signal(signal.SIGSTOP)
+        pid = self.process.pid
+        wait_until(lambda: stands_still(pid), "all its threads have stopped", pause_s=0.001)
 
     def resume(self) -> None:
         assert self.process is not None

@@ -227,7 +227,7 @@ def test_a_namenode_that_was_stopped_does_once_what_it_was_sent_twice(make_clust
     with HttpNameNode(cluster.url, timeout_s=6, timing=Timing(on_wait=go_on)) as dfs:
         dfs.tee("/log", b"start;")
         for number in range(2):
-            os.kill(cluster.namenode.pid, signal.SIGSTOP)
+            cluster.namenode.pause()
             dfs.append("/log", b"%d;" % number)
         assert dfs.cat("/log") == b"start;0;1;"
     assert len(waits) >= 2
