@@ -20,7 +20,7 @@ from dfslib.client.bodies import Body, LocalFile
 from dfslib.client.connections import Response
 from dfslib.client.older_namenodes import explained
 from dfslib.client.parallel import Progress
-from dfslib.client.part_files import naming, new_part
+from dfslib.client.part_files import create_part, naming, own_part
 from dfslib.client.results import BackupInfo, backup_of_body
 from dfslib.client.special_files import write_all
 from dfslib.client.transport import (
@@ -54,17 +54,17 @@ def save(transport: Transport, target: LocalFile, progress: Progress | None, *, 
             return _pass_on(transport, special, progress)
     with naming(name):
         _require_free(place, force)
-        folder = os.path.dirname(place) or "."
-        descriptor, part = new_part(os.fsencode(folder))
+    folder = os.path.dirname(place) or "."
+    part = own_part(os.fsencode(folder))
     try:
-        with naming(name), open(descriptor, "w+b") as file:  # noqa: PTH123
+        with naming(name), open(create_part(part), "w+b") as file:  # noqa: PTH123
             found = _fetch(transport, file, name, progress)
             file.flush()
             os.fsync(file.fileno())
             _require_free(place, force)
             os.replace(part, place)
     except BaseException:
-        with contextlib.suppress(FileNotFoundError):
+        if os.path.lexists(part):
             os.unlink(part)
         raise
     DISK.sync_directory(folder)

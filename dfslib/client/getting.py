@@ -56,7 +56,9 @@ class Downloader:
         self._given: dict[str, str] = {}
         """What the user called a place, by the name that it has without links."""
         self._left_out = 0
-        self._lock = threading.Lock()
+        self._opening = 0
+        """Parts that may be on the disk, and are not in `_parts` yet."""
+        self._lock = threading.Condition()
 
     def run(self, pairs: Sequence[tuple[bytes, str]]) -> int:
         """Download each (remote path, exact local path). Returns how many files were left out because they are equal.
@@ -77,6 +79,7 @@ class Downloader:
             run_all((functools.partial(self._get_file, item) for item in self._files), self._options.jobs, self._tally)
         except BaseException:
             with self._lock:
+                self._lock.wait_for(lambda: not self._opening)
                 left = list(self._parts)
             for part in left:
                 part.unlink()
@@ -173,11 +176,23 @@ class Downloader:
             self._tally.check()  # what an interruption broke is no failure of its own
             self._report(error)
 
-    def _replace(self, item: _File) -> None:
-        info = item.info
-        part = PartFile(item.local, info.size, info.etag)
+    def _open_part(self, item: _File) -> PartFile:
+        """One that an interruption finds, however slow the disk is. Raises OSError, Stopped."""
         with self._lock:
-            self._parts.add(part)
+            self._tally.check()
+            self._opening += 1
+        try:
+            part = PartFile(item.local, item.info.size, item.info.etag)
+            with self._lock:
+                self._parts.add(part)
+            return part
+        finally:
+            with self._lock:
+                self._opening -= 1
+                self._lock.notify()
+
+    def _replace(self, item: _File) -> None:
+        part = self._open_part(item)
         try:
             info = self._fill(part, item)
             part.finish(info.mode, info.mtime_ns)

@@ -89,8 +89,8 @@ def run_all(tasks: Iterable[Task], jobs: int, tally: Tally) -> None:
         todo.put(None)
     try:
         for _ in range(min(jobs, count)):
+            started += 1  # first: `start` waits for the thread, which may be at work when that wait is interrupted
             threading.Thread(target=_work, args=(todo, failures, tally, ended), daemon=True).start()
-            started += 1
         while started:
             ended.acquire()
             started -= 1

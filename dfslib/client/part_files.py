@@ -11,8 +11,8 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import secrets
 import stat
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -38,9 +38,14 @@ def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
     return b"." + name[:150] + hashlib.sha256(name).hexdigest()[:32].encode() + suffix
 
 
-def new_part(folder: bytes) -> tuple[int, bytes]:
-    """A part that nobody else has: its descriptor and its path."""
-    return tempfile.mkstemp(b".dfs-part", b".", folder or b".")
+def own_part(folder: bytes) -> bytes:
+    """The path of a part that nobody else has. Who knows it before the file is made can remove that at any moment."""
+    return os.path.join(folder, part_name(secrets.token_hex(8).encode()))
+
+
+def create_part(path: bytes) -> int:
+    """The descriptor of a new file, which its owner alone reads. Raises OSError."""
+    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0), 0o600)
 
 
 @contextlib.contextmanager
@@ -72,7 +77,8 @@ class PartFile:
         with naming(self._path):
             self._descriptor = self._lock_part()
             if self._descriptor is None:
-                self._descriptor, self._part = new_part(folder)
+                self._part = own_part(folder)
+                self._descriptor = create_part(self._part)
             elif size >= RESUME_FROM_BYTES and etag:
                 self._tag = os.path.join(folder, part_name(name, b".dfs-etag"))
             self.offset = self._resume(size, etag)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import threading
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ import pytest
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.parallel import Stopped, Tally, run_all
 from dfslib.client.transfers import TransferOptions
+from tests.deadline import DEADLINE_S
 from tests.unit.client.fake_cluster import FakeCluster
 from tests.unit.client.fake_server import Reply
 
@@ -197,6 +199,34 @@ def test_an_interruption_leaves_no_parts(dfs: HttpNameNode, cluster: FakeCluster
     with pytest.raises(KeyboardInterrupt):
         dfs.get("/t", tmp_path / "in", progress=interrupt)
     assert not [name for name in os.listdir(tmp_path / "in") if name.startswith(".")]
+
+
+@pytest.mark.parametrize("disk_s", [0.2, 2.5], ids=["slow disk", "slower than workers are waited for"])
+def test_an_interruption_while_a_part_is_made_leaves_none(
+    dfs: HttpNameNode, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disk_s: float
+) -> None:
+    cluster.put("/f", b"x" * 5_000_000)
+    made, looked = threading.Event(), threading.Event()
+    start, seek, caller = threading.Thread.start, os.lseek, threading.current_thread()
+
+    def start_interrupted(thread: threading.Thread) -> None:
+        start(thread)
+        if threading.current_thread() is caller:
+            assert made.wait(DEADLINE_S)
+            raise KeyboardInterrupt
+
+    def seek_slowly(*arguments: int) -> int:
+        made.set()
+        looked.wait(disk_s)
+        return seek(*arguments)
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(threading.Thread, "start", start_interrupted)
+        patch.setattr(os, "lseek", seek_slowly)
+        dfs.get("/f", tmp_path / "f")
+    left = os.listdir(tmp_path)
+    looked.set()
+    assert left == []
 
 
 def test_a_tree_is_copied_into_itself_only_with_an_error(dfs: HttpNameNode, cluster: FakeCluster) -> None:
