@@ -21,8 +21,8 @@ _COLOURS: Final = ("\033[36m", "\033[32m", "\033[33m", "\033[35m", "\033[34m", "
 
 
 class Child:
-    """A process of `server.py`. Each line of its output goes to `log`, and it itself into `events` when it has ended,
-    however that came."""
+    """A server or a mount. Each line of its output goes to `log`, and it itself into `events` when it has ended,
+    however that came. `cleans_up`: it gets SIGTERM rather than SIGKILL when this process dies."""
 
     def __init__(
         self,
@@ -31,6 +31,8 @@ class Child:
         env: Mapping[str, str],
         log: Callable[[str], None],
         events: queue.SimpleQueue[object],
+        *,
+        cleans_up: bool = False,
     ) -> None:
         self.name = name
         self._log = log
@@ -43,7 +45,7 @@ class Child:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,  # Ctrl-C reaches this process alone, which then stops them in order
-            preexec_fn=partial(_die_with, os.getpid()),
+            preexec_fn=partial(_die_with, os.getpid(), gracefully=cleans_up),
         )
         self._reader = threading.Thread(target=self._pass_on, name=f"log of {name}", daemon=True)
         self._reader.start()
@@ -93,8 +95,8 @@ def labels(names: Sequence[str], coloured: bool) -> dict[str, str]:
     return found
 
 
-def _die_with(parent: int) -> None:
+def _die_with(parent: int, *, gracefully: bool) -> None:
     """For the child, between fork and exec."""
-    die_with_parent()
+    die_with_parent(gracefully=gracefully)
     if os.getppid() != parent:  # it went before the line above
         os._exit(1)

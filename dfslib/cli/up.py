@@ -23,15 +23,13 @@ from typing import Final
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.footprint import Footprint
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, write_error
 from dfslib.cli.processes import Child, labels
 from dfslib.cli.root_key import shown_by_environment
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
 from dfslib.config import PEERS_MAX, parse_replication
-from dfslib.errors import DfsError
-from dfslib.mount.fuse_mounting import unmount
-from dfslib.mount.mounted import is_mounted
+from dfslib.mount.mounted import Life, life_of
 from dfslib.runtime.checkout import FOLDER, command_of
 from dfslib.server_urls import DEFAULT_PORT, server_url
 
@@ -39,6 +37,8 @@ _START_S: Final = 60.0
 """A namenode with a large tree opens it in seconds, a datanode lists its blocks; past this something is wrong."""
 _STOP_S: Final = 40.0
 """More than the 30 s that DFS_STOP_TIMEOUT gives to requests that run."""
+_UNMOUNT_S: Final = 90.0
+"""More than a mount waits at its end, for datanodes and then for the namenode."""
 _NAMENODE: Final = "namenode"
 """The folder of its metadata, and of the key that opens it."""
 _LOG: Final = "up.log"
@@ -132,6 +132,8 @@ class Cluster:
         self._root_key = shown_by_environment(os.environ, self._namenode_folder)
         self._events: queue.SimpleQueue[object] = queue.SimpleQueue()
         self._children: list[Child] = []
+        """The servers."""
+        self._mount_process: Child | None = None
         self._signals = 0
         self._rereads = False
         """SIGHUP has come, and was not passed on yet."""
@@ -150,7 +152,6 @@ class Cluster:
                     self._tell()
                     self._serve()
             finally:
-                self._unmount()
                 leaves = self._ready or self._holds_files()
                 self._stop()
                 if self._log is not None:
@@ -164,17 +165,19 @@ class Cluster:
             self._signals += 1
             self._events.put(number)
 
-        ends_with_terminal = _has_terminal() and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL  # not by nohup(1)
+        has_files = any(map(os.environ.get, _REREAD))
+        hears_hangup = signal.getsignal(signal.SIGHUP) is signal.SIG_DFL  # not under nohup(1)
+        ends_with_terminal = hears_hangup and _has_terminal()
 
         def on_hangup(number: int, frame: FrameType | None) -> None:
-            if ends_with_terminal and not _has_terminal():
-                on_signal(number, frame)
-                return
-            self._rereads = True
+            if has_files and (not ends_with_terminal or _has_terminal()):
+                self._rereads = True
+            else:
+                self._signals = self._signals or 1  # it hastens nothing: the shell and the kernel both send one
             self._events.put(number)
 
         handlers = {signal.SIGINT: on_signal, signal.SIGTERM: on_signal}
-        if any(map(os.environ.get, _REREAD)):
+        if has_files or hears_hangup:
             handlers[signal.SIGHUP] = on_hangup
         before = {number: signal.signal(number, handler) for number, handler in handlers.items()}
         try:
@@ -213,7 +216,7 @@ class Cluster:
         """Takes the lines of one process."""
         log = self._log
         if log is None:
-            return lambda line: print(label, line, file=sys.stderr, flush=True)  # noqa: T201
+            return lambda line: write_error(f"{label} {line}")
 
         def keep(line: str) -> None:
             log.handle(logging.makeLogRecord({"msg": f"{label} {line}"}))
@@ -251,27 +254,19 @@ class Cluster:
         made.make_folder(self._mountpoint)
         log = str(self._data / _MOUNT_LOG)
         words = ["--log", log, "--data-dir", str(self._namenode_folder), str(self._mountpoint), self._url]
-        command = [*command_of("dfs"), "mount", *words]
-        self._mounted = subprocess.run(command, check=False, start_new_session=True).returncode == 0
-        if not self._mounted:
+        command = [*command_of("dfs"), "mount", "--foreground", *words]
+        was_free = not _is_served(self._mountpoint)  # else the mount says why it cannot be
+        mount = self._mount_process = Child("mount", command, os.environ, write_error, self._events, cleans_up=True)
+        while mount.running and not self._signals:
+            if was_free and _is_served(self._mountpoint):
+                self._mounted = True
+                return
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                mount.process.wait(_POLL_S)
+        if not mount.running:
+            mount.finish()
             made.remove()
             self._complain(f"{self._mountpoint} is not mounted; the cluster runs without")
-
-    def _unmount(self) -> None:
-        """First of all, while there is somebody to take what was written. The user may have taken it off before."""
-        if not self._mounted or self._mountpoint is None:
-            return
-        mountpoint = self._mountpoint.absolute()
-        if not is_mounted(mountpoint):
-            return
-        try:
-            unmount(mountpoint)
-        except DfsError as error:
-            if not is_mounted(mountpoint):  # somebody was faster
-                return
-            self._complain(f"{error}; it goes when nobody uses it any more")
-            with contextlib.suppress(DfsError):
-                unmount(mountpoint, lazy=True)
 
     def _wait_until(self, ready: Callable[[], bool], deadline: float) -> bool:
         while not self._signals:
@@ -324,33 +319,45 @@ class Cluster:
                 for child in self._children:
                     child.signal(signal.SIGHUP)
             event = self._events.get()
-            if isinstance(event, Child):
+            if not isinstance(event, Child):
+                continue
+            if event is self._mount_process:
+                if self._mounted and event.process.returncode:  # 0: the user has taken it off
+                    self._complain(f"mount {event.how_it_ended()}; the log is {self._data / _MOUNT_LOG}")
+            else:
                 left = sum(child.running for child in self._children)
                 self._complain_of(event, f"; {left} processes go on")
                 if not left:
                     return
 
     def _stop(self) -> None:
-        """Datanodes first, so that they can take their leave from the namenode. A second signal hastens."""
-        for group in (self._children[self._namenodes :], self._children[: self._namenodes]):
-            running = [child for child in group if child.running]
-            for child in running:
-                child.signal(signal.SIGTERM)
-            deadline = time.monotonic() + _STOP_S
-            hasten = self._signals + 1
-            while any(child.running for child in running):
-                if time.monotonic() > deadline or (self._signals >= hasten and self._signals > 1):
-                    for child in running:
-                        if child.running:
-                            self._complain(f"{child.name} does not stop; killing it")
-                            child.signal(signal.SIGKILL)
-                    break
-                with contextlib.suppress(queue.Empty):
-                    self._events.get(timeout=_POLL_S)
-            for child in running:
-                child.finish()
-                if child.process.returncode not in (0, -signal.SIGTERM):  # that one ends who does not serve yet
-                    self._complain(f"{child.name} {child.how_it_ended()}")
+        """The mount first, while there is somebody to take what was written. Then the datanodes, so that they can take
+        their leave from the namenode."""
+        if self._mount_process is not None:
+            self._stop_group([self._mount_process], _UNMOUNT_S)
+        self._stop_group(self._children[self._namenodes :], _STOP_S)
+        self._stop_group(self._children[: self._namenodes], _STOP_S)
+
+    def _stop_group(self, group: list[Child], patience_s: float) -> None:
+        """A second signal hastens."""
+        running = [child for child in group if child.running]
+        for child in running:
+            child.signal(signal.SIGTERM)
+        deadline = time.monotonic() + patience_s
+        hasten = self._signals + 1
+        while any(child.running for child in running):
+            if time.monotonic() > deadline or (self._signals >= hasten and self._signals > 1):
+                for child in running:
+                    if child.running:
+                        self._complain(f"{child.name} does not stop; killing it")
+                        child.signal(signal.SIGKILL)
+                break
+            with contextlib.suppress(queue.Empty):
+                self._events.get(timeout=_POLL_S)
+        for child in running:
+            child.finish()
+            if child.process.returncode not in (0, -signal.SIGTERM):  # that one ends who does not serve yet
+                self._complain(f"{child.name} {child.how_it_ended()}")
 
     def _complain_of(self, child: Child, then: str = "") -> None:
         """A process that ended by itself, with its last words where they are not on the screen."""
@@ -367,8 +374,12 @@ class Cluster:
         self._say(text)
 
     def _say(self, text: str) -> None:
-        sys.stderr.write(f"dfs: {text}\n")
-        sys.stderr.flush()
+        write_error(f"dfs: {text}")
+
+
+def _is_served(mountpoint: Path) -> bool:
+    """Whether a mount is there whose process lives."""
+    return life_of(mountpoint) not in (None, Life.DEAD)
 
 
 def _open_log(path: Path) -> logging.Handler:

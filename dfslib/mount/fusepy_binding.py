@@ -19,7 +19,6 @@ import errno
 import fcntl
 import logging
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
@@ -32,6 +31,7 @@ from dfslib.model import ROOT, TYPE_BITS, Attr, InodeId
 from dfslib.mount import libfuse
 from dfslib.mount.filesystem import AttrUpdate, Caller, FileSystem, Handle, Lock, LockKind, LockOwner, Opened
 from dfslib.mount.fuse_mounting import unmount
+from dfslib.mount.stop_signals import stopped_by_signals
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 
@@ -56,7 +56,6 @@ _FLOCK_KINDS: Final = {
     fcntl.LOCK_EX: LockKind.WRITE,
     fcntl.LOCK_UN: LockKind.UNLOCK,
 }
-_STOPS: Final = (signal.SIGTERM, signal.SIGINT)
 _LAST: Final = (1 << 63) - 1
 """The end of a lock that has none."""
 
@@ -128,15 +127,11 @@ async def serve(
         if not await loop.run_in_executor(None, _take_off, mountpoint):
             _end(ended, None)  # it is not there yet
 
-    for number in _STOPS:  # before libfuse is there, which then leaves them alone
-        loop.add_signal_handler(number, lambda: stops.add(loop.create_task(stop(), name="stop")))
-    try:
+    # Before libfuse is there, which then leaves the signals alone.
+    with stopped_by_signals(lambda: stops.add(loop.create_task(stop(), name="stop"))):
         thread.start()
         await ended
         await asyncio.gather(*stops)
-    finally:
-        for number in _STOPS:
-            loop.remove_signal_handler(number)
 
 
 def _take_off(mountpoint: Path) -> bool:

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import logging
 import os
-import signal
 import socket
 import sys
 from collections.abc import Callable
@@ -23,6 +22,7 @@ from dfslib.mount.known_tree import DEFAULT_NAMES
 from dfslib.mount.linux_binding import LinuxBinding
 from dfslib.mount.mount_options import MS_NOATIME, flags_of, for_fusermount
 from dfslib.mount.options import Options
+from dfslib.mount.stop_signals import stopped_by_signals
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import tune_malloc
@@ -121,8 +121,6 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
         if not stops:
             stops.add(loop.create_task(binding.stop(), name="stop"))
 
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop)
     failed: list[DfsError] = []
 
     async def narrow_first() -> None:
@@ -139,10 +137,9 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
         narrowings.add(loop.create_task(narrow_first(), name="narrow"))
 
     try:
-        await binding.serve(begin_narrowing if narrowing else ready)
+        with stopped_by_signals(stop):
+            await binding.serve(begin_narrowing if narrowing else ready)
     finally:
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.remove_signal_handler(number)
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.gather(*stops, *narrowings)
     if failed:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pwd
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -157,22 +159,58 @@ def test_the_portable_binding(cluster: Cluster, place: Path, tmp_path: Path) -> 
     assert not is_mounted(place)
 
 
-@pytest.mark.parametrize("taken_off_before", [False, True])
-def test_up_mounts_and_takes_off_the_mount_first(place: Path, tmp_path: Path, *, taken_off_before: bool) -> None:
-    ports = free_ports(2)
-    up = subprocess.Popen(
-        [*DFS, "up", "--datanodes=1", f"--data={tmp_path}/var", f"--port={ports[0]}", f"--mount={place}"],
-        stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
-    )  # fmt: skip
-    try:
+@pytest.mark.parametrize("binding", ["linux", "fusepy"])
+def test_sigterm_does_not_cut_its_end_short(cluster: Cluster, make_mount: MakeMount, binding: str) -> None:
+    mount = make_mount(cluster.url, "--binding", binding)
+    assert mount.process is not None
+    run(f"mkdir {binding}; echo kept > {binding}/f", mount.path)
+    process = mount.process
+
+    def has_ended() -> bool:
+        process.terminate()
+        return process.poll() is not None
+
+    wait_until(has_ended, "it has ended", pause_s=0.0002)
+    assert "files_not_written=0" in mount.log.read_text()
+    assert run([*DFS, "--url", cluster.url, "cat", f"/{binding}/f"]) == "kept\n"
+
+
+@contextlib.contextmanager
+def up_at(place: Path) -> Iterator[subprocess.Popen[str]]:
+    """`dfs up` when it is ready, with its state beside the mount point."""
+    command = [*DFS, "up", "--datanodes=2", f"--port={free_ports(3)[0]}", f"--mount={place}"]
+    with child(command, cwd=place.parent, stdout=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
-        lines = [up.stdout.readline() for _ in range(4)]
-        assert lines[3] == f"mounted: {place}\n"
+        assert [up.stdout.readline() for _ in range(4)][3] == f"mounted: {place}\n"
+        yield up
+        up.terminate()
+
+
+@pytest.mark.parametrize("taken_off_before", [False, True])
+def test_up_ends_the_mount_first(place: Path, tmp_path: Path, *, taken_off_before: bool) -> None:
+    with up_at(place) as up:
         run("echo kept > f", place)
         if taken_off_before:
             run([*DFS, "umount", str(place)])
-    finally:
-        up.terminate()
-    assert up.wait(DEADLINE_S) == 0
+    assert up.returncode == 0
     assert not is_mounted(place)
-    up.stdout.close()
+    assert "files_not_written=0" in (tmp_path / "var" / "mount.log").read_text()
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
+def test_up_keeps_what_was_written_to_a_file_that_is_open(place: Path, number: int) -> None:
+    write = "import os; os.write(os.open('f', os.O_CREAT | os.O_WRONLY), b'x' * 300000); print(); os.read(0, 1)"
+    command = [sys.executable, "-uc", write]
+    with up_at(place) as up, child(command, cwd=place, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:
+        assert writer.stdout is not None and writer.stdout.readline()
+        up.send_signal(number)
+        up.wait(DEADLINE_S)
+    with up_at(place):
+        assert run("cat f", place).count("x") == 300000
+    assert up.returncode == 0
+
+
+def test_up_that_is_killed_leaves_no_mount(place: Path) -> None:
+    with up_at(place) as up:
+        up.kill()
+        wait_until(lambda: not is_mounted(place), "the mount is taken off")
