@@ -14,6 +14,7 @@ import pytest
 import requests
 
 from tests.children import child
+from tests.cluster.complaints import complaints
 from tests.cluster.real_cluster import ROOT, Cluster, free_ports, wait_until
 from tests.deadline import DEADLINE_S
 
@@ -62,8 +63,7 @@ def test_up_says_little_and_keeps_the_rest(tmp_path: Path) -> None:
         assert "Ctrl-C" in said[-1]
     log = (tmp_path / "var" / "state" / "up.log").read_text()
     assert "INFO" in log
-    assert "WARNING" not in log
-    assert "ERROR" not in log
+    assert not complaints(log)
     for place in (tmp_path / "var" / "state").rglob("*"):
         if place.name not in ("up.log", "up.log.1"):
             assert not stat.S_IMODE(place.stat().st_mode) & 0o077, place

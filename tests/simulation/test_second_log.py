@@ -366,3 +366,15 @@ async def test_a_folder_of_seconds_ago_is_not_served_where_the_datanode_with_the
         await sleep(60)
     assert (await scene.call("HEAD", "/fs/made")).status == 200
     assert await scene.all_alive()
+
+
+@scenario()
+async def test_datanodes_that_stop_in_order_cause_no_warning(scene: Scene) -> None:
+    await fill(scene, "/a")
+    await sleep(10)
+    await followed(scene)
+    scene.world.warnings.clear()
+    for datanode in scene.datanodes:
+        datanode.terminate(away_s=60)
+    await sleep(3)
+    assert scene.world.warnings == []

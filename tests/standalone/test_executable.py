@@ -13,6 +13,7 @@ import pytest
 
 from dfslib.version import VERSION
 from dfslib.wire import routes
+from tests.cluster.complaints import complaints
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import ROOT, MakeCluster, free_ports, wait_until
 from tests.cluster.test_old_folders import folder, keep, put_back, require, start_all, stop_all, write
@@ -73,13 +74,14 @@ def test_all_of_it_runs_in_a_debian_without_python(executable: Path, tmp_path: P
     shutil.copy(executable, tree / "usr" / "bin")
     done = run_inside(tree, WORK.format(port=free_ports(3)[0]))
     assert done.returncode == 0, done
-    read, also_read, ready, ctrl_c, shared, *refused, own = done.stdout.splitlines()
+    lines = [line for line in done.stdout.splitlines() if "the mount still writes" not in line]  # on a slow machine
+    read, also_read, ready, ctrl_c, shared, *refused, own = lines
     assert (read, also_read) == ("over HTTP", "through the mount")
     assert "are ready at" in ready and "Ctrl-C" in ctrl_c
     assert shared == own == f"DFS {VERSION}", "root has unpacked it for all; without that it is in their homes"
     assert "cannot unpack into /nonexistent/.cache/dfs: set XDG_CACHE_HOME" in refused[-1]
     log = (tree / "root" / "var" / "up.log").read_text()
-    assert not re.search("WARNING|ERROR|Traceback", log), log
+    assert not complaints(log), log
 
 
 def test_a_namenode_with_an_old_folder_starts_again_by_itself(executable: Path, make_cluster: MakeCluster) -> None:

@@ -227,7 +227,8 @@ class SecondLog:
         self._end_of_patience = loop.call_later(_PATIENCE_S, self._go_alone, "no datanode follows its log")
 
     def _go_alone(self, reason: str) -> None:
-        log.warning(event("the last changes are on the namenode's disk alone", reason=reason))
+        level = logging.WARNING if self.is_wanted else logging.INFO  # as when a cluster stops, datanodes first
+        log.log(level, event("the last changes are on the namenode's disk alone", reason=reason))
         self._end_waiting()
 
     def _end_waiting(self) -> None:

@@ -110,7 +110,8 @@ class Sender:
             if node.id not in self._failing:
                 self._failing.add(node.id)
                 reason = str(error) or "it takes too long"
-                log.warning(event("datanode lacks a copy of the metadata", node=node.id, url=node.url, reason=reason))
+                told = event("datanode lacks a copy of the metadata", node=node.id, url=node.url, reason=reason)
+                log.log(logging.INFO if node.leaving else logging.WARNING, told)
 
     async def _list(self, node: Datanode) -> None:
         joins = None
