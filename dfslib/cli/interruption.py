@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import Final, NoReturn
 
-from dfslib.runtime.held_signals import SIGNALS
+from dfslib.runtime.held_signals import SIGNALS, release
 
 _CLEANING_S: Final = 5.0
 """Cleaning up takes less; who presses Ctrl-C after that wants the end, whatever is left behind."""
@@ -34,7 +34,7 @@ def end_at_once() -> None:
     for number in _heeded():
         signal.signal(number, lambda number, _frame: _end(number))
     sys.unraisablehook = _unraisable
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
+    release()
 
 
 @contextlib.contextmanager

@@ -28,6 +28,7 @@ from dfslib.errors import DfsError
 from dfslib.model import ID_MAX
 from dfslib.mount.mount_options import KERNEL_OPTIONS, MS_RDONLY, flags_of, is_ignored
 from dfslib.mount.running import MountSettings, run_mount
+from dfslib.runtime import held_signals
 from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.logs import configure_logging
 from dfslib.runtime.shown_token import ShownToken, TokenSource, token_of_file
@@ -203,12 +204,14 @@ def _make_empty(url: str, token: TokenSource | None, invocation: Invocation, *, 
 def _in_background(settings: MountSettings, exports: Sequence[Folder], invocation: Invocation) -> None:
     """A child serves; this process goes when the child says that the mount answers, or why it cannot."""
     reading, writing = os.pipe()
+    held_signals.hold()  # until each of the two can clean up
     child = os.fork()
     if not child:
         os.close(reading)
         _serve_for(settings, exports, writing)
     os.close(writing)
     try:
+        held_signals.release()
         with os.fdopen(reading, "rb") as pipe:
             said = pipe.read()
     except BaseException:
@@ -236,6 +239,7 @@ def _serve_for(settings: MountSettings, exports: Sequence[Folder], writing: int)
 
     status = 1
     try:
+        held_signals.release()
         os.setsid()
         status = 0 if _mount(settings, exports, ready, lambda text: tell(text.encode("utf-8", "replace"))) else 1
     except Exception:

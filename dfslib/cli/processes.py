@@ -97,6 +97,7 @@ def labels(names: Sequence[str], coloured: bool) -> dict[str, str]:
 
 def _die_with(parent: int, *, gracefully: bool) -> None:
     """For the child, between fork and exec."""
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent's handler would swallow it
     die_with_parent(gracefully=gracefully)
     if os.getppid() != parent:  # it went before the line above
         os._exit(1)

@@ -23,12 +23,15 @@ from typing import Final
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.footprint import Footprint
+from dfslib.cli.interruption import status_of
 from dfslib.cli.invocation import Invocation, write_error
 from dfslib.cli.processes import Child, labels
 from dfslib.cli.root_key import shown_by_environment
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
 from dfslib.config import PEERS_MAX, parse_replication
+from dfslib.errors import DfsError
+from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Life, life_of
 from dfslib.runtime.checkout import FOLDER, command_of
 from dfslib.server_urls import DEFAULT_PORT, server_url
@@ -39,6 +42,10 @@ _STOP_S: Final = 40.0
 """More than the 30 s that DFS_STOP_TIMEOUT gives to requests that run."""
 _UNMOUNT_S: Final = 90.0
 """More than a mount waits at its end, for datanodes and then for the namenode."""
+_QUIET_S: Final = 5.0
+"""A mount that takes longer to end is spoken of."""
+_STOPPED: Final = (0, -signal.SIGTERM, status_of(signal.SIGTERM))
+"""How a process ends that is told to; with the last two, one that does not serve yet."""
 _NAMENODE: Final = "namenode"
 """The folder of its metadata, and of the key that opens it."""
 _LOG: Final = "up.log"
@@ -333,16 +340,33 @@ class Cluster:
     def _stop(self) -> None:
         """The mount first, while there is somebody to take what was written. Then the datanodes, so that they can take
         their leave from the namenode."""
-        if self._mount_process is not None:
-            self._stop_group([self._mount_process], _UNMOUNT_S)
-        self._stop_group(self._children[self._namenodes :], _STOP_S)
-        self._stop_group(self._children[: self._namenodes], _STOP_S)
+        self._unmount()
+        for group in (self._children[self._namenodes :], self._children[: self._namenodes]):
+            running = [child for child in group if child.running]
+            for child in running:
+                child.signal(signal.SIGTERM)
+            self._await_end(running, _STOP_S)
 
-    def _stop_group(self, group: list[Child], patience_s: float) -> None:
-        """A second signal hastens."""
-        running = [child for child in group if child.running]
-        for child in running:
-            child.signal(signal.SIGTERM)
+    def _unmount(self) -> None:
+        """To kill the mount loses what it has not written, so no signal hastens before the user is told so."""
+        mount = self._mount_process
+        if mount is None or self._mountpoint is None:
+            return
+        if mount.running:
+            mount.signal(signal.SIGTERM)
+            try:
+                mount.process.wait(_QUIET_S)
+            except subprocess.TimeoutExpired:
+                self._say("the mount still writes what is left; another Ctrl-C gives that up")
+            self._await_end([mount], _UNMOUNT_S)
+        if life_of(self._mountpoint) is Life.DEAD:
+            try:
+                unmount(self._mountpoint.absolute(), lazy=True)
+            except DfsError as error:
+                self._complain(str(error))
+
+    def _await_end(self, running: list[Child], patience_s: float) -> None:
+        """Of those that were told to stop. A second signal hastens."""
         deadline = time.monotonic() + patience_s
         hasten = self._signals + 1
         while any(child.running for child in running):
@@ -356,7 +380,7 @@ class Cluster:
                 self._events.get(timeout=_POLL_S)
         for child in running:
             child.finish()
-            if child.process.returncode not in (0, -signal.SIGTERM):  # that one ends who does not serve yet
+            if child.process.returncode not in _STOPPED:
                 self._complain(f"{child.name} {child.how_it_ended()}")
 
     def _complain_of(self, child: Child, then: str = "") -> None:

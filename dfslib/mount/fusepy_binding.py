@@ -127,8 +127,11 @@ async def serve(
         if not await loop.run_in_executor(None, _take_off, mountpoint):
             _end(ended, None)  # it is not there yet
 
-    # Before libfuse is there, which then leaves the signals alone.
-    with stopped_by_signals(lambda: stops.add(loop.create_task(stop(), name="stop"))):
+    def begin_stop() -> None:
+        if all(task.done() for task in stops):
+            stops.add(loop.create_task(stop(), name="stop"))
+
+    with stopped_by_signals(begin_stop):  # before libfuse is there, which then leaves them alone
         thread.start()
         await ended
         await asyncio.gather(*stops)

@@ -88,6 +88,7 @@ class LinuxBinding:
         """Set when the last of them is answered."""
         self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
         self._expects_long = False
+        self._attaching = asyncio.Lock()
         self._ended = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0
@@ -101,10 +102,11 @@ class LinuxBinding:
         loop = self._loop = asyncio.get_running_loop()
         self._thread = threading.get_ident()
         # mount(2) returns before the kernel asks anything; fusermount3 may look at the mount point
-        self._device = await attach(self._mountpoint, self._options)
-        os.set_blocking(self._device, False)
-        self._own = await asyncio.to_thread(device_at, self._mountpoint)
-        abort = await asyncio.to_thread(open_abort, self._mountpoint)
+        async with self._attaching:
+            self._device = await attach(self._mountpoint, self._options)
+            os.set_blocking(self._device, False)
+            self._own = await asyncio.to_thread(device_at, self._mountpoint)
+            abort = await asyncio.to_thread(open_abort, self._mountpoint)
         guard = None if abort is None else Guard(abort)
         loop.add_reader(self._device, self._read_requests)
         try:
@@ -118,6 +120,9 @@ class LinuxBinding:
     async def stop(self) -> None:
         """Take the mount off; although it is in use, if it has to be. `serve` returns then."""
         loop = asyncio.get_running_loop()
+        async with self._attaching:
+            if self._device < 0:
+                return  # what is mounted there is somebody else's
         if self._own is not None and await asyncio.to_thread(device_at, self._mountpoint) != self._own:
             log.warning(event("not taken off", mountpoint=self._mountpoint, reason="it is gone from there, or covered"))
             self._ended.set()

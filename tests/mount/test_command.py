@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import itertools
 import os
 import pwd
 import signal
@@ -175,15 +177,31 @@ def test_sigterm_does_not_cut_its_end_short(cluster: Cluster, make_mount: MakeMo
     assert run([*DFS, "--url", cluster.url, "cat", f"/{binding}/f"]) == "kept\n"
 
 
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_sigterm_while_it_mounts_leaves_the_place_as_it_was(cluster: Cluster, place: Path, *, is_taken: bool) -> None:
+    if is_taken:
+        run([*DFS, str(place), *address(cluster)])
+    above = os.open(place.parent, os.O_RDONLY)
+    fcntl.flock(above, fcntl.LOCK_EX)  # who mounts waits for it
+    with child([*DFS, "-f", str(place), *address(cluster)]) as mount:
+        waits = ["find", f"/proc/{mount.pid}/fd", "-lname", str(place.parent)]
+        wait_until(lambda: attempt(waits).stdout or mount.poll() is not None, "it waits for its turn")
+        mount.terminate()
+        os.close(above)
+    assert is_mounted(place) == is_taken
+    run("stat -f .", place)
+
+
 @contextlib.contextmanager
 def up_at(place: Path) -> Iterator[subprocess.Popen[str]]:
     """`dfs up` when it is ready, with its state beside the mount point."""
     command = [*DFS, "up", "--datanodes=2", f"--port={free_ports(3)[0]}", f"--mount={place}"]
-    with child(command, cwd=place.parent, stdout=subprocess.PIPE, text=True) as up:
+    with child(command, cwd=place.parent, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as up:
         assert up.stdout is not None
-        assert [up.stdout.readline() for _ in range(4)][3] == f"mounted: {place}\n"
+        assert f"mounted: {place}\n" in list(itertools.takewhile(lambda line: "Ctrl-C" not in line, up.stdout))
         yield up
         up.terminate()
+        up.wait(DEADLINE_S)
 
 
 @pytest.mark.parametrize("taken_off_before", [False, True])
@@ -214,3 +232,13 @@ def test_up_that_is_killed_leaves_no_mount(place: Path) -> None:
     with up_at(place) as up:
         up.kill()
         wait_until(lambda: not is_mounted(place), "the mount is taken off")
+
+
+def test_up_takes_off_a_mount_that_was_killed(place: Path) -> None:
+    with up_at(place) as up:
+        assert up.stdout is not None
+        children = Path(f"/proc/{up.pid}/task/{up.pid}/children").read_text().split()
+        (mount,) = (pid for pid in children if "--foreground" in Path(f"/proc/{pid}/cmdline").read_text())
+        os.kill(int(mount), signal.SIGKILL)
+        assert "mount was killed by SIGKILL" in up.stdout.readline()
+    assert (up.returncode, is_mounted(place)) == (1, False)
