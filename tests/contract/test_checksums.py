@@ -22,6 +22,7 @@ from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.read_cache import ReadCache
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
 from dfslib.namenode.namespace.records import ClusterRecord, decode_cluster, put_cluster
@@ -93,7 +94,7 @@ def test_a_bit_of_a_key_or_a_value_changes(tmp_path: Path, has_checksums: bool, 
         for place in places:
             for bit in (0, 1, 2, 7):
                 with flipped(tmp_path, place, bit), env.begin() as txn:
-                    found |= outcomes(LmdbTxn(txn))
+                    found |= outcomes(LmdbTxn(txn)) | outcomes(ReadCache().over(txn))
     assert found == {"right", worst}
 
 

@@ -48,11 +48,11 @@ class Draft:
         buffer = WriteBuffer(self._txn)
         result = fn(buffer)
         writes, known = buffer.writes, self._writes
-        replaced = self._store.replaced
+        stored = self._store.get
         if len(writes) >= _MANY_KEYS and not known and self._store.store.has_none_among(writes):
             was: Writes = dict.fromkeys(writes)
         else:
-            was = {key: known[key] if key in known else replaced(key) for key in writes if key not in self.before}
+            was = {key: known[key] if key in known else stored(key) for key in writes if key not in self.before}
         self.before.update(was)
         self.size += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
         self._lay(writes)

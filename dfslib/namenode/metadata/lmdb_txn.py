@@ -11,11 +11,11 @@ missing only where the two on both sides of its place are right, and in order.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from crc32c import crc32c
 
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, UNCOUNTED, DamagedMetadata
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, DamagedMetadata
 from dfslib.namenode.metadata.lineage import LINEAGE
 from dfslib.namenode.metadata.memtable import Memtable
 
@@ -24,6 +24,17 @@ _CHECKSUM_BYTES: Final = 4
 _NUMBER_BYTES: Final = 8
 _RESIDUE: Final = 0x48674BC7
 """The CRC32C of any bytes that end with their own."""
+_BEHIND_ALL: Final = b"\xff" * (KEY_MAX + 1)
+
+
+class Gap(NamedTuple):
+    """A commit has no key between these two."""
+
+    before: bytes
+    behind: bytes
+
+
+NO_GAP: Final = Gap(b"", b"")
 
 
 class LmdbTxn:
@@ -34,18 +45,25 @@ class LmdbTxn:
         self._has_checksums = bool(txn.get(CHECKSUMS))  # its value is empty, but for its own checksum
 
     def get(self, key: bytes) -> bytes | None:
+        found = self.find(key)
+        return None if isinstance(found, Gap) else found
+
+    def find(self, key: bytes) -> bytes | Gap:
+        """The value of a key, or the gap that it lies in; NO_GAP in a store without checksums."""
         stored: bytes | None = self._txn.get(key)
-        if not self._has_checksums:
-            return stored
         if stored is not None:
-            return _checked(key, stored)
+            return _checked(key, stored) if self._has_checksums else stored
+        if not self._has_checksums:
+            return NO_GAP
         with self._txn.cursor() as cursor:
-            if _seek(cursor, key):
-                behind, value = cursor.item()
-                _checked(behind, value)
-                if behind == key:
-                    raise DamagedMetadata(f"the search for key {key!r} ends on another page than it is on")
-        return None
+            before, is_found = _seek(cursor, key)
+            if not is_found:
+                return Gap(before, _BEHIND_ALL)
+            behind, value = cursor.item()
+        _checked(behind, value)
+        if behind == key:
+            raise DamagedMetadata(f"the search for key {key!r} ends on another page than it is on")
+        return Gap(before, behind)
 
     @property
     def number(self) -> int:
@@ -65,7 +83,7 @@ class LmdbTxn:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         has_checksums = self._has_checksums
         with self._txn.cursor() as cursor:
-            if _seek(cursor, start) if has_checksums else cursor.set_range(start):
+            if _seek(cursor, start)[1] if has_checksums else cursor.set_range(start):
                 for key, stored in cursor:
                     value = _checked(key, stored) if has_checksums else stored
                     if key >= end:
@@ -111,18 +129,19 @@ class LmdbTxn:
         return True
 
 
-def _seek(cursor: Any, key: bytes) -> bool:
-    """As `cursor.set_range`; the key before that place is checked, and the caller checks the one at it."""
+def _seek(cursor: Any, key: bytes) -> tuple[bytes, bool]:
+    """Move as `cursor.set_range` does. Returns the key before that place, which is checked, or b""; and whether there
+    is one at the place, which the caller checks."""
     is_found: bool = cursor.set_range(key)
     if is_found and cursor.key() < key:
         raise DamagedMetadata(f"the search for key {key!r} ends before its place")
     if not (cursor.prev() if is_found else cursor.last()):
-        return is_found and bool(cursor.first())
+        return b"", is_found and bool(cursor.first())
     before, stored = cursor.item()
     _checked(before, stored)
     if before >= key:
         raise DamagedMetadata(f"the search for key {key!r} ends behind its place")
-    return bool(cursor.next())
+    return before, bool(cursor.next())
 
 
 def _with_checksum(key: bytes, value: bytes) -> bytes:

@@ -5,10 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from typing import Final
 
 from dfslib.namenode.metadata.engine import KEY_MAX, UNCOUNTED, ReadTxn, Writes
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.memtable import add_keys, scan_over
+
+_ENGINES_KEYS: Final = OWN_KEYS | {UNCOUNTED}
 
 
 class WriteBuffer:
@@ -49,16 +52,13 @@ class WriteBuffer:
             return self._writes[key]
         return self._base.get(key)
 
-    def put(self, key: bytes, value: bytes) -> None:
-        self._write(key, value)
-
     def delete(self, key: bytes) -> None:
-        self._write(key, None)
+        self.put(key, None)
 
-    def _write(self, key: bytes, value: bytes | None) -> None:
+    def put(self, key: bytes, value: bytes | None) -> None:
         if not 0 < len(key) <= KEY_MAX:  # here, where one function fails, not in the commit, where its whole group does
             raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
-        if key in OWN_KEYS or key == UNCOUNTED:
+        if key in _ENGINES_KEYS:
             raise ValueError(f"the engine alone writes {key!r}")
         self._writes[key] = value
         if self._steps:
