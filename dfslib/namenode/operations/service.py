@@ -1,6 +1,6 @@
 """The door: whatever a client changes goes through `Service.run`, and what it looks at through `Service.look`.
 
-    authorise   whether the client may; asked again in the transaction, since others may have moved things meanwhile
+    authorise   whether the client may; asked in the transaction, since others may move things until then
     once        a repetition is answered as the first time, and does nothing
     run         the operation, in the transaction that remembers its outcome
     recall      what others rely on of that which it changes is given back first, and then it is run again (recalls.py)
@@ -80,13 +80,10 @@ class Service:
             if gate is not None and (identity is None or find_remembered(txn, identity.id) is None):
                 gate.authorise(txn, operation, context)
 
-        if gate is not None:
-            self._engine.read(authorise)
-
         def change(txn: Txn) -> Outcome:
+            authorise(txn)
             if context.session and txn.get(keys.session(context.session)) is None:
                 raise Stale("the session has ended")
-            authorise(txn)
 
             def run() -> Done:
                 with context.holding(txn):
@@ -103,6 +100,7 @@ class Service:
         except (NoSpace, InputOutput):  # all of a commit fail together, and a repetition must not be told so
             if context.identity is None or (before := self.remembered(context)) is None:
                 raise
+            self._engine.read(authorise)
             context.identity.check(before.asked)
             return Outcome(before.done, True, [])
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 from typing import TypeVar
+from unittest.mock import patch
 
 import pytest
 
-from dfslib.errors import DfsError, NotPermitted, Unavailable
+from dfslib.errors import NoSpace, NotPermitted, Unavailable
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
+from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.content import Range
@@ -67,16 +69,15 @@ EXAMPLES: dict[type[Operation], Operation] = {
 }
 
 
-class Refusing:
-    """A gate that lets `times` questions pass."""
+REVOKED = b"revoked"
 
-    def __init__(self, times: int) -> None:
-        self._left = times
+
+class Refusing:
+    """A gate that lets nobody pass where the store has the key REVOKED."""
 
     def authorise(self, txn: ReadTxn, what: Operation | Query[object], context: Context) -> None:
-        if not self._left:
+        if txn.get(REVOKED) is not None:
             raise NotPermitted
-        self._left -= 1
 
     def run(self, txn: Txn, operation: Operation, context: Context, now_ns: int) -> Done:
         return operation.run(txn, now_ns)
@@ -101,6 +102,10 @@ class Keeping:
         self.ended.append(change)
 
 
+def revoke(txn: Txn) -> None:
+    txn.put(REVOKED, b"")
+
+
 async def prepared() -> MemoryEngine:
     engine = MemoryEngine(EXECUTOR)
     await engine.transact(lambda txn: make_root(txn, 1))
@@ -111,7 +116,7 @@ async def prepared() -> MemoryEngine:
 
 
 def all_of(engine: MemoryEngine) -> list[tuple[bytes, bytes]]:
-    return engine.read(lambda txn: list(txn.scan(b"", b"\xff" * KEY_MAX)))
+    return engine.read(lambda txn: [one for one in txn.scan(b"", b"\xff" * KEY_MAX) if one[0] not in OWN_KEYS])
 
 
 def test_there_is_an_example_of_each_operation() -> None:
@@ -119,19 +124,34 @@ def test_there_is_an_example_of_each_operation() -> None:
 
 
 @pytest.mark.parametrize("operation", EXAMPLES.values(), ids=[kind.__name__ for kind in EXAMPLES])
-@pytest.mark.parametrize("passed", [0, 1], ids=["refused", "refused-later"])
-def test_what_is_refused_has_changed_nothing(operation: Operation, passed: int) -> None:
+def test_what_is_refused_has_changed_nothing(operation: Operation) -> None:
+    """The right is taken by a transaction that was asked for just before, and is not answered yet."""
+
     async def scenario() -> None:
         engine = await prepared()
         before = all_of(engine)
-        identity = Identity(b"once")
-        gate = Refusing(passed)
-        with pytest.raises(DfsError):
-            await Service(engine, lambda: 5000, lambda: 2, gate).run(operation, Context(identity=identity))
+        service, context = Service(engine, lambda: 5000, lambda: 2, Refusing()), Context(identity=Identity(b"once"))
+        with pytest.raises(NotPermitted):
+            await asyncio.gather(engine.transact(revoke), service.run(operation, context))
+        await engine.transact(lambda txn: txn.delete(REVOKED))
         assert all_of(engine) == before
-        outcome = await Service(engine, lambda: 5000, lambda: 2, Refusing(2)).run(operation, Context(identity=identity))
-        assert not outcome.repeated
+        assert not (await service.run(operation, context)).repeated
         assert all_of(engine) != before
+
+    asyncio.run(scenario())
+
+
+def test_a_commit_that_fails_tells_what_was_done_only_to_who_may_do_it() -> None:
+    async def scenario() -> None:
+        engine = await prepared()
+        service, context = Service(engine, lambda: 5000, lambda: 2, Refusing()), Context(identity=Identity(b"once"))
+        full = patch.object(engine, "transact", side_effect=NoSpace)
+        await service.run(EXAMPLES[Put], context)
+        with full:
+            assert (await service.run(EXAMPLES[Put], context)).repeated
+        await engine.transact(revoke)
+        with full, pytest.raises(NotPermitted):
+            await service.run(EXAMPLES[Put], context)
 
     asyncio.run(scenario())
 
@@ -153,10 +173,11 @@ def test_what_fails_in_a_recall_has_changed_nothing(operation: Operation) -> Non
 def test_what_may_not_be_looked_at_is_not_told() -> None:
     async def scenario() -> None:
         engine = await prepared()
-        query = GetAttr(ByNumber(ONE))
+        query, service = GetAttr(ByNumber(ONE)), Service(engine, lambda: 0, lambda: 0, Refusing())
+        assert service.look(query, Context()).ino == ONE
+        await engine.transact(revoke)
         with pytest.raises(NotPermitted):
-            Service(engine, lambda: 0, lambda: 0, Refusing(0)).look(query, Context())
-        assert Service(engine, lambda: 0, lambda: 0, Refusing(1)).look(query, Context()).ino == ONE
+            service.look(query, Context())
 
     asyncio.run(scenario())
 
