@@ -31,7 +31,7 @@ from dfslib.namenode.operations.places import (
     unfollowed,
 )
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
-from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Nearest
+from dfslib.namenode.operations.queries import FindWritable, GetAttr, ListXattrs, Writable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import AskedPath, parse_target
 from dfslib.runtime.system import EXECUTOR
@@ -74,7 +74,7 @@ def any_operation(random: Random) -> Operation | Query[object]:
         GetAttr(ByPath(one, random.choice([followed, unfollowed]))),
         ListXattrs(ByPath(one, followed)),
         FindWritable(ByPath(one, file_or_new)),
-        Nearest(one.path.names),
+        FindWritable(ByPath(one, file_or_new), parents=True),
     ]
     return random.choice(choices)
 
@@ -117,6 +117,7 @@ def test_nothing_of_the_other_changes_or_is_told() -> None:
                 seen[type(error).__name__] += 1
             else:
                 seen["done"] += 1
+                told = told.present if isinstance(told, Writable) else told
                 assert not isinstance(told, Attr) or told.ino not in before, what
             assert engine.read(lambda txn: below(txn, yours_ino)) == before, what
         assert {name for name, _ in engine.read(lambda txn: list(records.scan_dentries(txn, ROOT)))} == {

@@ -17,10 +17,10 @@ from dfslib.namenode.namespace.lookup import Location
 from dfslib.namenode.operations.names import Create, MakeDirectories
 from dfslib.namenode.operations.operation import Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Named, followed
-from dfslib.namenode.operations.queries import FindWritable, GetAttr, Nearest
+from dfslib.namenode.operations.queries import FindWritable, GetAttr
 from dfslib.namenode.operations.targets import AskedPath
 
-_OF_ANY: Final = (GetAttr, FindWritable, Nearest)
+_OF_ANY: Final = (GetAttr, FindWritable)
 """Tell no more than attributes, also of the directories above."""
 
 
@@ -91,9 +91,6 @@ class Bounds:
 def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence[bytes]) -> None:
     """Raises AccessDenied where something that `what` is about lies outside of the directory `path`. What is not found
     by paths does, for all that is known here."""
-    if isinstance(what, Nearest):
-        what.read(Bounds(txn, path))
-        return
     fields = {field: getattr(what, field) for field in what.__struct_fields__}
     places = {
         field: value if isinstance(value, ByPath) else ByPath(value, followed)

@@ -40,7 +40,7 @@ from dfslib.namenode.operations.places import (
     new_link,
     unfollowed,
 )
-from dfslib.namenode.operations.queries import FindWritable, Nearest
+from dfslib.namenode.operations.queries import FindWritable, Writable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import AskedPath, naming
 from dfslib.namenode.params import Params
@@ -106,15 +106,11 @@ class Changing:
         place = ByPath(target, file_or_new)
         identified = _identified(request, target, params)
         context = _context(request, target, identified)
-        present = self._service.unless_done(context, lambda: self._replaced(request, place, bool(parents)))
-        if isinstance(present, Remembered):
-            return await self._again(request, target, identified, present)
-        with naming(target.text):
-            wanted = replication
-            if wanted is None:  # as the file has it, or the nearest directory that exists
-                wanted = self._looking.look(request, Nearest(target.path.names)).replication
-        copies = self._writer.copies(wanted)
-        origin = Origin(target.raw, present.ino if present else InodeId(0), 0, 0)
+        found = self._service.unless_done(context, lambda: self._writable(request, place, bool(parents)))
+        if isinstance(found, Remembered):
+            return await self._again(request, target, identified, found)
+        copies = self._writer.copies(found.replication if replication is None else replication)
+        origin = Origin(target.raw, found.present.ino if found.present else InodeId(0), 0, 0)
 
         def put(new: ReceivedBody) -> Put:
             return Put(place, new.size, new.pieces, new.blocks, replication, change, parents, new.deferred)
@@ -141,16 +137,16 @@ class Changing:
             raise InvalidArgument(f"unknown op {name!r}; known: {known}", target.text)
         return await post(request, target, Params(query, allowed("POST", routes.FS, name) | {"op"}))
 
-    def _replaced(self, request: web.Request, place: ByPath, parents: bool) -> Attr | None:
-        """The file that a PUT is going to replace, if any; raises what it is bound to fail with."""
+    def _writable(self, request: web.Request, place: ByPath, parents: bool) -> Writable:
+        """What a PUT is going to find; raises what it is bound to fail with."""
         with place.naming():
-            attr = self._looking.look(request, FindWritable(place, parents))
-            if attr is None:
+            found = self._looking.look(request, FindWritable(place, parents))
+            if (attr := found.present) is None:
                 check_new_file(place.target)
             parse_conditions(request.headers).require(selected(attr) if attr else None)
             if attr is not None:
                 require_mutable(attr)
-            return attr
+            return found
 
     def _changed(self, request: web.Request, target: AskedPath) -> Attr:
         """What is there. Raises NotFound, ConditionFailed."""

@@ -13,7 +13,7 @@ from dfslib.namenode.operations.contents import Put, not_a_file
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.places import ByPath
-from dfslib.namenode.operations.queries import FindWritable, Nearest
+from dfslib.namenode.operations.queries import FindWritable
 from dfslib.namenode.operations.service import Service
 
 
@@ -33,11 +33,10 @@ class Fetcher:
             raise not_a_file(attr)
         asking = Context(who=context.who)
         with target.naming():
-            present = self._service.look(FindWritable(target, bool(parents)), asking)
-            nearest = self._service.look(Nearest(target.target.path.names), asking)
+            present, replication = self._service.look(FindWritable(target, bool(parents)), asking)
             origin = Origin(target.target.raw, present.ino if present else InodeId(0), 0, 0)
             change = AttrChange() if present else AttrChange(mode=attr.mode, uid=attr.uid, gid=attr.gid)
-            copies = self._writer.copies(nearest.replication)
+            copies = self._writer.copies(replication)
             async with (
                 self._exported.content(source, context.who, payer, format_etag(attr)) as body,
                 self._receiver.receive(body, attr.size, origin, copies) as received,

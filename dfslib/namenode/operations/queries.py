@@ -17,7 +17,7 @@ from dfslib.namenode.namespace.lookup import nearest
 from dfslib.namenode.namespace.xattr import list_xattrs
 from dfslib.namenode.operations.contents import not_a_file
 from dfslib.namenode.operations.operation import Query
-from dfslib.namenode.operations.places import Inode, Place
+from dfslib.namenode.operations.places import ByPath, Inode
 
 _DEFERRED_WITH_LAYOUT: Final = 256 << 10
 """Bytes of deferred blocks that go along with a layout; more are asked for one by one."""
@@ -182,29 +182,29 @@ class ListXattrs(Query[dict[bytes, bytes]], frozen=True):
         return list_xattrs(txn, self.inode.number(txn))
 
 
-class FindWritable(Query[Attr | None], frozen=True):
-    """The file that `Put` is going to replace, None where it makes one; raises what it is bound to fail with.
-    `parents`: directories that are missing are going to be made."""
+class Writable(NamedTuple):
+    """`present`: the file that `Put` is going to replace; None where it makes one. `replication`: as that file has it,
+    or the nearest directory that exists."""
 
-    place: Place
+    present: Attr | None
+    replication: int
+
+
+class FindWritable(Query[Writable], frozen=True):
+    """Raises what `Put` is bound to fail with. `parents`: directories that are missing are going to be made."""
+
+    place: ByPath
     parents: bool = False
 
-    def read(self, txn: ReadTxn) -> Attr | None:
+    def read(self, txn: ReadTxn) -> Writable:
         try:
-            attr = self.place.entry(txn).attr
+            parent, _, attr = self.place.entry(txn)
         except NotFound:
             if not self.parents:
                 raise
-            return None
-        if attr is not None and attr.type is not FileType.FILE:
+            return Writable(None, nearest(txn, self.place.target.path.names).replication)
+        if attr is None:
+            return Writable(None, records.get_attr(txn, parent).replication)
+        if attr.type is not FileType.FILE:
             raise not_a_file(attr)
-        return attr
-
-
-class Nearest(Query[Attr], frozen=True):
-    """The inode at the end of these names, or the last one on the way there that exists."""
-
-    names: Sequence[bytes]
-
-    def read(self, txn: ReadTxn) -> Attr:
-        return nearest(txn, self.names)
+        return Writable(attr, attr.replication)
