@@ -69,7 +69,7 @@ _NAMES: Final = ("If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodifie
 
 def parse_conditions(headers: Headers) -> Conditions:
     """Several lines of one header mean the same as one with commas (5.3)."""
-    if not any(name in headers for name in _NAMES):
+    if not any(map(headers.__contains__, _NAMES)):
         return NO_CONDITIONS
     return Conditions(*(", ".join(headers.getall(name)) if name in headers else None for name in _NAMES))
 

@@ -26,6 +26,8 @@ def encode_name(name: bytes) -> str:
 
 def decode_component(text: str) -> bytes:
     """Undo percent-encoding. Raises InvalidArgument where '%' is not followed by two digits."""
+    if "%" not in text and text.isascii():
+        return text.encode()
     for part in text.split("%")[1:]:
         if len(part) < 2 or not set(part[:2]) <= set("0123456789abcdefABCDEF"):
             raise InvalidArgument("malformed percent-encoding", text)
@@ -71,6 +73,8 @@ def check_name(name: bytes) -> None:
 
 def display(encoded: str) -> str:
     """A percent-encoded path as a person reads it, for messages."""
+    if "%" not in encoded and encoded.isascii():
+        return encoded
     return _unquote(encoded).decode("utf-8", "surrogateescape")
 
 

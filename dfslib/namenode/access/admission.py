@@ -143,6 +143,8 @@ def shown_token(request: web.Request) -> str:
     kind, _, value = headers.get("Authorization", "").partition(" ")
     if kind.lower() == "bearer":
         return value.strip()
+    if not kind and "Cookie" not in headers:
+        return ""
     password = _password(value) if kind.lower() == "basic" else ""
     return password if is_token(password) else request.cookies.get(COOKIE, password)  # it may be a proxy's
 

@@ -98,7 +98,7 @@ class BlockWriter:
         started, or leads its group now, need a moment."""
         for _ in range(_LOOKS):
             now = self._monotonic()
-            if len(self._registry.alive(now)) >= self.required(copies) or not self._registry.may_come_back(now):
+            if not self._registry.may_come_back(now) or len(self._registry.alive(now)) >= self.required(copies):
                 return
             await asyncio.sleep(_LOOK_S)
 
@@ -331,12 +331,12 @@ class BlockWriter:
     def _takers(self, copies: int) -> list[Datanode]:
         """Those that take new blocks now. Raises NotEnoughDatanodes or NoSpace where they are too few."""
         now = self._monotonic()
-        alive = self._registry.alive(now)
         required = self.required(copies)
-        writable = [node for node in alive if self._registry.is_writable(node, now)]
+        writable = [node for node in self._registry.all() if self._registry.is_writable(node, now)]
         quick = [node for node in writable if not self._registry.is_slow(node, now)]
         chosen = quick if len(quick) >= required else writable
         if len(chosen) < required:
+            alive = self._registry.alive(now)
             if len(alive) >= required:
                 raise NoSpace(f"{len(alive) - len(writable)} of {len(alive)} datanodes are full")
             raise NotEnoughDatanodes(f"{len(alive)} datanodes are alive, a write needs {required}")

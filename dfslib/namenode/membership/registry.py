@@ -7,6 +7,7 @@ import enum
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -365,7 +366,7 @@ class Registry:
         return len(self._nodes)
 
     def all(self) -> list[Datanode]:
-        return sorted(self._nodes.values(), key=lambda node: node.url)
+        return sorted(self._nodes.values(), key=attrgetter("url"))
 
     def get(self, node_id: NodeId) -> Datanode | None:
         return self._nodes.get(node_id)

@@ -295,7 +295,7 @@ def _check_blocks(txn: ReadTxn) -> Iterator[Problem]:
     for block, record in records.scan_blocks(txn):
         live = 0
         for ino, index in records.scan_references(txn, block):
-            used = usage(ino, index)[block]
+            used = usage(ino, index).get(block, 0)
             live += used
             if not used:
                 yield Problem(f"reference from chunk {index}, which does not use the block", ino, block)
@@ -346,11 +346,11 @@ def _check_requests(txn: ReadTxn) -> Iterator[Problem]:
         yield Problem(f"{answers} requests have an answer, {times} have a time")
 
 
-def _usage(txn: ReadTxn) -> Callable[[InodeId, int], Counter[BlockId]]:
+def _usage(txn: ReadTxn) -> Callable[[InodeId, int], dict[BlockId, int]]:
     """Bytes by block of a chunk; the last ones asked for are kept."""
-    kept: OrderedDict[tuple[InodeId, int], Counter[BlockId]] = OrderedDict()
+    kept: OrderedDict[tuple[InodeId, int], dict[BlockId, int]] = OrderedDict()
 
-    def usage(ino: InodeId, index: int) -> Counter[BlockId]:
+    def usage(ino: InodeId, index: int) -> dict[BlockId, int]:
         found = kept.get((ino, index))
         if found is None:
             found = extents.bytes_by_block(records.get_chunk(txn, ino, index))

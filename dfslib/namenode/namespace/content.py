@@ -33,10 +33,11 @@ def read_extents(txn: ReadTxn, ino: InodeId) -> list[Extent]:
 
 def replace_content(txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
     """Make the file exactly these pieces; the rest up to `size` is a hole."""
-    file = _resized(_regular(txn, ino), size)
+    old = _regular(txn, ino)
+    file = _resized(old, size)
     if any(piece.end > size for piece in pieces):
         raise InvalidArgument("bytes lie behind the end of the file")
-    freed = _cut_from(txn, ino, 0)
+    freed = _cut_from(txn, ino, 0) if old.size else 0
     return _changed(txn, file, -freed, _lay_all(txn, ino, pieces), now_ns)
 
 

@@ -4,7 +4,6 @@ function that stores a chunk and keeps the blocks' accounts true."""
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from operator import attrgetter
@@ -128,19 +127,19 @@ def store_chunk(txn: Txn, ino: InodeId, index: int, old: list[Extent], new: list
             txn.put(keys.reference(block, ino, index), b"")
         elif is_gone:
             txn.delete(keys.reference(block, ino, index))
-        if change := after[block] - before[block]:
+        if change := after.get(block, 0) - before.get(block, 0):
             record = _add_live(txn, block, change)
             if is_new or is_gone:  # its files may ask for other copies now
                 holders.look_at(txn, block, record)
     records.put_chunk(txn, ino, index, new)
-    return after.total() - before.total()
+    return sum(after.values()) - sum(before.values())
 
 
-def bytes_by_block(extents: Sequence[Extent]) -> Counter[BlockId]:
+def bytes_by_block(extents: Sequence[Extent]) -> dict[BlockId, int]:
     """How much of each block these extents use."""
-    total: Counter[BlockId] = Counter()
+    total: dict[BlockId, int] = {}
     for extent in extents:
-        total[extent.block] += extent.length
+        total[extent.block] = total.get(extent.block, 0) + extent.length
     return total
 
 

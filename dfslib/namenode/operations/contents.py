@@ -52,7 +52,8 @@ class Put(Operation, frozen=True):
     deferred: Deferred | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        make_directories(txn, self.parents, now_ns)
+        if self.parents:
+            make_directories(txn, self.parents, now_ns)
         parent, name, attr = self.place.entry(txn)
         created = attr is None
         if attr is None:
