@@ -1,4 +1,4 @@
-"""`python -m bench.scale`: a namenode with millions of files, beside the same one while it has none.
+"""`python -m bench.scale`: a namenode with millions of files, beside one that has a single file.
 
 The files are written straight into the store of a stopped cluster: copies of one small file, a thousand in a directory.
 """
@@ -36,10 +36,9 @@ CONTENT: Final = b"x" * 1000
 IN_DIRECTORY: Final = 1000
 CLIENTS: Final = 16
 _BATCH: Final = 1_000_000
-_LOOKUPS: Final = 3000
-_WORK_S: Final = 10.0
-_BESIDE_S: Final = 120.0
-"""So long clients work beside a checkpoint at most."""
+_LOOKUPS: Final = 1000
+_TURNS: Final = 10
+_WORK_S: Final = 30.0
 _PATIENCE_S: Final = 3600.0
 _names = itertools.count()
 
@@ -137,11 +136,23 @@ def work(cluster: Cluster, files: int, goes_on: Callable[[], bool]) -> Waits:
     return Waits(len(waits) / (time.perf_counter() - began_s), shares[49], shares[98])
 
 
-def lookups(cluster: Cluster, path: Callable[[], str]) -> str:
-    pid = cluster.namenode.pid
-    before_s = cpu_s(pid)
-    took_s = run(Address.of(cluster.url), [request("HEAD", path()) for _ in range(_LOOKUPS)], CLIENTS)
-    return f"{_LOOKUPS / took_s:,.0f}/s, {(cpu_s(pid) - before_s) / _LOOKUPS * 1e6:.0f} µs of CPU time each"
+def lookups(cluster: Cluster, files: int) -> str:
+    """In turns with a namenode that has one file: the machine's speed drifts by more than the two differ."""
+    (cluster.folder / "empty").mkdir()
+    empty = Cluster(cluster.folder / "empty", 3)
+    used_s = {cluster: 0.0, empty: 0.0}
+    try:
+        empty.start()
+        requests.put(f"{empty.namenode.url}{path_of(0)}?parents=true", CONTENT, timeout=60).raise_for_status()
+        for one, among in [(cluster, files), (empty, 1)] * _TURNS:
+            messages = [request("HEAD", path_of(random.randrange(among))) for _ in range(_LOOKUPS)]
+            before_s = cpu_s(one.namenode.pid)
+            run(Address.of(one.url), messages, CLIENTS)
+            used_s[one] += cpu_s(one.namenode.pid) - before_s
+    finally:
+        empty.stop()
+    full_us, empty_us = (seconds / _TURNS / _LOOKUPS * 1e6 for seconds in used_s.values())
+    return f"{full_us:.0f} µs of CPU time each, {empty_us:.0f} µs with one file: {full_us / empty_us:.2f} times"
 
 
 def seconds_to_serve(cluster: Cluster, path: str) -> float:
@@ -174,9 +185,10 @@ def measure(cluster: Cluster, files: int) -> None:
     def store_mib() -> int:
         return (folder / DATA).stat().st_size >> 20
 
-    for path in ("seed", "few/file?parents=true"):
-        requests.put(f"{cluster.url}fs/{path}", CONTENT, timeout=60).raise_for_status()
-    print("lookups among two files:", lookups(cluster, lambda: "/fs/few/file"))
+    def is_followed() -> bool:
+        return bool(requests.get(f"{cluster.url}cluster", timeout=60).json()["metadata"]["log_copy"])
+
+    requests.put(f"{cluster.url}fs/seed", CONTENT, timeout=60).raise_for_status()
     cluster.namenode.stop()
     del cluster.namenode.env["DFS_LOG_COPIES"], cluster.namenode.env["DFS_NEW_CLUSTER"]
     began_s, before = time.perf_counter(), checkpoints()
@@ -184,23 +196,27 @@ def measure(cluster: Cluster, files: int) -> None:
     print(f"{files:,} files written in {time.perf_counter() - began_s:.0f} s: {store_mib():,} MiB")
     print(f"start: {seconds_to_serve(cluster, last):.1f} s")
     began_s = time.perf_counter()
-    beside = work(cluster, files, lambda: time.perf_counter() < began_s + _BESIDE_S and checkpoints() <= before)
     wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
     (made,) = checkpoints() - before
     print(f"checkpoint of {made.stat().st_size >> 20} MiB on a datanode after {time.perf_counter() - began_s:.0f} s")
-    print(f"{CLIENTS} clients meanwhile: {beside}; the store has {store_mib():,} MiB")
-    end_s = time.perf_counter() + _WORK_S
-    print(f"{CLIENTS} clients afterwards: {work(cluster, files, lambda: time.perf_counter() < end_s)}")
-    print("lookups among all:", lookups(cluster, lambda: path_of(random.randrange(files))))
+    print("lookups:", lookups(cluster, files))
+    wait_until(is_followed, "a datanode follows the log", _PATIENCE_S)
+    began_s = time.perf_counter()
+    print(f"{CLIENTS} clients: {work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S)}")
     print(f"RssAnon: {anonymous_mib(cluster)} MiB")
     cluster.namenode.kill()
+    before = checkpoints()
     print(f"start after SIGKILL: {seconds_to_serve(cluster, last):.1f} s")
+    wait_until(is_followed, "a datanode follows the log", _PATIENCE_S)
+    began_s = time.perf_counter()
+    beside = work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S and checkpoints() <= before)
+    print(f"{CLIENTS} clients beside the checkpoint of that start: {beside}; the store has {store_mib():,} MiB")
     cluster.namenode.kill()
     shutil.rmtree(folder)
     took_s = seconds_to_serve(cluster, last)
     used_s = cpu_s(cluster.namenode.pid)
     found = requests.get(f"{cluster.url}cluster/df", timeout=60).json()["files"]
-    assert found == files + 2, f"{found} files are restored"
+    assert found == files + 1, f"{found} files are restored"
     print(f"restore: {took_s:.1f} s, {files / took_s:,.0f} files/s; {used_s:.1f} s of CPU time; {store_mib():,} MiB")
     print(f"RssAnon: {anonymous_mib(cluster)} MiB")
 
