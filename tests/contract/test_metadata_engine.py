@@ -14,13 +14,23 @@ from contextlib import asynccontextmanager, contextmanager
 from itertools import pairwise
 from pathlib import Path
 from typing import TypeVar
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import NotFound, Unavailable
-from dfslib.namenode.metadata.engine import KEY_MAX, MetadataEngine, ReadTxn, Txn, Upcoming, Writes, prefix_end
+from dfslib.namenode.metadata.engine import (
+    KEY_MAX,
+    UNCOUNTED,
+    MetadataEngine,
+    ReadTxn,
+    Txn,
+    Upcoming,
+    Writes,
+    prefix_end,
+)
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
@@ -132,6 +142,29 @@ def test_a_transaction_reads_its_own_writes_and_gives_its_result(engine: Metadat
 
     assert asyncio.run(engine.transact(fn)) == "result"
     assert everything(engine) == {b"left": b"2"}
+
+
+def test_many_writes_at_once_are_as_one_after_the_other(engine: MetadataEngine) -> None:
+    def fn(txn: Txn) -> None:
+        txn.write_all({})
+        txn.write_all({b"c": b"1", b"b": b"2"})
+        assert list(txn.scan(b"a", b"d")) == [(b"b", b"2"), (b"c", b"1")]
+        txn.end_step()
+        txn.write_all({b"b": None, b"a": b""})
+        assert list(txn.scan(b"a", b"d")) == [(b"a", b""), (b"c", b"1")]
+
+    follower = Mock()
+    engine.follow(follower)
+    asyncio.run(engine.transact(fn))
+    assert everything(engine) == {b"a": b"", b"c": b"1"}
+    assert follower.upcoming.call_args.args[0].transactions == [{b"c": b"1", b"b": b"2"}, {b"b": None, b"a": b""}]
+
+
+@pytest.mark.parametrize("key", [b"", bytes(KEY_MAX + 1), UNCOUNTED, *sorted(OWN_KEYS)], ids=len)
+def test_many_writes_at_once_take_no_key_that_one_does_not(engine: MetadataEngine, key: bytes) -> None:
+    with pytest.raises(ValueError, match=r"a key has|the engine alone"):
+        asyncio.run(engine.transact(lambda txn: txn.write_all({b"a": b"", key: b""})))
+    assert everything(engine) == {}
 
 
 KEYS = st.sampled_from([b"a", b"a\0", b"a\xff", b"b", b"b\xff\xff", b"c" * KEY_MAX, b"\0", b"\xff"])

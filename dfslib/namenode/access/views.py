@@ -114,6 +114,13 @@ class WriteView(ReadView):
     def before(self, key: bytes) -> bytes | None:
         return self._txn.before(key)
 
+    def write_all(self, writes: Writes) -> None:
+        for key, value in writes.items():
+            if value is None:
+                self.delete(key)
+            else:
+                self.put(key, value)
+
     def put(self, key: bytes, value: bytes) -> None:
         kind = key[:1]
         if kind == keys.INODES:

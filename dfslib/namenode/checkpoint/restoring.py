@@ -173,13 +173,9 @@ def _changes(header: Header, file: BinaryIO) -> Iterator[Sequence[tuple[bytes, b
 
 
 def _write(batch: Writes, txn: Txn) -> None:
-    for key, value in batch.items():
-        if key in _KEPT:
-            continue  # of the store that was copied: this one's own mark stands until the end
-        if value is None:
-            txn.delete(key)
-        else:
-            txn.put(key, value)
+    if not batch.keys().isdisjoint(_KEPT):  # of the store that was copied: this one's own mark stands until the end
+        batch = {key: value for key, value in batch.items() if key not in _KEPT}
+    txn.write_all(batch)
 
 
 def begin_epoch(epoch: int, level: int, until_ns: int, txn: Txn) -> None:

@@ -94,6 +94,10 @@ class Txn(ReadTxn, Protocol):
         """Remove a key; one that is not there is fine. Raises as `put`."""
         ...
 
+    def write_all(self, writes: Writes) -> None:
+        """As `put` or `delete` of each, in their order: for thousands of keys. Raises as `put`."""
+        ...
+
     @property
     def writes(self) -> Writes:
         """What was written up to now."""

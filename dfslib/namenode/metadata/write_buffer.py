@@ -55,6 +55,14 @@ class WriteBuffer:
     def delete(self, key: bytes) -> None:
         self.put(key, None)
 
+    def write_all(self, writes: Writes) -> None:
+        are_short = max(map(len, writes), default=0) <= KEY_MAX
+        if are_short and b"" not in writes and writes.keys().isdisjoint(_ENGINES_KEYS) and not self._steps:
+            self._writes.update(writes)
+        else:
+            for key, value in writes.items():
+                self.put(key, value)
+
     def put(self, key: bytes, value: bytes | None) -> None:
         if not 0 < len(key) <= KEY_MAX:  # here, where one function fails, not in the commit, where its whole group does
             raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
