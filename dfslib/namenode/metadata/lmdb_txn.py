@@ -11,6 +11,7 @@ missing only where the two on both sides of its place are right, and in order.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from crc32c import crc32c
@@ -20,6 +21,10 @@ from dfslib.namenode.metadata.lineage import LINEAGE
 from dfslib.namenode.metadata.memtable import Memtable
 
 OTHER_STORE: Final = "the store is not the one that was opened: somebody has written into it"
+APPENDED_KEYS: Final = 5000
+"""A commit of so many keys may be a restore's, which come in order. No memtable that has waited has as many."""
+_MOVED_KEYS: Final = 16
+"""More than a store that is being restored has of its own."""
 _CHECKSUM_BYTES: Final = 4
 _NUMBER_BYTES: Final = 8
 _RESIDUE: Final = 0x48674BC7
@@ -104,6 +109,8 @@ class LmdbTxn:
         if commits.last != commits.first:
             self.write(UNCOUNTED, (commits.last - self._txn.id()).to_bytes(_NUMBER_BYTES))
         writes = commits.writes
+        if len(commits.keys) >= APPENDED_KEYS and self._append(commits):
+            return
         for key in commits.keys:
             if writes[key] is None:
                 self._txn.delete(key)
@@ -114,6 +121,27 @@ class LmdbTxn:
                 for key in commits.keys
                 if (value := writes[key]) is not None
             )
+
+    def _append(self, commits: Memtable) -> bool:
+        """Write commits that delete nothing, and whose keys come behind nearly all of the store's; whether they are
+        such. LMDB searches for no key that is appended, and fills its pages, where it else leaves half of each empty.
+        It appends behind its last key only: so the few that are in the way are taken out, and put back."""
+        keys = commits.keys
+        behind = list(islice(self.scan(keys[0], UNCOUNTED + b"\0"), _MOVED_KEYS + 1))
+        values: list[Any] = list(map(commits.writes.__getitem__, keys))
+        if len(behind) > _MOVED_KEYS or None in values:
+            return False
+        for key, _ in behind:
+            self._txn.delete(key)
+        with self._txn.cursor() as cursor:
+            stored = map(_with_checksum, keys, values) if self._has_checksums else values
+            _, added = cursor.putmulti(zip(keys, stored, strict=True), append=True)
+        if added != len(keys):  # LMDB leaves out what is not in order, and raises nothing
+            raise DamagedMetadata(f"the store has keys behind {keys[0][:64]!r} that no scan finds")
+        for key, value in behind:
+            if key not in commits.writes:
+                self.write(key, value)
+        return True
 
     def finish(self) -> bool:
         """Behind the last write. Where the key CHECKSUMS has come or gone, all values are written anew, with their

@@ -1,0 +1,83 @@
+"""Commits of many keys that come behind the store's others, as those of a restore do."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from pathlib import Path
+
+import lmdb
+import pytest
+
+from dfslib.errors import Unavailable
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, Writes
+from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
+from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.lmdb_file import verify_at_rest
+from dfslib.namenode.metadata.lmdb_txn import APPENDED_KEYS, LmdbTxn
+from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
+
+VALUE = bytes(100)
+IN_THE_WAY = {b"a00007 between": b"1", FORMAT: b"2", b"z": bytes(30_000)}
+
+
+def many(kind: bytes) -> dict[bytes, bytes | None]:
+    return {b"%b%05d" % (kind, number): VALUE for number in range(APPENDED_KEYS)}
+
+
+def commit(engine: LmdbEngine, writes: Writes) -> None:
+    asyncio.run(engine.transact(lambda txn: txn.write_all(writes)))
+
+
+@pytest.mark.parametrize("first", [{}, {CHECKSUMS: b""}], ids=["plain", "with checksums"])
+@pytest.mark.parametrize(
+    "commits",
+    [
+        [IN_THE_WAY, many(b"a"), many(b"b")],
+        [IN_THE_WAY, many(b"a") | {FORMAT: b"other", b"z": b"shorter"}],
+        [IN_THE_WAY, many(b"a") | {b"z": None}],
+        [many(b"b"), many(b"a"), many(b"t"), many(b"u")],
+        [dict(reversed(many(b"a").items()))],
+    ],
+    ids=["keys in the way", "which are replaced", "or deleted", "many in the way", "in no order"],
+)
+def test_the_store_has_what_was_written(tmp_path: Path, first: Writes, commits: list[Writes]) -> None:
+    wanted: dict[bytes, bytes | None] = {}
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        for writes in (first, {b"0": b""}, {b"1": b""}, {b"2": b""}, *commits):
+            commit(engine, writes)
+            wanted |= writes
+        head = engine.history.head
+    verify_at_rest(tmp_path)
+    with lmdb.open(str(tmp_path), readonly=True) as env, env.begin() as txn:
+        store = LmdbTxn(txn)
+        assert store.get(UNCOUNTED) is not None
+        assert (store.number, scan_digest(store)) == (head.number, head.digest)
+        found = {key: store.get(key) for key, _ in store.scan(b"", b"\xff" * KEY_MAX) if key not in OWN_KEYS}
+        assert found == {key: value for key, value in wanted.items() if value is not None}
+
+
+def test_the_pages_are_full(tmp_path: Path) -> None:
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        for writes in ({CHECKSUMS: b""}, many(b"a"), many(b"b"), many(b"c")):
+            commit(engine, writes)
+    assert (tmp_path / DATA).stat().st_size < 1.5 * 3 * APPENDED_KEYS * len(VALUE)
+
+
+def test_a_damaged_key_in_the_way_gets_no_new_checksum(tmp_path: Path) -> None:
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        commit(engine, {CHECKSUMS: b"", b"x": b"", b"y": b"as written", b"z": b""})
+    (tmp_path / DATA).write_bytes((tmp_path / DATA).read_bytes().replace(b"as written", b"as changed"))
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine, pytest.raises(Unavailable, match="damaged"):
+        commit(engine, many(b"a"))
+
+
+def test_another_namenode_repeats_them(tmp_path: Path) -> None:
+    with closing(RepeatedStore(tmp_path / "other", DISK, EXECUTOR)) as other:
+        other.open()
+        with closing(LmdbEngine(tmp_path / "leader", SYSTEM, agree=other.repeat)) as engine:
+            for writes in ({CHECKSUMS: b""}, many(b"a"), many(b"b")):
+                commit(engine, writes)
+            assert (other.history, other.doubts) == (engine.history, 0)
