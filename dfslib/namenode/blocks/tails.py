@@ -37,7 +37,7 @@ class Tails:
         for by, writes in transactions:
             if by is not MOVING:
                 for key, value in writes.items():
-                    if key.startswith(keys.CHUNKS) and value and len(value) >= _PIECES_MIN * _EXTENT_BYTES:
+                    if value and len(value) >= _PIECES_MIN * _EXTENT_BYTES and key.startswith(keys.CHUNKS):
                         self._written.add(key)
 
     def take(self) -> list[bytes]:

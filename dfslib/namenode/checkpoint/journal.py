@@ -56,6 +56,8 @@ class Journal:
             if missed:
                 log.error(event("commits were missed", until=number, action="making a whole checkpoint"))
                 self._give_up()
+            if self._lost and not self._recent.has_begun:  # most of a large restore: nobody keeps it
+                return
             try:
                 commit = commit_of(number, writes)
                 self._recent.append(commit)

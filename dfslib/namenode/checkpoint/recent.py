@@ -149,6 +149,11 @@ class Recent:
             self._last = history.head.number
             return bool(self._done)
 
+    @property
+    def has_begun(self) -> bool:
+        """Whether `append` does anything."""
+        return self._about is not None
+
     def make_good(self, logged: Sequence[Commit]) -> None:
         """Behind `begin`, of the store's last commits, in order: append those that a power cut has taken, or that a
         process was killed within. No datanode could follow behind that gap. Raises OSError."""

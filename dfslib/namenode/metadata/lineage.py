@@ -47,8 +47,6 @@ class Step(NamedTuple):
     records: dict[bytes, bytes]
 
 
-_new_hasher = blake2b(digest_size=HASH_BYTES).copy
-"""To set one up takes as long as to hash a record."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode_lineage = msgspec.msgpack.Decoder(Lineage).decode
 _decode_runs = msgspec.msgpack.Decoder(tuple[Run, ...]).decode
@@ -123,14 +121,15 @@ def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> Iterator[bytes]:
     """Hashes each key with its value; a missing value counts as an empty one. It takes many records, since calls of
     Python's for each one cost as much as BLAKE2 does."""
     for key, value in records:
-        hasher = _new_hasher()
-        hasher.update(_length_prefix(len(key)) + key + (value or b""))
+        hasher = _hasher_for(len(key)).copy()
+        hasher.update(key + (value or b""))
         yield hasher.digest()
 
 
 @cache
-def _length_prefix(length: int) -> bytes:
-    return b"%d:" % length
+def _hasher_for(key_bytes: int) -> blake2b:
+    """It has a key's length, and is to be copied: to set one up takes as long as to hash a record."""
+    return blake2b(b"%d:" % key_bytes, digest_size=HASH_BYTES)
 
 
 def _sum_of(digests: Iterable[bytes]) -> int:
@@ -236,16 +235,16 @@ def _after(history: History, run: bytes, number: int, written: Writes, before: W
     head, runs = history
     if not runs or runs[-1].id != run:
         runs = (*runs, Run(run, number, head.chain))[-RUNS_MAX:]
-    parts, added = [head.chain, number.to_bytes(_NUMBER_BYTES, "big")], [head.digest]
-    for new, digest in zip(written.values(), _hashes(written.items()), strict=True):
-        if new is None:
-            parts.append(b"-" + digest)
-        else:
-            parts.append(b"+" + digest)
-            added.append(digest)
+    added = list(_hashes(written.items()))
+    if None in written.values():
+        both = list(zip(written.values(), added, strict=True))
+        changes = b"".join([(b"-" if new is None else b"+") + digest for new, digest in both])
+        added = [digest for new, digest in both if new is not None]
+    else:  # the same, without a step of Python's for each key of a restore
+        changes = b"+".join([b"", *added])
     replaced = [(key, old) for key in written if (old := before[key]) is not None]
-    total = _sum_of(added) - _sum_of(_hashes(replaced))
-    chain = blake2b(b"".join(parts), digest_size=HASH_BYTES).digest()
+    total = _number_of(head.digest) + _sum_of(added) - _sum_of(_hashes(replaced))
+    chain = blake2b(head.chain + number.to_bytes(_NUMBER_BYTES, "big") + changes, digest_size=HASH_BYTES).digest()
     return History(Lineage(run, number, chain, _digest_of(total), time_ns), runs)
 
 
