@@ -6,6 +6,7 @@ once all of it is on disk. Anything else ends the connection. `GET routes.LOG/NA
     frames (frames.py), in each of them
         the position that the record leads to (positions.py), 77 bytes, blank where it leads nowhere
         the record
+    any number of FILLER
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ BATCH_BYTES: Final = 1 << 20
 MESSAGE_MAX: Final = 320 << 20
 """More than a commit has: 256 functions, each of which writes up to a frame of a session."""
 POSITION_BYTES: Final = 77
+FILLER: Final = b"\xff"
+"""Where records are still to come. Every build stops reading at it, since no frame is that long; some take zeros for
+frames."""
 
 FileName = Annotated[str, Meta(pattern=r"\A\d{6}-\d{20}-[0-9a-f]{8}\Z")]
 """The epoch and the first commit of a file, and the connection over which it comes: none goes on with another's."""

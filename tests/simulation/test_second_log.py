@@ -22,6 +22,8 @@ from dfslib.namenode.checkpoint.recent import Recent
 from dfslib.namenode.verification.guard import Guard
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
+from dfslib.wire.frames import read_frames
+from dfslib.wire.log import MESSAGE_MAX
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -291,7 +293,8 @@ async def test_all_lose_their_power_amid_changes_and_the_namenode_its_folder(sce
 
 def append_zeros(server: Server, folder: str) -> None:
     """To the newest file: its size has outlived a power cut, and its last write has not."""
-    with max(server.folder.glob(f"**/{folder}/0*")).open("ab") as file:
+    with max(server.folder.glob(f"**/{folder}/0*")).open("r+b") as file:
+        file.seek(max(file.tell() for _ in read_frames(file, MESSAGE_MAX)))
         file.write(bytes(300))
 
 

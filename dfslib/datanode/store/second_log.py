@@ -2,6 +2,9 @@
 
 The files lie below log/ of the volume, in the form of wire/log.py, and are only appended to. One connection of the
 namenode writes at a time, to files of its own; once it has written all that is needed, it has the others deleted.
+
+A file grows ahead of its records, so that most syncs have nothing to write but a record. What a torn write leaves
+stands behind all that was acknowledged, and stays the last: no connection goes on with another one's file.
 """
 
 from __future__ import annotations
@@ -16,9 +19,33 @@ from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.errors import NotFound, Unavailable
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
-from dfslib.wire.log import Append, Batch, log_frame, read_log
+from dfslib.wire.log import FILLER, Append, Batch, log_frame, read_log
 
 _NAME: Final = re.compile(r"\d{6}-\d{20}-[0-9a-f]{8}", re.ASCII)
+_AHEAD_BYTES: Final = 256 << 10
+"""At most, and no more than a file has already: most files of a quiet cluster get a few records."""
+_SHORT_BYTES: Final = 32 << 10
+"""To write more than this twice takes longer than to let the file grow."""
+
+
+class _OpenFile:
+    """A new one. Each method raises OSError."""
+
+    def __init__(self, path: Path) -> None:
+        self.fd: Final = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        self._end = 0
+        """Of the records."""
+        self._size = 0
+
+    def append(self, frames: bytes) -> None:
+        at, self._end = self._end, self._end + len(frames)
+        if self._end > self._size:
+            if len(frames) <= _SHORT_BYTES:
+                frames += FILLER * min(at, _AHEAD_BYTES)
+            self._size = at + len(frames)
+        while frames:
+            count = os.pwrite(self.fd, frames, at)
+            frames, at = frames[count:], at + count
 
 
 class SecondLog:
@@ -36,8 +63,8 @@ class SecondLog:
         self._turn = executor.lock()
         self._writer = 0
         """Number of the connection that writes."""
-        self._open: dict[str, int] = {}
-        """Its files' descriptors, by name."""
+        self._open: dict[str, _OpenFile] = {}
+        """Its files, by name."""
         self._unsynced: set[str] = set()
         self._has_new_names = False
         self._folder.mkdir(exist_ok=True)
@@ -98,25 +125,23 @@ class SecondLog:
         self.begin()
 
     def _close_files(self) -> None:
-        for fd in self._open.values():
-            os.close(fd)
+        for file in self._open.values():
+            os.close(file.fd)
         self._open.clear()
         self._unsynced.clear()
 
     def _append(self, change: Append) -> None:
         name = change.name
         if name not in self._open:
-            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-            self._open[name] = os.open(self._folder / name, flags, 0o600)
+            self._open[name] = _OpenFile(self._folder / name)
             self._has_new_names = True
         data = b"".join([*map(log_frame, change.records[:-1]), log_frame(change.records[-1], change.position)])
-        while data:
-            data = data[os.write(self._open[name], data) :]
+        self._open[name].append(data)
         self._unsynced.add(name)
 
     def _sync(self) -> None:
         while self._unsynced:
-            self._disk.sync_file(self._open[self._unsynced.pop()])
+            self._disk.sync_data(self._open[self._unsynced.pop()].fd)
         if self._has_new_names:
             self._disk.sync_directory(self._folder)
             self._has_new_names = False
@@ -124,7 +149,7 @@ class SecondLog:
     def _keep(self, names: Sequence[str]) -> None:
         for name in set(self._names()).difference(names):
             if name in self._open:
-                os.close(self._open.pop(name))
+                os.close(self._open.pop(name).fd)
             (self._folder / name).unlink()
 
 
