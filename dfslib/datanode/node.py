@@ -45,6 +45,7 @@ from dfslib.runtime.secret_file import read_secrets
 from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
+from dfslib.runtime.worker_thread import WorkerThread
 from dfslib.security.keys import root_of
 from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.browsers import HostNames
@@ -232,7 +233,8 @@ class DataNode:
                 SecondLog, volume.root, store.require_space, lambda: volume.epoch, disk, executor
             )
             stack.callback(second_log.close)
-            log_thread = stack.enter_context(executor.pool(1, "log"))
+            log_thread = WorkerThread(executor, "log")
+            stack.callback(log_thread.close)
 
             def position() -> str:
                 known = metadata.position

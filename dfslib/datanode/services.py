@@ -22,6 +22,7 @@ from dfslib.datanode.store.second_log import SecondLog
 from dfslib.datanode.store.volume_sync import VolumeSync
 from dfslib.datanode.trust import Trust
 from dfslib.model import NodeId
+from dfslib.runtime.worker_thread import WorkerThread
 from dfslib.transfer.block_client import BlockClient
 
 
@@ -32,7 +33,7 @@ class Services:
     sync: VolumeSync
     metadata: MetadataFiles
     log: SecondLog
-    log_thread: ThreadPoolExecutor
+    log_thread: WorkerThread
     """Writes the log: every change of the cluster waits for that, and must not wait behind blocks."""
     commits: CommitQueue
     pool: ThreadPoolExecutor

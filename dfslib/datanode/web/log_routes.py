@@ -49,11 +49,11 @@ async def follow_log(request: web.Request) -> web.StreamResponse:
         return answer_json(LogFilesBody(names))
     await socket.prepare(request)
     request.app[_FOLLOWED].add(socket)
-    writer = await in_thread(services.log_thread, services.log.begin)
+    writer = await services.log_thread.call(services.log.begin)
     try:
         while (message := await socket.receive()).type is WSMsgType.BINARY:
             batch = decode_batch(message.data)
-            await in_thread(services.log_thread, partial(services.log.take, writer, batch))
+            await services.log_thread.call(partial(services.log.take, writer, batch))
             await socket.send_bytes(b"")
     except (DfsError, msgspec.MsgspecError, ConnectionResetError) as error:
         log.warning(event("the namenode's log is not followed any more", reason=error))
