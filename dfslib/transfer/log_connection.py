@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 import aiohttp
 
 from dfslib.errors import Unavailable
+from dfslib.runtime.patience import Patience
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.wire import routes
 from dfslib.wire.log import Batch, encode
@@ -17,11 +18,12 @@ from dfslib.wire.log import Batch, encode
 class LogConnection:
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         self._socket = socket
+        self._patience = Patience()
 
     async def send(self, batch: Batch, patience_s: float) -> None:
         """Return once it is on the datanode's disk. Raises Unavailable where it says no, or nothing for so long."""
         try:
-            async with asyncio.timeout(patience_s):
+            with self._patience.of(patience_s):
                 await self._socket.send_bytes(encode(batch))
                 answer = await self._socket.receive()
         except TimeoutError:

@@ -21,6 +21,7 @@ from dfslib.namenode.checkpoint.recent import Followed, Recent, Written, read_wr
 from dfslib.namenode.membership.registry import Datanode
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.patience import Patience
 from dfslib.runtime.tasks import staying_cancelled
 from dfslib.transfer.log_connection import LogConnection, open_log
 from dfslib.transfer.peer_session import PeerSession
@@ -76,6 +77,7 @@ class SecondLog:
         """The last commit that a datanode has, with all before it."""
         self._end_of_patience: asyncio.TimerHandle | None = None
         self._more = asyncio.Event()
+        self._idle = Patience()
         self.node: NodeId | None = None
 
     @property
@@ -184,7 +186,7 @@ class SecondLog:
     async def _is_more(self) -> bool:
         """Wait for it; False where it is time to see whether the datanode is there."""
         try:
-            async with asyncio.timeout(_LOOK_EVERY_S):
+            with self._idle.of(_LOOK_EVERY_S):
                 return await self._more.wait()
         except TimeoutError:
             return False
