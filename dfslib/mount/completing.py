@@ -290,8 +290,9 @@ class Completing:
     async def told(self, ino: InodeId | None = None, limit_s: float | None = None) -> None:
         """Return when the namenode knows all that was done up to now, or it is lost. Of an inode that is to be synced
         raises why that is; what was only opened or closed matters then to nobody. Raises Unavailable after the time."""
-        async with _within(limit_s):
-            await (self._steps.told() if ino is None else self._steps.changes_told())
+        if self._steps:  # most fsyncs find none, and need no timer
+            async with _within(limit_s):
+                await (self._steps.told() if ino is None else self._steps.changes_told())
         if ino is not None:
             self._steps.raise_lost(ino)
 

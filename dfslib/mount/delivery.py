@@ -108,6 +108,8 @@ class Delivery:
     def commit_here(self, batch: Batch) -> wire.Attributes | None:
         """Make a batch part of its file at once, where this mount is to do that itself; None where the namenode is.
         Raises what it would."""
+        if not self._session.is_own(self._ino):
+            return None
         operation = self._operation(batch, None, self._locks.generation(self._ino), 0)
         answer = self._session.at_once(operation)
         assert answer is None or isinstance(answer, wire.Attributes)

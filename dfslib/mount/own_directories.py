@@ -97,12 +97,14 @@ class OwnDirectories:
     @contextmanager
     def being_written(self, files: Sequence[InodeId]) -> Iterator[None]:
         """The namenode changes what is in them, or their attributes."""
-        self._changing.update(files)
+        for ino in files:
+            self._changing[ino] += 1
         try:
             yield
         finally:
-            self._changing.subtract(files)
-            self._changing = +self._changing
+            for ino in files:
+                if (left := self._changing.pop(ino) - 1) > 0:
+                    self._changing[ino] = left
 
     async def free_below(self, directories: Sequence[InodeId]) -> None:
         """Return when nothing of what lies in them is a directory of this mount's."""

@@ -85,6 +85,10 @@ class Completing(Protocol):
         """As `SessionClient.call`, for what `at_once` has no answer to: within the time, if there is a limit."""
         ...
 
+    def is_own(self, ino: InodeId) -> bool:
+        """See `SessionClient.is_own`."""
+        ...
+
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
         """Whether the directory is this mount's, and is known not to have the name."""
         ...
@@ -282,6 +286,10 @@ class SessionClient:
         """The answer, where this mount completes that itself; then it is done. Raises what the namenode would. None:
         `call` it."""
         return None if self.completing is None else self.completing.at_once(operation)
+
+    def is_own(self, ino: InodeId) -> bool:
+        """Whether nobody else has seen a file. No other one is written `at_once`."""
+        return self.completing is not None and self.completing.is_own(ino)
 
     async def ask(self, operation: Operation, *, patient: bool = False) -> Result:
         """As `call`, and always of the namenode."""

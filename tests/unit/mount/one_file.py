@@ -72,6 +72,9 @@ class OneFile:
     async def until_settled(self, ino: InodeId) -> None:
         """No program is killed."""
 
+    def is_own(self, ino: InodeId) -> bool:
+        return False
+
     def at_once(self, operation: Any) -> None:
         """It completes nothing itself."""
 
