@@ -1,4 +1,4 @@
-"""`python -m bench.restore FILE`: the time in which a checkpoint is checked, and fills an empty store.
+"""`python -m bench.restore FILE`: the CPU time in which a checkpoint is checked, and fills an empty store.
 
 Where the file is missing it is made, of the files of `bench.scale`: so two builds can be given the same one.
 """
@@ -10,15 +10,13 @@ import asyncio
 import gc
 import tempfile
 import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import requests
 
 from bench.scale import CONTENT, IN_DIRECTORY, fill
 from dfslib.namenode.checkpoint.backup import examine, recover_from
-from dfslib.namenode.checkpoint.format import Header, check, name_of
+from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.recent import Recent
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
@@ -27,8 +25,6 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.cluster.real_cluster import AT_ONCE, Cluster
-
-T = TypeVar("T")
 
 
 def make_checkpoint(folder: Path, files: int, path: Path) -> None:
@@ -48,29 +44,21 @@ def make_checkpoint(folder: Path, files: int, path: Path) -> None:
     engine.close()
 
 
-def timed(work: Callable[[], T]) -> tuple[T, float, float]:
-    """Its result, and its seconds of CPU time and on the clock."""
-    cpu_s, clock_s = time.process_time(), time.perf_counter()
-    return work(), time.process_time() - cpu_s, time.perf_counter() - clock_s
-
-
 def measure(folder: Path, path: Path) -> None:
     engine = LmdbEngine(folder, SYSTEM)
     recent = Recent(folder / "recent", SYSTEM.disk, SYSTEM.executor)
     engine.journal(Journal(time.time_ns, recent, SYSTEM.executor).committed)
     gc.freeze()  # as a server does
-    backup, *as_backup = timed(lambda: examine(path))
-    with path.open("rb") as file:
-        _, *as_copy = timed(lambda: check(file, name_of(backup.header), backup.header.cluster_id, add_up=False))
-    _, cpu_s, clock_s = timed(lambda: asyncio.run(recover_from(engine, backup, [], time.time_ns(), lambda _: None)))
+    began_s = time.process_time()
+    backup = examine(path)
+    checked_s = time.process_time()
+    asyncio.run(recover_from(engine, backup, [], time.time_ns(), lambda _: None))
+    ended_s = time.process_time()
     engine.close()
-    size_mib = (folder / DATA).stat().st_size >> 20
-    print(f"written in {cpu_s:.2f} s of CPU time, {clock_s:.2f} s on the clock: {size_mib} MiB")
-    for what, (check_cpu_s, check_clock_s) in (("a datanode's copy", as_copy), ("a backup", as_backup)):
-        print(
-            f"as {what}, checked in {check_cpu_s:.2f} s: {backup.files / (check_cpu_s + cpu_s):,.0f} files/s of CPU "
-            f"time, {backup.files / (check_clock_s + clock_s):,.0f} on the clock"
-        )
+    print(
+        f"checked in {checked_s - began_s:.2f} s, written in {ended_s - checked_s:.2f} s of CPU time: "
+        f"{backup.files / (ended_s - began_s):,.0f} files/s; {(folder / DATA).stat().st_size >> 20} MiB"
+    )
 
 
 def main() -> None:

@@ -10,8 +10,7 @@ import io
 import logging
 import os
 import shutil
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
@@ -80,12 +79,9 @@ async def fetch(
     folder: Path,
     here: Sequence[Mapping[FileName, Path]],
     without: Collection[Copy] = (),
-    *,
-    add_up: bool = True,
 ) -> Fetched:
     """Bring the chain that leads furthest to `folder`, over the files of all sources, and those that are `here`, each
     group of them of one past, and may lie in `folder` already, but for those that turned out to be wrong.
-    `add_up`: see `format.check`.
 
     Raises InvalidArgument where the sources' copies have parted; Unavailable where none is complete and right (what was
     wrong with which file is logged), or one is of a level that this build does not know: an older one must not take its
@@ -108,12 +104,11 @@ async def fetch(
             where.setdefault(name, []).append(source.url)
     where = {name: [url for url in urls if (name, url) not in without] for name, urls in where.items()}
     latest = max((name.epoch for name in where), default=0)
-    check = partial(_check, sources[0].cluster_id, add_up=add_up)
     had: dict[FileName, tuple[Header, str]] = {}
     while (chain := best_chain(name for name, urls in where.items() if urls)) is not None:
         for name in chain.files:
             if name not in had:
-                header = await _fetch_one(session, where[name], name, check, folder / str(name), tip)
+                header = await _fetch_one(session, where[name], name, sources[0].cluster_id, folder / str(name), tip)
                 if header is None:
                     break
                 had[name] = header, where[name][0]
@@ -166,18 +161,13 @@ async def _branches(
 
 
 async def _fetch_one(
-    session: PeerSession,
-    urls: list[str],
-    name: FileName,
-    check: Callable[[Path, FileName], Header],
-    path: Path,
-    tip: Header | None,
+    session: PeerSession, urls: list[str], name: FileName, cluster_id: str, path: Path, tip: Header | None
 ) -> Header | None:
     """From the first of `urls` whose file can be used, which then is the first one; None where none is left."""
     while urls:
         try:
             await _bring(session, urls[0], name, path)
-            header = await asyncio.to_thread(check, path, name)
+            header = await asyncio.to_thread(_check, path, name, cluster_id)
             if tip is None or is_past(header, tip):
                 return header
             reason: Exception | str = f"it leads to {described(header)}, and the newest copy does not go on from there"
@@ -228,6 +218,6 @@ def _going_on(here: Mapping[FileName, Path], cluster_id: str, tip: Header | None
     return {name: header for name, header in headers.items() if is_past(header, newest)}
 
 
-def _check(cluster_id: str, path: Path, name: FileName, *, add_up: bool) -> Header:
+def _check(path: Path, name: FileName, cluster_id: str) -> Header:
     with path.open("rb") as file:
-        return files.check(file, name, cluster_id, add_up=add_up)
+        return files.check(file, name, cluster_id)

@@ -14,12 +14,11 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Annotated, BinaryIO, Final, NamedTuple, TypeVar
+from typing import BinaryIO, Final, NamedTuple, TypeVar
 
 import msgspec
 from crc32c import crc32c
 
-from dfslib.namenode.metadata.engine import KEY_MAX
 from dfslib.namenode.metadata.history import History, Lineage, Run
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, Digest, decode_lineage, decode_runs
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, LevelNumber
@@ -49,8 +48,6 @@ RUNS_KEPT: Final = 64
 HEADER_BYTES: Final = 1 << 20
 """More than any header has: it names the datanodes, some 36 bytes each, and the runs."""
 
-_Key = Annotated[bytes, msgspec.Meta(min_length=1, max_length=KEY_MAX)]
-"""No store takes another one."""
 Record = tuple[bytes, bytes]
 """A key and its value."""
 Commit = tuple[int, list[tuple[bytes, bytes | None]]]
@@ -203,7 +200,7 @@ def read_header(file: BinaryIO) -> Header:
 
 def read_records(file: BinaryIO) -> Iterator[list[Record]]:
     """The frames of a checkpoint, behind its header. Raises Damaged."""
-    return _lists(file, list[tuple[_Key, bytes]])
+    return _lists(file, list[Record])
 
 
 def read_commits(file: BinaryIO) -> Iterator[list[Commit]]:
@@ -211,21 +208,16 @@ def read_commits(file: BinaryIO) -> Iterator[list[Commit]]:
     return _lists(file, list[Commit])
 
 
-def check(file: BinaryIO, name: FileName, cluster_id: str, *, add_up: bool = True) -> Header:
+def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
     """Read all of a file and raise Damaged, or TooLate, unless it is, to the last byte, what its name and its header
-    say. Without `add_up` it is left to the caller whether a checkpoint's keys add up to what they did, which takes
-    four fifths of the time."""
+    say."""
     header = read_header(file)
     if name_of(header) != name or header.cluster_id != cluster_id:
         raise Damaged(f"it says that it is {name_of(header)} of cluster {header.cluster_id}")
-    if not name.is_checkpoint:
-        _check_commits(file, header)
-    elif add_up:
+    if name.is_checkpoint:
         check_records(file, header)
     else:
-        _check_head(header)
-        for _ in read_records(file):
-            pass
+        _check_commits(file, header)
     return header
 
 

@@ -15,7 +15,7 @@ from dfslib.namenode.checkpoint.fetching import Copy, Fetched, fetch
 from dfslib.namenode.checkpoint.format import FileName
 from dfslib.namenode.checkpoint.log_files import bring_logs
 from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.restoring import NotAsWritten, apply, clear, is_empty, mark
+from dfslib.namenode.checkpoint.restoring import NotAsWritten, apply, clear, mark
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
@@ -52,9 +52,7 @@ async def recover(
         await asyncio.to_thread(_emptied, folder)  # of a restore that was broken off, too
         progress("looking for the newest copy")
         here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
-        # The commits that fill the store add the keys up anyway. That is early enough where they replace nothing.
-        add_up = suspicious or not engine.read(is_empty)
-        fetched = await fetch(session, sources, folder, here, without, add_up=add_up)
+        fetched = await fetch(session, sources, folder, here, without)
         hashes = await asyncio.to_thread(_hashes, fetched) if suspicious else {}
         if tried := {copy for copy, digest in hashes.items() if digest in wrong}:
             without |= tried  # each datanode may have them, and to fill a large store takes minutes

@@ -63,11 +63,6 @@ async def clear(engine: MetadataEngine) -> None:
         pass
 
 
-def is_empty(txn: ReadTxn) -> bool:
-    """Whether there is nothing that `clear` would delete."""
-    return all(key in _KEPT for key, _ in txn.scan(b"", b"\xff" * KEY_MAX))
-
-
 def _clear_some(txn: Txn) -> int:
     found: list[bytes] = []
     for key, _ in txn.scan(b"", b"\xff" * KEY_MAX):
@@ -106,9 +101,9 @@ async def apply(
     is not in the copy, it is made good. `make_up` changes what else cannot stay as it was, in the last transaction.
 
     `progress` is told how many keys have been written. Raises NotAsWritten where the keys do not add up to what they
-    did at the end of the checkpoint, of each file if they are looked at `one_by_one`, or of all, where `salvage` may
-    explain it; InputOutput where a file has changed since it was checked, or is no cluster's; Unavailable where it is
-    of a later level than this build knows; what the store's disk says.
+    did at the end of a file, looked at `one_by_one` or at the end of all, where `salvage` may explain it; InputOutput
+    where a file has changed since it was checked, or is no cluster's; Unavailable where it is of a later level than
+    this build knows; what the store's disk says.
     """
     done = 0
     batch: dict[bytes, bytes | None] = {}  # no list of pairs, which Python would search for cycles again and again
@@ -131,10 +126,10 @@ async def apply(
                     batch.update(some)
                     if len(batch) >= _BATCH:
                         await flush()
-            if one_by_one or files.name_of(header).is_checkpoint:
+            if one_by_one:
                 await flush()
                 if not _adds_up(engine.history.head.digest, empty, header, copied_mark):
-                    raise NotAsWritten(copy if one_by_one else None)
+                    raise NotAsWritten(copy)
     except Damaged as error:
         raise InputOutput(f"a copy of the metadata that was right when it came is not any more: {error}") from error
     await flush()

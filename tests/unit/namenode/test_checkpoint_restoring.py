@@ -264,7 +264,7 @@ def test_what_an_operator_has_restored_is_not_restored_once_more(
     keeper = keeper_of(engine, tmp_path / "store")
     attempts: list[int] = []
 
-    async def fetch(*_: object, **__: object) -> Fetched:
+    async def fetch(*_: object) -> Fetched:
         attempts.append(keeper.cluster.epoch)
         await asyncio.sleep(0)
         return fetched

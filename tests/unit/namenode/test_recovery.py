@@ -33,7 +33,6 @@ from dfslib.namenode.checkpoint.format import (
 )
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.recovery import recover
-from dfslib.namenode.checkpoint.restoring import unfinished
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS
@@ -445,38 +444,13 @@ def test_a_checkpoint_whose_keys_do_not_add_up_is_damaged(tmp_path: Path, source
     async def alone(made: Restored) -> None:
         with pytest.raises(Unavailable, match="no complete copy"):
             await made.restore()
-        assert made.engine.read(unfinished) is not None
+        assert made.engine.history.head.number == 0
 
     async def beside_a_good_one(made: Restored) -> None:
         assert await made.restore() == state
 
-    async def in_place_of_something(made: Restored) -> None:
-        await made.engine.transact(lambda txn: txn.put(b"something", b""))
-        with pytest.raises(Unavailable, match="no complete copy"):
-            await made.restore()
-        assert made.engine.history.head.number == 1
-
     run(tmp_path / "1", alone, {name: bad})
     run(tmp_path / "2", beside_a_good_one, {name: bad}, source.files)
-    run(tmp_path / "3", in_place_of_something, {name: bad})
-
-
-@pytest.mark.parametrize("instead", [[], [(b"", b"")], [(bytes(KEY_MAX + 1), b"")]], ids=["none", "empty", "long"])
-def test_a_checkpoint_that_has_lost_a_name_is_not_salvaged_in_place_of_a_right_one(
-    tmp_path: Path, source: Source, instead: list[tuple[bytes, bytes]]
-) -> None:
-    asyncio.run(source.engine.transact(lambda txn: txn.put(CHECKSUMS, b"")))
-    name = source.write("a").checkpoint()
-    state, file, encoder = source.state, io.BytesIO(source.files[name]), Encoder()
-    source.close()
-    bad = encoder.header(read_header(file))
-    rest = [record for frame in read_records(file) for record in frame if record[0] != keys.dentry(ROOT, b"a")]
-    bad += encoder.records(rest + instead) + encoder.end()
-
-    async def scenario(made: Restored) -> None:
-        assert await made.restore() == state
-
-    run(tmp_path, scenario, {name: bad}, source.files)
 
 
 class Lying:
