@@ -97,10 +97,11 @@ class Service:
 
         try:
             return await self.transact(change, context.by)
-        except (NoSpace, InputOutput):  # all of a commit fail together, and a repetition must not be told so
+        except (NoSpace, InputOutput):  # all of a commit fail together: neither a refusal nor a repetition is told so
+            if gate is not None:
+                self._engine.read(authorise)
             if context.identity is None or (before := self.remembered(context)) is None:
                 raise
-            self._engine.read(authorise)
             context.identity.check(before.asked)
             return Outcome(before.done, True, [])
 

@@ -141,7 +141,7 @@ def test_what_is_refused_has_changed_nothing(operation: Operation) -> None:
     asyncio.run(scenario())
 
 
-def test_a_commit_that_fails_tells_what_was_done_only_to_who_may_do_it() -> None:
+def test_who_may_not_is_refused_also_where_the_commit_fails() -> None:
     async def scenario() -> None:
         engine = await prepared()
         service, context = Service(engine, lambda: 5000, lambda: 2, Refusing()), Context(identity=Identity(b"once"))
@@ -150,8 +150,9 @@ def test_a_commit_that_fails_tells_what_was_done_only_to_who_may_do_it() -> None
         with full:
             assert (await service.run(EXAMPLES[Put], context)).repeated
         await engine.transact(revoke)
-        with full, pytest.raises(NotPermitted):
-            await service.run(EXAMPLES[Put], context)
+        for asking in (context, Context()):
+            with full, pytest.raises(NotPermitted):
+                await service.run(EXAMPLES[Put], asking)
 
     asyncio.run(scenario())
 
