@@ -187,6 +187,14 @@ def test_replication_is_inherited_by_what_is_made_in_a_directory(cluster: Cluste
     assert (attr["replication"], attr["replicas"]) == ("1", 1)
 
 
+def test_a_file_that_is_made_through_a_link_gets_the_copies_of_its_own_directory(cluster: Cluster) -> None:
+    for directory in ("/scarce", "/plenty"):
+        post(cluster, directory, "mkdir")
+    post(cluster, "/scarce", "setxattr", b"1", name="user.dfs.replication")
+    post(cluster, "/scarce/link", "symlink", to="/plenty/new")
+    assert call(cluster.url, "PUT", "/fs/scarce/link", b"x" * 1000).json()["replicas"] == 3
+
+
 def test_cluster_routes(cluster: Cluster) -> None:
     status = call(cluster.url, "GET", "/cluster").json()
     assert [node["state"] for node in status["nodes"]] == ["alive"] * 3
