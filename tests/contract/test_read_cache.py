@@ -1,4 +1,4 @@
-"""The cache of reads answers as the store does, and spares the searches for new keys."""
+"""The cache of reads answers as the store does, and no more of the store is read than an answer needs."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
+from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.read_cache import ReadCache
@@ -67,3 +68,9 @@ def test_a_gap_ends_with_its_commit(tmp_path: Path) -> None:
         assert engine.read(lambda txn: txn.get(b"ia1")) is None
         put(b"ia2")
         assert engine.read(lambda txn: txn.get(b"ia2")) == b""
+
+
+def test_the_kernel_is_told_not_to_read_ahead_of_a_lookup(tmp_path: Path) -> None:
+    with closing(LmdbEngine(tmp_path, SYSTEM)):
+        _, _, of_store = Path("/proc/self/smaps").read_text().partition(f"{tmp_path / DATA}\n")
+    assert "rr" in of_store.partition("VmFlags:")[2].partition("\n")[0].split()  # "random read" in proc_pid_smaps(5)

@@ -60,6 +60,9 @@ def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
         str(path),
         map_size=MAP_BYTES,
         max_spare_txns=8,
+        # The event loop waits for each page that a lookup finds cold, and the kernel would read a hundred with it. The
+        # process that reads all of the store for a check or a checkpoint has a map of its own, and reads ahead.
+        readahead=False,
         metasync=syncs is Syncs.ALL,
         sync=syncs in (Syncs.ALL, Syncs.ALL_BUT_LAST),
     )
