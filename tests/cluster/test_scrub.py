@@ -49,8 +49,8 @@ def test_what_nobody_reads_is_found_and_replaced(scrubbed: Cluster) -> None:
         byte = file.read(1)
         file.seek(1_000_000)
         file.write(bytes([byte[0] ^ 1]))
-    block_file(deleted).unlink()
     wait_until(lambda: flipped.metric("dfs_datanode_scrub_bad_total") == 1, "the changed byte is found")
+    block_file(deleted).unlink()  # only now: its repair may read the other copy, and find that before the scrubber
     wait_until(lambda: deleted.metric("dfs_datanode_missing_blocks_total") == 1, "the deleted file is missed")
     wait_until(lambda: is_good(flipped) and is_good(deleted), "good copies are back")
     scrubbed.wait_healthy()
