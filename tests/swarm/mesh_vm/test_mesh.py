@@ -46,6 +46,13 @@ def test_the_true_mesh(image: str, tmp_path: Path) -> None:
     job.mkdir()
     make_job(job, image)
     print(f"machine and job made in {time.monotonic() - began:.0f} s")
+    text = boot(job, may_give_up=True) or boot(job, may_give_up=True) or boot(job, may_give_up=False)
+    assert "all shown" in text
+    assert "mesh: status 0" in text
+
+
+def boot(job: Path, *, may_give_up: bool) -> str:
+    """All of the console. Nothing where it gives up: the emulated kernel has locked up before the scenario began."""
     with subprocess.Popen(
         [HERE / "boot", MACHINE, job, str(_BOOT_S)],
         cwd=ROOT,
@@ -60,7 +67,8 @@ def test_the_true_mesh(image: str, tmp_path: Path) -> None:
         for line in machine.stdout:
             console.append(line)
             print(line, end="", flush=True)
-    text = "".join(console)
+            if may_give_up and "soft lockup" in line and not any(one.startswith("scenario") for one in console):
+                machine.terminate()
+                return ""
     assert machine.returncode == 0, f"the machine did not switch itself off within {_BOOT_S} s"
-    assert "all shown" in text
-    assert "mesh: status 0" in text
+    return "".join(console)
