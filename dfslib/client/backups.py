@@ -15,7 +15,7 @@ from typing import BinaryIO, Final
 
 import urllib3.exceptions
 
-from dfslib.client import decoding, special_files
+from dfslib.client import special_files
 from dfslib.client.bodies import Body, LocalFile
 from dfslib.client.connections import Response
 from dfslib.client.older_namenodes import explained
@@ -134,7 +134,7 @@ def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progr
     try:
         if response.status_code >= 400:
             raise error_of(response, read_all(response, url), url)
-        about = decoding.decode(response.headers.get(routes.HEADER_BACKUP, "").encode(), messages.BackupBody)
+        about = messages.decode(response.headers.get(routes.HEADER_BACKUP, "").encode(), messages.BackupBody)
         digest, size = hashlib.sha256(), 0
         while piece := _read(response, url):
             file.write(piece)

@@ -8,7 +8,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from dfslib.client import decoding
 from dfslib.client.bodies import Body, Data
 from dfslib.client.retrying import Timing
 from dfslib.client.transport import HttpRequest, NoAnswer, Repeat, Transport
@@ -109,7 +108,7 @@ class HttpDataNode:
         headers = self._shown() | ({} if crc32c is None else {routes.HEADER_CRC32C: f"{crc32c:08x}"})
         target = routes.block(block)
         answer = self._transport.send(HttpRequest("PUT", target, Body(data), headers, filename=target))
-        return decoding.decode(answer.data, messages.BlockBody).size
+        return messages.decode(answer.data, messages.BlockBody).size
 
     def delete_block(self, block: BlockId) -> None:
         """Remove a block. Raises FileNotFoundError."""

@@ -14,7 +14,6 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
-from dfslib.client import decoding
 from dfslib.client.connections import Response
 from dfslib.client.transport import HttpRequest, NoAnswer, Transport, WrongServer, error_of, os_error, read_all
 from dfslib.errors import DfsError
@@ -131,7 +130,7 @@ class Sources:
             return url  # no other machine has it
         try:
             answer = self._transport.attempt(HttpRequest("GET", routes.CLUSTER))
-            nodes = decoding.decode(answer.data, messages.ClusterBody).nodes
+            nodes = messages.decode(answer.data, messages.ClusterBody).nodes
         except (NoAnswer, DfsError):
             return url  # no more than advice was asked for
         parts = urlsplit(url)

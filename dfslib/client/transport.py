@@ -28,7 +28,6 @@ import urllib3.exceptions
 from urllib3 import Retry, Timeout
 
 from dfslib import errors
-from dfslib.client import decoding
 from dfslib.client.bodies import Body, SourceFailed
 from dfslib.client.connections import IS_ALIVE, QUIET_S, Response, new_pools
 from dfslib.client.retrying import Retries, Timing
@@ -309,7 +308,7 @@ class Transport:
     def decode(self, answer: HttpAnswer, kind: type[T]) -> T:
         """The message in an answer. Raises OSError(EIO) where it is none: something else answers there."""
         try:
-            return decoding.decode(answer.data, kind)
+            return messages.decode(answer.data, kind)
         except DfsError as error:
             raise OSError(errno.EIO, f"{self.url} did not answer as a namenode does: {error}") from error
 

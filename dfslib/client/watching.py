@@ -11,14 +11,14 @@ from typing import Final, Self
 
 import urllib3.exceptions
 
-from dfslib.client import decoding, remote_paths
+from dfslib.client import remote_paths
 from dfslib.client.connections import Response
 from dfslib.client.operations import query
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import Result
 from dfslib.client.transport import NoAnswer, Transport, WrongServer, error_of, failure_of, os_error, read_all
 from dfslib.errors import DfsError
-from dfslib.wire import events, routes
+from dfslib.wire import events, messages, routes
 from dfslib.wire.attributes import exact_bytes
 
 _SILENCE_S: Final = 30.0
@@ -156,9 +156,9 @@ class Watch(Iterator[Event]):
         """Raises OSError where it cannot be read."""
         try:
             if message.event == events.RESET:
-                reset = decoding.decode(message.data, events.PositionBody)
+                reset = messages.decode(message.data, events.PositionBody)
                 return Event(events.RESET, os.fsdecode(self._path), message.position, reason=reset.reason)
-            body = decoding.decode(message.data, events.EventBody)
+            body = messages.decode(message.data, events.EventBody)
         except DfsError as error:
             raise os_error(error, os.fsdecode(self._path)) from error
         old_path = exact_bytes(body.old_path, body.old_path_bytes)

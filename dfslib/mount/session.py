@@ -552,6 +552,6 @@ def _decode(message: aiohttp.WSMessage) -> FromNamenode:
     if message.type is not aiohttp.WSMsgType.BINARY:
         raise Unavailable(f"the connection ended: {message.type.name.lower()}")
     try:
-        return decode_from_namenode(message.data)  # type: ignore[no-any-return]  # a union, to mypy
+        return decode_from_namenode(message.data)
     except msgspec.MsgspecError as error:
         raise InvalidArgument(str(error)) from None

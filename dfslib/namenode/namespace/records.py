@@ -314,10 +314,7 @@ def reserve_inodes(txn: Txn, count: int) -> tuple[InodeId, InodeId]:
 @functools.lru_cache(maxsize=1)  # most changes ask for the level
 def decode_cluster(data: bytes) -> ClusterRecord:
     """Raises DamagedMetadata, msgspec.DecodeError."""
-    try:
-        record, fields = msgspec.msgpack.decode(data, type=ClusterRecord), msgspec.msgpack.decode(data)
-    except UnicodeDecodeError as error:
-        raise DamagedMetadata(f"the cluster's record cannot be read: {error}") from error
+    record, fields = msgspec.msgpack.decode(data, type=ClusterRecord), msgspec.msgpack.decode(data)
     match fields:
         case [_, _, _, _, bytes(checksum), *_] if checksum != _checksum_of(record):
             raise DamagedMetadata("the cluster's record is not what was written")

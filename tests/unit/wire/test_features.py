@@ -54,6 +54,7 @@ def test_who_tells_nothing_is_of_the_first_level() -> None:
     hello = session.decode_hello(msgspec.msgpack.encode([2, "mount", ""]))
     assert (hello.features, hello.version) == ([], "")
     welcome = session.decode_from_namenode(msgspec.msgpack.encode([0, "s", "c", 60.0, [], False]))
+    assert isinstance(welcome, session.Welcome)
     assert (welcome.level, welcome.features) == (OLDEST_LEVEL, [])
 
 

@@ -1,15 +1,19 @@
-"""Threads decode a struct for the first time, all at once."""
+"""What decoding needs of msgspec, and its versions before 0.23 lack."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 
+import pytest
+
+from dfslib.errors import InvalidArgument
+from dfslib.wire import messages
 from tests.deadline import DEADLINE_S
 
 _PROGRAM = """
 import sys, threading, msgspec
-from dfslib.client.decoding import decode
+from dfslib.wire.messages import decode
 
 def read():
     for kind in kinds:
@@ -27,7 +31,14 @@ for thread in threads:
 """
 
 
-def test_none_of_them_finds_it_half_known() -> None:
+def test_threads_decode_a_struct_for_the_first_time_all_at_once() -> None:
     """In a process of its own, which would end with SIGSEGV."""
     done = subprocess.run([sys.executable, "-c", _PROGRAM], capture_output=True, timeout=DEADLINE_S, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
+
+
+def test_text_that_is_not_utf_8_is_refused_as_any_other_bad_message() -> None:
+    body = b'{"error": "ENOENT", "message": "\xff", "path": ""}'
+    with pytest.raises(InvalidArgument):
+        messages.decode(body, messages.ErrorBody)
+    assert messages.decode_error(body, 500).code == "EIO"
