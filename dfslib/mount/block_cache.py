@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, NodeId
 from dfslib.mount.filesystem import Buffer
+from dfslib.runtime.tasks import settle
 
 PAGE: Final = 4 << 10
 """What a datanode has to read and check for any byte of it, and the kernel to have for it."""
@@ -64,7 +65,7 @@ class CachedPiece:
         """Wait until there is `data` or `error`. Whoever gives up waiting leaves it to the others who want it."""
         if self.data is None and self.error is None:
             waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self.when_settled(partial(_wake, waiter))
+            self.when_settled(partial(settle, waiter, None))
             await waiter
 
     def part(self, start: int, end: int) -> memoryview:
@@ -74,11 +75,6 @@ class CachedPiece:
         if len(data) != end - start:
             raise InputOutput("a block is shorter than its extents")
         return data
-
-
-def _wake(waiter: asyncio.Future[None]) -> None:
-    if not waiter.done():
-        waiter.set_result(None)
 
 
 class BlockCache:

@@ -24,6 +24,7 @@ from dfslib.model import ROOT, InodeId
 from dfslib.mount import fuse_protocol as fuse
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.tasks import settle
 
 log = logging.getLogger("dfs.fuse")
 
@@ -133,14 +134,9 @@ class KernelNotifier:
                     if error.errno not in _GONE:
                         log.warning(event("the kernel refused a notification", reason=error))
             try:
-                self._loop.call_soon_threadsafe(_settle, done)
+                self._loop.call_soon_threadsafe(settle, done, None)
             except RuntimeError:  # the loop has ended
                 return
-
-
-def _settle(done: asyncio.Future[None]) -> None:
-    if not done.done():
-        done.set_result(None)
 
 
 def _entry(parent: InodeId, name: bytes, flags: int) -> bytes:

@@ -34,6 +34,7 @@ from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.stop_signals import stopped_by_signals
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.runtime.tasks import settle
 
 log = logging.getLogger("dfs.fusepy")
 
@@ -125,7 +126,7 @@ async def serve(
 
     async def stop() -> None:
         if not await loop.run_in_executor(None, _take_off, mountpoint):
-            _end(ended, None)  # it is not there yet
+            settle(ended, None)  # it is not there yet
 
     def begin_stop() -> None:
         if all(task.done() for task in stops):
@@ -179,16 +180,7 @@ def _run(
     except Exception as error:
         log.exception("libfuse failed")
         failure = InputOutput(f"libfuse failed: {error!r}", str(mountpoint))
-    loop.call_soon_threadsafe(_end, ended, failure)
-
-
-def _end(ended: asyncio.Future[None], failure: DfsError | None) -> None:
-    if ended.done():
-        return
-    if failure is None:
-        ended.set_result(None)
-    else:
-        ended.set_exception(failure)
+    loop.call_soon_threadsafe(settle, ended, None, failure)
 
 
 class _Operations:

@@ -65,6 +65,17 @@ class HeldRequest:
             await asyncio.gather(self._last, return_exceptions=True)
 
 
+def settle(future: asyncio.Future[T], result: T, error: BaseException | None = None) -> None:
+    """Give a future its error, or without one its result; nothing where it has ended, as by its waiter's cancellation.
+    In the future's event loop."""
+    if future.done():
+        return
+    if error is None:
+        future.set_result(result)
+    else:
+        future.set_exception(error)
+
+
 @contextlib.contextmanager
 def staying_cancelled() -> Iterator[None]:
     """Raise CancelledError where the task was cancelled within, whatever became of that: else a loop that goes on

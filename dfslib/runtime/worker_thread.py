@@ -12,6 +12,7 @@ from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from dfslib.runtime.executor import Executor
+from dfslib.runtime.tasks import settle
 
 T = TypeVar("T")
 
@@ -51,15 +52,6 @@ class WorkerThread:
             try:
                 result = function()
             except Exception as error:  # noqa: BLE001 - for whoever waits
-                self._loop.call_soon_threadsafe(_settle, outcome, None, error)
+                self._loop.call_soon_threadsafe(settle, outcome, None, error)
             else:
-                self._loop.call_soon_threadsafe(_settle, outcome, result, None)
-
-
-def _settle(outcome: asyncio.Future[Any], result: object, error: Exception | None) -> None:
-    if outcome.cancelled():
-        return
-    if error is None:
-        outcome.set_result(result)
-    else:
-        outcome.set_exception(error)
+                self._loop.call_soon_threadsafe(settle, outcome, result)

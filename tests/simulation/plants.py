@@ -27,12 +27,12 @@ from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.sequencer import settle
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.shared_syncs import FilesystemSync
+from dfslib.runtime.tasks import settle
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import GaveBack, Invalidate
@@ -47,7 +47,7 @@ def early_answer() -> None:
 
     def answered(engine: LmdbEngine, draft: Any, request: Any) -> Any:
         outcome = run(engine, draft, request)
-        request.future.get_loop().call_soon_threadsafe(settle, [(request.future, outcome)])
+        request.future.get_loop().call_soon_threadsafe(settle, request.future, *outcome)
         return outcome
 
     LmdbEngine._run = answered  # type: ignore[method-assign,assignment]

@@ -23,6 +23,7 @@ from dfslib.namenode.metadata.lineage import RUN_BYTES, Recorder
 from dfslib.namenode.metadata.listeners import Listeners
 from dfslib.namenode.metadata.write_buffer import WriteBuffer
 from dfslib.runtime.executor import Executor
+from dfslib.runtime.tasks import settle
 
 T = TypeVar("T")
 
@@ -122,7 +123,7 @@ class MemoryEngine:
             if self._closed:
                 raise Unavailable("the namenode is stopping")
             if self._chance is None:
-                _settle(self._commit([request]))
+                _settle_all(self._commit([request]))
             else:
                 self._queue.append(request)
                 self._look_soon(loop, self._chance)
@@ -246,14 +247,9 @@ def _deliver(outcomes: list[_Outcome]) -> None:
     for outcome in outcomes:
         # a loop that is closed has nobody left who waits
         if not outcome.request.loop.is_closed():
-            outcome.request.loop.call_soon_threadsafe(_settle, [outcome])
+            outcome.request.loop.call_soon_threadsafe(_settle_all, [outcome])
 
 
-def _settle(outcomes: list[_Outcome]) -> None:
+def _settle_all(outcomes: list[_Outcome]) -> None:
     for request, result, error in outcomes:
-        if request.future.cancelled():
-            continue
-        if error is None:
-            request.future.set_result(result)
-        else:
-            request.future.set_exception(error)
+        settle(request.future, result, error)

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.runtime.executor import Executor
+from dfslib.runtime.tasks import settle
 
 log = logging.getLogger("dfs.metadata")
 T = TypeVar("T")
@@ -114,17 +115,12 @@ class Sequencer:
             by_loop.setdefault(request.future.get_loop(), []).append((request.future, outcome))
         for loop, ready in by_loop.items():
             try:
-                loop.call_soon_threadsafe(self._committer.answering(partial(settle, ready)))
+                loop.call_soon_threadsafe(self._committer.answering(partial(_settle_all, ready)))
             except RuntimeError:  # the loop was closed: nobody waits for these any more
                 log.warning("answers to %d transactions have no receiver", len(ready))
 
 
-def settle(outcomes: Sequence[tuple[asyncio.Future[Any], Settlement]]) -> None:
+def _settle_all(outcomes: Sequence[tuple[asyncio.Future[Any], Settlement]]) -> None:
     """In the futures' event loop."""
     for future, (result, error) in outcomes:
-        if future.done():  # its caller was cancelled
-            continue
-        if error is None:
-            future.set_result(result)
-        else:
-            future.set_exception(error)
+        settle(future, result, error)
