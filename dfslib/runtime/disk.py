@@ -84,3 +84,10 @@ class Disk(ABC):
         # After the sync, for another reason, too: it fails where the file system has given up since (`FilesystemSync`).
         temporary.replace(path)
         self.sync_directory(path.parent)
+
+
+def write_at(fd: int, data: bytes, offset: int) -> None:
+    """Write all of `data`, of which pwrite(2) may take a part. Raises OSError; a beginning may be written then."""
+    while data:
+        count = os.pwrite(fd, data, offset)
+        data, offset = data[count:], offset + count

@@ -17,7 +17,7 @@ from typing import Final
 
 from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.errors import NotFound, Unavailable
-from dfslib.runtime.disk import Disk
+from dfslib.runtime.disk import Disk, write_at
 from dfslib.runtime.executor import Executor
 from dfslib.wire.log import FILLER, Append, Batch, log_frame, read_log
 
@@ -43,9 +43,7 @@ class _OpenFile:
             if len(frames) <= _SHORT_BYTES:
                 frames += FILLER * min(at, _AHEAD_BYTES)
             self._size = at + len(frames)
-        while frames:
-            count = os.pwrite(self.fd, frames, at)
-            frames, at = frames[count:], at + count
+        write_at(self.fd, frames, at)
 
 
 class SecondLog:

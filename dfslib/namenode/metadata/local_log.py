@@ -27,7 +27,7 @@ from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage, lineage_of
 from dfslib.namenode.metadata.memtable import EMPTY, Memtable
-from dfslib.runtime.disk import NO_ROOM, Disk
+from dfslib.runtime.disk import NO_ROOM, Disk, write_at
 from dfslib.wire.frames import frame, read_frames
 
 LOG: Final = "commits.wal"
@@ -78,9 +78,8 @@ class LocalLog:
     def append(self, record: bytes) -> None:
         """It is durable when this returns. Where this raises it may be, and nothing more is to be appended."""
         assert self._file is not None
-        while record:
-            count = os.pwrite(self._file, record, self._end)
-            record, self._end = record[count:], self._end + count
+        write_at(self._file, record, self._end)
+        self._end += len(record)
         self._disk.sync_data(self._file)
 
     @property

@@ -26,7 +26,7 @@ from dfslib.errors import InputOutput
 from dfslib.namenode.group.raft.core import HardState, Write
 from dfslib.namenode.group.raft.entries import Base, Entries, Entry
 from dfslib.namenode.group.raft.members import Member, Peer
-from dfslib.runtime.disk import Disk
+from dfslib.runtime.disk import Disk, write_at
 from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
 
@@ -179,10 +179,7 @@ class LogFiles:
         if end > self._allocated:
             self._allocated = end + _AHEAD_BYTES
             data += bytes(_AHEAD_BYTES)
-        at = self._end
-        while data:
-            written = os.pwrite(self._fd, data, at)
-            data, at = data[written:], at + written
+        write_at(self._fd, data, self._end)
         self._disk.sync_data(self._fd)
         self._files[-1].path.stat()  # a file that has lost its name takes writes that no start would find
         if record.base is not None:
