@@ -19,8 +19,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from dfslib.datanode.services import Services
 from dfslib.datanode.store.block_writer import NewBlock
 from dfslib.datanode.store.plain_copy import plain_copy
@@ -37,6 +35,7 @@ from dfslib.transfer.block_file import BadBlock
 from dfslib.wire import local
 from dfslib.wire.grants import require_targets
 from dfslib.wire.messages import GrantedBody
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.datanode")
 
@@ -220,7 +219,7 @@ class Guest:
                 self._look_up(question)
         except BlockingIOError:
             return
-        except (OSError, ValueError, IndexError, msgspec.MsgspecError):
+        except (OSError, ValueError, IndexError, *UNDECODABLE):
             self.close()
         finally:
             for descriptor in descriptors:

@@ -32,6 +32,7 @@ from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.priority import give_way_at_disk
 from dfslib.transfer.block_file import BadBlock
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.scrub")
 
@@ -217,7 +218,7 @@ class Scrubber:
             place = msgspec.json.decode(self._path.read_bytes(), type=ScrubCursor)
         except FileNotFoundError:
             return ScrubCursor(self._now())
-        except (OSError, msgspec.MsgspecError) as error:
+        except (OSError, *UNDECODABLE) as error:
             log.warning(event("the scrubber's place cannot be read", path=self._path, reason=error, action="anew"))
             return ScrubCursor(self._now())
         return replace(place, started_s=min(place.started_s, self._now()), directory=max(0, place.directory))

@@ -9,7 +9,6 @@ from contextlib import AbstractAsyncContextManager, contextmanager
 from functools import partial
 from typing import Final
 
-import msgspec
 from aiohttp import web
 
 from dfslib.datanode.web.whole_files import in_thread
@@ -34,6 +33,7 @@ from dfslib.wire import exports as wire
 from dfslib.wire import messages, routes
 from dfslib.wire.content_types import sent_headers
 from dfslib.wire.paths import decode_component, parse_query
+from dfslib.wire.undecodable import UNDECODABLE
 
 _USER: Final = re.compile(rb"\d{1,10}(,\d{1,10}){1,1000}")
 
@@ -93,7 +93,7 @@ async def ask(request: web.Request) -> web.StreamResponse:
             return await converse(request, services, export, _user(user), locks, may_ask)
     try:
         asked = wire.decode_operation(urlsafe_b64decode(query[routes.ASK]))
-    except (ValueError, msgspec.MsgspecError) as error:
+    except (ValueError, *UNDECODABLE) as error:
         raise InvalidArgument(f"this is no operation: {error}") from None
     if isinstance(asked, wire.Change) and request.method != "POST":
         raise InvalidArgument("changes are asked for with POST")

@@ -9,7 +9,6 @@ from functools import partial
 from typing import Final
 from weakref import WeakSet
 
-import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from dfslib.errors import DfsError
@@ -19,6 +18,7 @@ from dfslib.export.services import Export, Services
 from dfslib.export.watches import Listener, Watches
 from dfslib.model import User
 from dfslib.wire import exports as wire
+from dfslib.wire.undecodable import UNDECODABLE
 
 _AT_ONCE: Final = 16
 """Of one client; it may send more, and these wait in its connection."""
@@ -126,7 +126,7 @@ async def converse(
             while (message := await socket.receive()).type is WSMsgType.BINARY and may_ask():
                 try:
                     asks = wire.decode_asks(message.data)
-                except msgspec.MsgspecError as error:
+                except UNDECODABLE as error:
                     await socket.close(code=WSCloseCode.INVALID_TEXT, message=str(error).encode()[:100])
                     break
                 known = list[wire.Said]()

@@ -16,8 +16,6 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from dfslib.errors import DfsError, Unavailable
 from dfslib.model import BlockId, NodeId
 from dfslib.runtime import local_sockets
@@ -25,6 +23,7 @@ from dfslib.runtime.logs import event
 from dfslib.wire import local
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import Node
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.datanodes")
 
@@ -203,7 +202,7 @@ class _Connection:
             self._take(local.decode_from_datanode(packet), descriptors)
         except BlockingIOError:
             return
-        except (OSError, ValueError, msgspec.MsgspecError):
+        except (OSError, ValueError, *UNDECODABLE):
             self.close()
         finally:
             for descriptor in descriptors:  # that nobody has taken

@@ -20,7 +20,6 @@ from random import Random
 from typing import Any, Final, Protocol
 
 import aiohttp
-import msgspec
 
 from dfslib.errors import (
     AccessDenied,
@@ -63,6 +62,7 @@ from dfslib.wire.session import (
     decode_from_namenode,
     encode,
 )
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.session")
 
@@ -553,5 +553,5 @@ def _decode(message: aiohttp.WSMessage) -> FromNamenode:
         raise Unavailable(f"the connection ended: {message.type.name.lower()}")
     try:
         return decode_from_namenode(message.data)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise InvalidArgument(str(error)) from None

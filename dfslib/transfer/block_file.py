@@ -23,6 +23,7 @@ import msgspec
 from crc32c import crc32c
 
 from dfslib.model import BLOCK_SIZE, BlockId, Origin, format_block
+from dfslib.wire.undecodable import UNDECODABLE
 
 SLICE_BYTES: Final = 4 << 10
 """Bytes from one noted checksum to the next, in what is written: a page, so that a small read costs the disk no more
@@ -142,7 +143,7 @@ def decode_footer(block: BlockId, ending: bytes, file_bytes: int) -> Footer | in
         raise BadBlock("the footer's checksum does not match")
     try:
         footer = _decoder.decode(body)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise BadBlock(f"the footer cannot be read: {error}") from None
     if footer.block != block:
         raise BadBlock(f"it is block {format_block(footer.block)}")

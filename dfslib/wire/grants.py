@@ -11,6 +11,7 @@ import msgspec
 from dfslib.errors import InvalidArgument
 from dfslib.wire import routes
 from dfslib.wire.session import Grant
+from dfslib.wire.undecodable import UNDECODABLE
 
 _decode: Final = msgspec.msgpack.Decoder(Grant).decode
 
@@ -23,7 +24,7 @@ def parse_grant(text: str) -> Grant:
     """Raises InvalidArgument, also for a grant without a target."""
     try:
         grant = _decode(base64.b64decode(text, altchars=b"-_", validate=True))
-    except (binascii.Error, ValueError, msgspec.MsgspecError) as error:
+    except (binascii.Error, ValueError, *UNDECODABLE) as error:
         raise InvalidArgument(f"{routes.HEADER_GRANT} is no grant: {error}") from None
     require_targets(grant)
     return grant

@@ -15,6 +15,7 @@ from dfslib.wire.features import OLDEST_LEVEL, FeatureNames, LevelNumber, Versio
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import ExportBody
+from dfslib.wire.undecodable import UNDECODABLE
 
 T = TypeVar("T")
 
@@ -565,7 +566,7 @@ def decode(data: bytes, kind: type[T]) -> T:
     """Raises InvalidArgument where `data` is not such a message."""
     try:
         return msgspec.json.decode(data, type=kind)
-    except (msgspec.MsgspecError, RecursionError) as error:  # the latter for brackets in brackets in brackets
+    except UNDECODABLE as error:
         raise InvalidArgument(f"not a {kind.__name__}: {error}") from None
 
 
@@ -581,7 +582,7 @@ def is_error(data: bytes) -> bool:
     """Whether an answer's body is an error of DFS."""
     try:
         msgspec.json.decode(data, type=ErrorBody)
-    except msgspec.MsgspecError:
+    except UNDECODABLE:
         return False
     return True
 
@@ -590,7 +591,7 @@ def decode_error(data: bytes, status: int, path: str = "") -> DfsError:
     """The error in an answer. One that is not ours (a proxy's page) is told by its status alone."""
     try:
         body = msgspec.json.decode(data, type=ShortWriteBody)
-    except msgspec.MsgspecError:
+    except UNDECODABLE:
         code = {404: "ENOENT", 502: "EUNAVAILABLE", 503: "EUNAVAILABLE", 504: "EUNAVAILABLE"}.get(status, "EIO")
         return from_code(code, f"HTTP status {status}", path)
     error = from_code(body.error, body.message, path or body.path)

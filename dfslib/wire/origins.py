@@ -12,6 +12,7 @@ import msgspec
 from dfslib.errors import InvalidArgument
 from dfslib.model import InodeId, Origin
 from dfslib.wire import routes
+from dfslib.wire.undecodable import UNDECODABLE
 
 _decode: Final = msgspec.msgpack.Decoder(list[Origin]).decode
 
@@ -34,5 +35,5 @@ def parse_origins(text: str | None) -> list[Origin]:
     try:
         padded = text + "=" * (-len(text) % 4)  # both forms of base64url are in use
         return _decode(base64.b64decode(padded, altchars=b"-_", validate=True))
-    except (binascii.Error, ValueError, msgspec.MsgspecError) as error:
+    except (binascii.Error, ValueError, *UNDECODABLE) as error:
         raise InvalidArgument(f"{routes.HEADER_ORIGIN} is not a list of origins: {error}") from None

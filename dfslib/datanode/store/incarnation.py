@@ -18,6 +18,7 @@ import msgspec
 
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volume")
 
@@ -64,7 +65,7 @@ def _read(path: Path) -> _Starts:
         return msgspec.json.decode(path.read_bytes(), type=_Starts)
     except FileNotFoundError:
         return _Starts()
-    except (msgspec.MsgspecError, OSError) as error:
+    except (*UNDECODABLE, OSError) as error:
         # The blocks are as good as ever. The namenode takes this for an older copy of the volume.
         log.warning(event("starts of the volume cannot be read", path=path, reason=error, action="counted anew"))
         return _Starts()

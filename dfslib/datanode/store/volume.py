@@ -32,6 +32,7 @@ from dfslib.model import EXPORTER, NodeId
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volume")
 
@@ -176,7 +177,7 @@ def _read_identity(root: Path) -> Identity | None:
         identity = msgspec.json.decode((root / _IDENTITY).read_bytes(), type=Identity)
     except FileNotFoundError:
         return None
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         # A new identity would make the blocks on this volume nobody's, so a person has to decide.
         raise InputOutput(f"the volume's identity cannot be read: {error}", str(root / _IDENTITY)) from None
     if identity.format > NEWEST_LEVEL:

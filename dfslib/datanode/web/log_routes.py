@@ -7,7 +7,6 @@ from functools import partial
 from typing import BinaryIO, Final
 from weakref import WeakSet
 
-import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from dfslib.datanode.services import SERVICES
@@ -18,6 +17,7 @@ from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
 from dfslib.wire.log import MESSAGE_MAX, decode_batch
 from dfslib.wire.messages import LogFilesBody
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.log")
 
@@ -55,7 +55,7 @@ async def follow_log(request: web.Request) -> web.StreamResponse:
             batch = decode_batch(message.data)
             await services.log_thread.call(partial(services.log.take, writer, batch))
             await socket.send_bytes(b"")
-    except (DfsError, msgspec.MsgspecError, ConnectionResetError) as error:
+    except (DfsError, *UNDECODABLE, ConnectionResetError) as error:
         log.warning(event("the namenode's log is not followed any more", reason=error))
         await socket.close(message=str(error).encode()[:100])
     return socket

@@ -14,7 +14,6 @@ from random import Random
 from typing import Final
 
 import aiohttp
-import msgspec
 from aiohttp import WSMsgType
 
 from dfslib.errors import DfsError, ExporterAway, LockLost, from_code
@@ -26,6 +25,7 @@ from dfslib.transfer.peer_session import PeerSession, why_no_answer
 from dfslib.wire import exports as wire
 from dfslib.wire import routes
 from dfslib.wire.servers import UNREACHED
+from dfslib.wire.undecodable import UNDECODABLE
 
 _CONNECT_S: Final = 2.0
 _HEARTBEAT_S: Final = 5.0
@@ -201,7 +201,7 @@ class ExporterConnection:
             while (message := await socket.receive()).type is WSMsgType.BINARY:
                 for said in wire.decode_said(message.data):
                     self._take(said)
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             reason = f"its answer cannot be read: {error}"
         finally:
             sending.cancel()

@@ -13,6 +13,7 @@ from dfslib.errors import DfsError
 from dfslib.mount.volumes.driver import Driver
 from dfslib.mount.volumes.state import DockerVolume
 from dfslib.runtime.logs import event
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volumes")
 
@@ -77,7 +78,7 @@ def _handler(work: Callable[[_Request], Awaitable[Answer]]) -> Callable[[web.Req
             body = await request.read()
             answer = await work(msgspec.json.decode(body or b"{}", type=_Request))
             status = 200
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             answer, status = {"Err": f"not a request of Docker: {error}"}, 400
         except DfsError as error:
             log.warning(event("refused", request=request.path, reason=error))

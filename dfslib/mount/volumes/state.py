@@ -8,6 +8,7 @@ import msgspec
 
 from dfslib.errors import InputOutput
 from dfslib.runtime.disk import Disk
+from dfslib.wire.undecodable import UNDECODABLE
 
 
 class DockerVolume(msgspec.Struct):
@@ -38,7 +39,7 @@ class State:
             raise InputOutput(str(error), str(path)) from error
         try:
             self.volumes = {volume.name: volume for volume in msgspec.json.decode(data, type=list[DockerVolume])}
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             raise InputOutput(f"not the state of a volume plugin: {error}", str(path)) from None
 
     def save(self) -> None:

@@ -23,6 +23,7 @@ from dfslib.namenode.metadata.history import History, Lineage, Run
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, Digest, decode_lineage, decode_runs
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, LevelNumber
 from dfslib.wire.positions import Position
+from dfslib.wire.undecodable import UNDECODABLE
 
 T = TypeVar("T")
 
@@ -308,5 +309,5 @@ def _read_frame(file: BinaryIO) -> tuple[bytes, bytes]:
 def _decoded(payload: bytes, kind: type[T]) -> T:
     try:
         return msgspec.msgpack.decode(payload, type=kind)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise Damaged(f"a frame cannot be read: {error}") from None

@@ -40,6 +40,7 @@ from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.wire.features import LevelNumber
 from dfslib.wire.frames import frame, read_frames
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -427,7 +428,7 @@ def _read(file: Written) -> tuple[_About | None, list[Commit]]:
             if commits and commit[0] != commits[-1][0] + 1:
                 break
             commits.append(commit)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         log.warning(event("commits beside the store cannot be read", path=file.path, reason=error))
         return None, []
     return about, commits

@@ -18,8 +18,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from dfslib.errors import Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Changes, Lost
@@ -30,6 +28,7 @@ from dfslib.namenode.namespace import records
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.events")
 
@@ -91,7 +90,7 @@ class Feed:
                 self._engine.follow(self._changes)
                 return
             log.info(event("events are begun anew", reason="the machine has started since"))
-        except (OSError, ValueError, msgspec.MsgspecError) as error:
+        except (OSError, ValueError, *UNDECODABLE) as error:
             log.warning(event("events are begun anew", reason=error))
         shutil.rmtree(self._folder, ignore_errors=True)
 

@@ -23,6 +23,7 @@ from dfslib.transfer.peer_session import PeerSession, short_answer, why_no_answe
 from dfslib.wire import exports as wire
 from dfslib.wire import routes
 from dfslib.wire.messages import decode_error
+from dfslib.wire.undecodable import UNDECODABLE
 
 T = TypeVar("T", bound=msgspec.Struct)
 
@@ -187,7 +188,7 @@ def _decoded(data: bytes) -> wire.Result:
     """Raises ExporterAway where it is none."""
     try:
         found: wire.Result = wire.decode_result(data)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise ExporterAway(f"what answers in the place of the exporter is none: {error}") from error
     return found
 

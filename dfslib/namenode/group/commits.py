@@ -9,6 +9,7 @@ from msgspec import Meta
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, Writes
+from dfslib.wire.undecodable import UNDECODABLE
 
 COMMIT_BYTES_MAX: Final = 128 << 20
 """More than a commit has. An engine ends a group at 8 MiB; the largest of all transactions, one of a restore, writes at
@@ -35,7 +36,7 @@ def decode_writes(data: bytes) -> Writes:
         raise InputOutput(f"a commit of {len(data)} bytes is more than any has")
     try:
         pairs = _decode(data)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise InputOutput(f"a commit cannot be read: {error}") from None
     writes = dict(pairs)
     if len(writes) != len(pairs):

@@ -16,6 +16,7 @@ from dfslib.namenode.group.raft.log import is_begun
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.runtime.disk import Disk
 from dfslib.wire.namenodes import PeerBody, State
+from dfslib.wire.undecodable import UNDECODABLE
 
 LOG: Final = "group"
 """The folder of the shared log."""
@@ -123,5 +124,5 @@ def _read_peers(path: Path) -> list[PeerBody]:
         return msgspec.json.decode(path.read_bytes(), type=list[PeerBody])
     except FileNotFoundError:
         return []
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise InputOutput(f"this does not tell who is in the group: {error}", str(path)) from error

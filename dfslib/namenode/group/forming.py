@@ -35,6 +35,7 @@ from dfslib.wire import routes
 from dfslib.wire.features import Role, named
 from dfslib.wire.messages import decode_error
 from dfslib.wire.namenodes import InvitationBody, PeerBody, PresenceBody
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.group")
 
@@ -239,7 +240,7 @@ class Forming:
             raise AccessDenied("it has another secret than this one (DFS_SECRET_FILE)")
         try:
             return msgspec.json.decode(data, type=kind)
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             raise InvalidArgument(f"its answer cannot be read: {error}") from error
 
     # --------------------------------------------------------------------------------------------- answering
@@ -274,7 +275,7 @@ class Forming:
             raise AccessDenied("without a secret (DFS_SECRET_FILE) namenodes of this machine alone can be a group")
         try:
             return asked, msgspec.json.decode(body, type=kind)
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             raise InvalidArgument(f"the message cannot be read: {error}") from error
 
     def _answer(self, asked: _Asked | None) -> web.Response:

@@ -23,6 +23,7 @@ from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Lineage, Run
 from dfslib.runtime.logs import event
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.metadata")
 
@@ -56,7 +57,7 @@ def decode_lineage(data: bytes) -> Lineage:
     """Of a LINEAGE key's value. Raises InputOutput."""
     try:
         return _decode_lineage(data)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise InputOutput(f"the metadata's lineage cannot be read: {error}") from None
 
 
@@ -77,7 +78,7 @@ def decode_runs(data: bytes) -> tuple[Run, ...]:
     """Of a RUNS key's value. Raises InputOutput."""
     try:
         return _decode_runs(data)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise InputOutput(f"the metadata's runs cannot be read: {error}") from None
 
 

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from typing import Final
 
-import msgspec
 from aiohttp import WSMsgType, web
 
 from dfslib.errors import (
@@ -60,6 +59,7 @@ from dfslib.wire.session import (
     decode_hello,
     decode_request,
 )
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.sessions")
 
@@ -194,7 +194,7 @@ class SessionRoutes:
                 return  # a mount that has come back sends again what was not answered, in its order
             try:
                 request = decode_request(message.data)
-            except msgspec.MsgspecError as error:
+            except UNDECODABLE as error:
                 session.send(Failure(-1, InvalidArgument.code, f"no frame of a session: {error}"))
                 return
             self._sessions.leaves.heard(session)
@@ -332,5 +332,5 @@ def _tell(session: Session, request: Request, error: DfsError) -> None:
 def _decode_hello(data: bytes) -> Hello:
     try:
         return decode_hello(data)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise InvalidArgument(f"no frame that begins a session: {error}") from None

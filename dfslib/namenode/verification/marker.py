@@ -13,6 +13,7 @@ import msgspec
 from crc32c import crc32c
 
 from dfslib.runtime.disk import Disk
+from dfslib.wire.undecodable import UNDECODABLE
 
 NAME: Final = "store.json"
 NO_COMMIT: Final = (0, 0)
@@ -62,7 +63,7 @@ def read_marker(folder: Path) -> Marker | None:
         file = msgspec.json.decode(data, type=_File)
         if file.crc32c == _sum(file.store):
             return msgspec.json.decode(file.store, type=Marker)
-    except msgspec.MsgspecError:
+    except UNDECODABLE:
         pass
     return Marker(begun=True, suspect=f"{NAME} is damaged, which says what was known of the store")
 

@@ -40,13 +40,14 @@ from dfslib.namenode.namespace.problem import Problem
 from dfslib.namenode.upgrade.level import too_late
 from dfslib.runtime.disk import Disk
 from dfslib.wire.features import NEWEST_LEVEL
+from dfslib.wire.undecodable import UNDECODABLE
 
 PROGRESS_KEYS: Final = 100_000
 _FAULTS_SHOWN: Final = 10
 _FAULTS_LOOKED_FOR_KEYS: Final = 200_000
 """The invariants take seven times as long as the digest: where that is right, only small stores are asked."""
 
-UNREADABLE_RECORD: Final = (msgspec.MsgspecError, struct.error, ArithmeticError, LookupError, ValueError, DfsError)
+UNREADABLE_RECORD: Final = (*UNDECODABLE, struct.error, ArithmeticError, LookupError, ValueError, DfsError)
 """What reading records of any bytes raises."""
 
 Progress = Callable[[int], None]

@@ -24,6 +24,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire import routes
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.group")
 
@@ -124,7 +125,7 @@ class Connections:
         self._connect()
         try:
             await self._hear(sealed)
-        except (Unproven, msgspec.MsgspecError) as error:
+        except (Unproven, *UNDECODABLE) as error:
             log.warning(event("a namenode is not understood", id=sealed.peer.id, url=sealed.peer.url, reason=error))
         finally:
             if self._heard.get(name) is sealed:

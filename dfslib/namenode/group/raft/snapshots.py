@@ -22,6 +22,7 @@ from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire import routes
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.group")
 
@@ -128,7 +129,7 @@ async def _receive(sealed: Sealed, path: Path, disk: Disk) -> Base:
         raise Unavailable("the other namenode has no snapshot")
     try:
         head = _decode(data)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise InputOutput(f"what is said of a snapshot cannot be read: {error}") from error
     left = head.size
     with await asyncio.to_thread(path.open, "wb") as file:

@@ -30,6 +30,7 @@ from dfslib.namenode.group.raft.sealing import (
 )
 from dfslib.runtime.audit import tell
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
+from dfslib.wire.undecodable import UNDECODABLE
 
 PIECE_BYTES: Final = 256 << 10
 """Of a frame at most: what is urgent waits for no more than that."""
@@ -93,7 +94,7 @@ async def accept(
             if hello.to != greeting.name:
                 raise Unproven("it wants to speak to another member")
             await raw.send_bytes(secret.proof("answers"))
-    except (Unproven, TimeoutError, TypeError, msgspec.MsgspecError, ConnectionError) as error:
+    except (Unproven, TimeoutError, TypeError, *UNDECODABLE, ConnectionError) as error:
         tell("refused", request, reason=str(error) or type(error).__name__)
         await raw.close()
         return raw, None
@@ -131,7 +132,7 @@ async def _introduce(raw: aiohttp.ClientWebSocketResponse, identity: Identity, t
             secret = Secret(identity.keys()[0], purpose, greeting, hello)
             await raw.send_bytes(encode(msgspec.structs.replace(hello, proof=secret.proof("connects"))))
             secret.require("answers", await raw.receive_bytes())
-    except (TimeoutError, TypeError, msgspec.MsgspecError, ConnectionError, aiohttp.ClientError) as error:
+    except (TimeoutError, TypeError, *UNDECODABLE, ConnectionError, aiohttp.ClientError) as error:
         raise Unavailable(f"{to.url} does not say who it is: {error}") from error
     return Sealed(raw, to, secret.seal("connects"), secret.seal("answers"))
 
