@@ -14,7 +14,8 @@ from dfslib.errors import InvalidArgument
 from dfslib.wire import messages
 from dfslib.wire.grants import parse_grant
 
-_DEPTH = 100_000
+_DEPTH = 2_000_000
+"""Python 3.14 goes as deep as its stack lets it."""
 _JSON = b'{"unknown":' + b"[" * _DEPTH
 _GRANT = b"\x95\x01\x90\x01\xa0" + b"\x91" * _DEPTH
 """As msgpack: the four fields of a grant, and a fifth."""
@@ -26,7 +27,7 @@ _GRANT = b"\x95\x01\x90\x01\xa0" + b"\x91" * _DEPTH
     ids=["json", "msgpack"],
 )
 def test_such_a_message_is_refused(decode: Callable[[], object]) -> None:
-    with pytest.raises(InvalidArgument, match="recursion"):
+    with pytest.raises(InvalidArgument, match=r"recursion|Stack overflow"):
         decode()
 
 
