@@ -127,9 +127,10 @@ class Joining:
             answer = replace(
                 answer, reading=self._trust.reading_for(said.by), readings=self._trust.readings_for(said.by)
             )
-            knows_all = STANDING.name in node.features  # a build of before takes the one that is used
-            names = [key.name for key in answer.readings]
-            self._trust.readings.told(node.id, names if knows_all else names[:1])
+            if not node.reported:  # else it is read from before this answer has reached it: its heartbeat will tell
+                knows_all = STANDING.name in node.features  # a build of before takes the one that is used
+                names = [key.name for key in answer.readings]
+                self._trust.readings.told(node.id, names if knows_all else names[:1])
         return answer
 
     def _refuse_copies(self, message: messages.JoinRequest) -> None:

@@ -81,7 +81,7 @@ class Reporting:
         unknown = await self._engine.transact(
             lambda txn: reconcile(txn, node.id, page, self._in_flight, is_indexed=is_indexed)
         )
-        self._registry.joined(node.id, node.incarnation)  # still
+        self._require_current(said, node)
         if self._keeper.safe_mode.held:
             self._finder.found(unknown, node.id)
             unknown = []
@@ -98,7 +98,7 @@ class Reporting:
         node = self._registry.heartbeat(message, self._monotonic(), self._now_ns())
         beat = node.beat  # of this one: another may come before it is answered
         if said.by is not None:
-            self._heard_of_keys(node, message.readings)
+            self._heard_of_keys(said, node, message.readings)
             await self._acceptance.showed(said.by)
         if not self._keeper.agrees(message.position):
             self._registry.dismiss(node.id)
@@ -116,7 +116,7 @@ class Reporting:
         except asyncio.CancelledError:
             said.broke_off(partial(self._lost, node, beat))
             raise
-        self._registry.joined(node.id, node.incarnation)  # still: the orders may be another one's
+        self._require_current(said, node)  # the orders may be another one's
         node.heard_s = max(node.heard_s, self._monotonic()) if node.beat == beat else node.heard_s
         report = self._registry.wants_report(node, self._monotonic())
         delete = self._engine.read(lambda txn: deletable(txn, node.id, orders.delete)) if orders.delete else []
@@ -148,14 +148,20 @@ class Reporting:
             node.said = said.by.signature.number
         return node
 
-    def _heard_of_keys(self, node: Datanode, names: Sequence[str]) -> None:
-        """It knows these keys of reading. Raises UnknownNode where it was away as another one came into use."""
+    def _require_current(self, said: Said, node: Datanode) -> None:
+        """For the step in which it counts as heard, and readers are sent to it. Raises as `Registry.joined`;
+        UnknownNode where it was not read from as another key of reading came into use, and would refuse them."""
+        self._registry.joined(node.id, node.incarnation)
+        if said.by is not None and self._trust.readings.lacks_used(node.id):
+            self._registry.dismiss(node.id)
+            raise UnknownNode(f"datanode {node.id} has missed a change of keys: it has to join anew")
+
+    def _heard_of_keys(self, said: Said, node: Datanode, names: Sequence[str]) -> None:
+        """It knows these keys of reading. Raises as `_require_current`."""
         readings = self._trust.readings
         if STANDING.name in node.features:
             readings.told(node.id, names)
-        if readings.lacks_used(node.id):
-            self._registry.dismiss(node.id)
-            raise UnknownNode(f"datanode {node.id} has missed a change of keys: it has to join anew")
+        self._require_current(said, node)
         readings.settle(lambda: [other.id for other in self._registry.readable(self._monotonic())])
 
     def _whole_for(self, node: Datanode) -> bool:
