@@ -274,7 +274,7 @@ class Mount:
         options = Options(8 << 20, 20.0, completes=self._completes)
         self.vfs = VFS(",".join(self._world.namenodes), self.name, options, self._world.ports_of(self.process))
         self.kernel = Kernel()
-        self.vfs.attach(self.kernel)
+        self.kernel.attach(self.vfs)
         self._follow_steps()
         await self.vfs.start()
 

@@ -16,6 +16,7 @@ from weakref import WeakKeyDictionary
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import InodeId
+from dfslib.mount.file import OpenFile
 from dfslib.mount.filesystem import Caller
 from dfslib.mount.vfs import VFS
 
@@ -46,6 +47,18 @@ class Kernel:
         self._pages: dict[InodeId, bytes] = {}
         self._dropped: Counter[object] = Counter()
         """How often something was invalidated."""
+
+    def attach(self, vfs: VFS) -> None:
+        """It heeds `keep_cache` in the answer to each open, also of programs that ask the mount without it."""
+        vfs.attach(self)
+        opened = vfs._kernel.opened
+
+        def heed(handle: OpenFile) -> bool:
+            if not (keeps := opened(handle)):
+                self.written(handle.file.ino)
+            return keeps
+
+        vfs._kernel.opened = heed  # type: ignore[method-assign]
 
     async def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> None:
         if not attributes_only:
@@ -104,8 +117,6 @@ class Kernel:
             self._names.pop(name, None)
             ino = await self._lookup(vfs, name)
             opened = await vfs.open(caller(), ino, os.O_RDONLY)
-        if not opened.keep_cache:
-            self.written(ino)
         try:
             if ino not in self._pages:
                 mark = self._dropped["pages", ino]
