@@ -35,6 +35,8 @@ class OpenFile:
         self.loss: Loss | None = None
         """The last one that it was open at."""
         self.wrote = False
+        self.drops_before: int | None = None
+        """The version of the file, where the kernel was told to drop the pages of those before as it opens this."""
         self.notes_access = True
         self.read_from = False
         self.next_offset = 0

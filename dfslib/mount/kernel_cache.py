@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from dfslib.model import InodeId
+from dfslib.mount.file import OpenFile
 from dfslib.mount.filesystem import Notifier
 from dfslib.mount.names import Names
 from dfslib.runtime.tasks import Tasks
@@ -34,6 +35,8 @@ class KernelCache:
         self._unwatched: set[InodeId] = set()
         """Those of them that others may have changed since: the namenode has told of a change of attributes, and tells
         of no other until it is asked again."""
+        self._dropping: dict[InodeId, int] = {}
+        """Those of which it may still have older pages, with the version that was opened when that was found."""
         self._telling: dict[InodeId, asyncio.Task[None]] = {}
         """The last notification of each inode that is under way; they are written in order."""
         self._breaks = 0
@@ -107,6 +110,7 @@ class KernelCache:
         asks for them again by itself."""
         self._pages.clear()
         self._unwatched.clear()
+        self._dropping.clear()
         self._breaks += 1
         self.names.everything_changed(float("inf"))
         if self._notifier is not None:
@@ -173,12 +177,20 @@ class KernelCache:
 
     # Pages.
 
-    def opened(self, ino: InodeId, version: int) -> bool:
-        """Whether the pages that the kernel has are those of this version; from now on it has no others."""
-        known = self._pages.get(ino)
-        self._pages[ino] = version
+    def opened(self, handle: OpenFile) -> bool:
+        """Whether the pages that the kernel has are those of the file's version. Else it drops them, some time behind
+        the answer and in the thread that opens (fs/fuse/file.c): who comes before that has to drop them, too."""
+        ino, version = handle.file.ino, handle.file.attr.version
+        if self._pages.get(ino) != version:
+            self._pages[ino] = self._dropping[ino] = version
         self._unwatched.discard(ino)
-        return known == version
+        handle.drops_before = self._dropping.get(ino)
+        return handle.drops_before is None
+
+    def used(self, handle: OpenFile) -> None:
+        """A program reads or writes through it: so open(2) has returned, and has dropped what it was to."""
+        if handle.drops_before is not None and handle.drops_before == self._dropping.get(handle.file.ino):
+            del self._dropping[handle.file.ino]
 
     def changed_here(self, ino: InodeId, version: int) -> None:
         """This mount made the version; the kernel's pages went along, unless others have changed it, too."""
@@ -193,6 +205,7 @@ class KernelCache:
 
     def _forget_pages(self, ino: InodeId) -> None:
         self._pages.pop(ino, None)
+        self._dropping.pop(ino, None)
         self._unwatched.discard(ino)
 
 

@@ -372,6 +372,7 @@ class OpenFiles:
 
     async def read(self, number: Handle, offset: int, size: int) -> list[Buffer]:
         handle = self.usable(number)
+        self._kernel.used(handle)
         await self._session.until_settled(handle.file.ino)
         await self.refresh(handle.file)
         self.accesses.note(handle)
@@ -385,6 +386,7 @@ class OpenFiles:
         handle = self._handles.get(number)
         if handle is None or handle.fenced is not None or not handle.file.fresh:
             return False
+        self._kernel.used(handle)
         writer = self._writers.get(handle.file.ino)
         if (writer is not None and not writer.idle) or not self._reader.begin(handle, offset, size, done):
             return False
@@ -406,6 +408,8 @@ class OpenFiles:
         writer = self._writer(handle.file)
         handle.check_behind_loss(None if append else offset, writer.size, self._clock.monotonic_s())
         handle.wrote = True
+        if not by_kernel:  # it writes pages back through any handle, also while it drops them
+            self._kernel.used(handle)
         await writer.write(
             None if by_kernel else handle,
             offset,

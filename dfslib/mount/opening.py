@@ -63,7 +63,7 @@ class Opening:
         self._retries.done(caller)
         self._ahead.opened(ino, was_known=not self._leaves.took_a_question(ino))
         handle, number = opened
-        return Opened(number, keep_cache=self._kernel.opened(ino, handle.file.attr.version))
+        return Opened(number, keep_cache=self._kernel.opened(handle))
 
     async def open(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool) -> Opened:
         """As `FileSystem.open`."""

@@ -137,7 +137,7 @@ class Passthrough:
             self._files.release(number)
             raise
         if copy is None:
-            return Opened(number, keep_cache=self._kernel.opened(handle.file.ino, handle.file.attr.version))
+            return Opened(number, keep_cache=self._kernel.opened(handle))
         self._files.accesses.note(handle)  # nobody tells when it is read
         # The disk may have its own rules for O_DIRECT: such reads come here.
         return Opened(number, direct=bool(flags & os.O_DIRECT) or copy.source.is_withdrawn, backing=copy.number)

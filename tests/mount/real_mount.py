@@ -18,6 +18,19 @@ from tests.cluster.real_cluster import LOCAL_SOCKETS, ROOT, wait_until
 from tests.deadline import DEADLINE_S
 
 PROGRAM_S = 3 * DEADLINE_S
+READ_TOGETHER = """
+import concurrent.futures, os, threading
+FAR = 32 << 20
+
+def read_together(path):
+    barrier = threading.Barrier(4)
+    def read(_):
+        barrier.wait()
+        with open(path, "rb", buffering=0) as file: return os.pread(file.fileno(), 1, FAR)
+    with concurrent.futures.ThreadPoolExecutor(barrier.parties) as pool:
+        return set(pool.map(read, range(barrier.parties)))
+"""
+"""For programs: what threads that open a file at once find at `FAR`. The kernel takes a while to drop so many pages."""
 
 
 class Mount:

@@ -16,7 +16,7 @@ import requests
 
 from tests.cluster.real_cluster import Cluster, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import Mount, attempt, run, run_python
+from tests.mount.real_mount import READ_TOGETHER, Mount, attempt, run, run_python
 
 
 @pytest.fixture
@@ -61,6 +61,22 @@ def test_what_was_closed_is_what_the_next_open_finds(folder: Path, there: Path) 
     seed = os.environ.get("DFS_SEED", str(random.SystemRandom().randrange(1 << 30)))
     print(f"DFS_SEED={seed}")
     run([sys.executable, "-c", CLOSE_TO_OPEN, str(folder), str(there), seed])
+
+
+def test_programs_that_open_a_file_together_all_find_what_was_closed(folder: Path, there: Path) -> None:
+    """Behind two changes of its mode the mount is told of no more."""
+    run_python(
+        f"""{READ_TOGETHER}
+there = {str(there)!r} + "/f"
+open("f", "wb").write(bytes(FAR + 1))
+for turn in range(1, 6):
+    open("f", "rb").read()
+    os.chmod(there, 0o600); os.chmod(there, 0o644)
+    with open(there, "r+b") as file: os.pwrite(file.fileno(), bytes([turn]), FAR)
+    assert read_together("f") == {{bytes([turn])}}
+""",
+        folder,
+    )
 
 
 def test_what_was_synced_is_seen_by_an_open_that_follows(folder: Path, there: Path) -> None:

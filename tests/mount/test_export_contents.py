@@ -11,7 +11,7 @@ from textwrap import dedent
 import pytest
 
 from tests.cluster.exporter import Exporter
-from tests.mount.real_mount import MakeSharedMount, run
+from tests.mount.real_mount import READ_TOGETHER, MakeSharedMount, run
 
 Play = Callable[[str], None]
 
@@ -62,6 +62,15 @@ def test_git_rsync_and_cp_copy_from_it(play: Play, tmp_path: Path) -> None:
             for copy in synced copied; do test -z "$(rsync -aHcni --delete $0/t/ $copy | tee /dev/stderr)"; done
         ''', there, here], check=True)
     """)
+
+
+def test_programs_that_open_a_file_together_all_find_the_new_content(play: Play) -> None:
+    play(f"""{READ_TOGETHER}
+for byte in b"b", b"c", b"d":
+    (here / "f").read_bytes()
+    fill("f", byte)
+    assert read_together(here / "f") == {{byte}}
+""")
 
 
 def test_names_and_attributes_are_changed(play: Play) -> None:

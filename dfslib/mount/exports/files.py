@@ -417,7 +417,7 @@ class ExportedFiles:
             return (await self._ask(place, operation, wire.Data)).data[: end - start]
 
         place.found(attr.version)
-        is_same, place.cached = place.has_pages, place.contents if self._uses_pages else 0
+        is_same = self._uses_pages and place.has_pages
         # The kernel has one set of pages for all who have it open: who has read some would read on in the new ones.
         direct = not self._uses_pages or self._files.are_behind(place)
         shares_pages = not direct and flags & os.O_ACCMODE != os.O_WRONLY
@@ -476,6 +476,7 @@ class ExportedFiles:
     async def write(self, handle: Handle, offset: int, data: Buffer, *, append: bool) -> int:
         file = self._files.get(handle)
         place = file.place
+        file.note_use()
         operation = wire.Write(place.path, place.theirs, None if append else offset, bytes(data))
         await self._change_file(place, operation, file.require_usable)
         place.is_written = True

@@ -24,14 +24,19 @@ class OpenFile:
         self.place = place
         self.version = place.version
         """Of the content that is read through it."""
-        self._contents = place.contents
+        self._contents = self._opened_at = place.contents
         self.reading = reading
         self._shares_pages = shares_pages
         self._was_read = False
         self.has_lost = False
         """A lock on it: what it would write may be somebody else's turn."""
 
+    def note_use(self) -> None:
+        """Only now is it known that open(2) has returned, and so has dropped older pages (see KernelCache.opened)."""
+        self.place.cached = max(self.place.cached, self._opened_at)
+
     def note_read(self, data: bytes) -> None:
+        self.note_use()
         if data.startswith(_SQLITE):
             self.place.gets_locked = True
         self._was_read = self.place.is_read = True

@@ -103,3 +103,17 @@ def test_the_kernel_does_not_keep_pages_from_before_a_change_that_nobody_told_of
         assert not (await vfs.open(PROGRAM, ino, os.O_RDONLY)).keep_cache
 
     with_two_mounts(run)
+
+
+def test_each_open_drops_older_pages_until_one_is_known_to_have_done_so() -> None:
+    async def run(ino: InodeId, here: Opened, there: Opened) -> None:
+        vfs, older = here
+        await change_twice(ino, there)
+        first = await vfs.open(PROGRAM, ino, os.O_RDONLY)
+        await read(vfs, older)
+        assert not first.keep_cache
+        assert not (await vfs.open(PROGRAM, ino, os.O_RDONLY)).keep_cache
+        await read(vfs, first.handle)
+        assert (await vfs.open(PROGRAM, ino, os.O_RDONLY)).keep_cache
+
+    with_two_mounts(run)
