@@ -10,9 +10,12 @@ from typing import Any, Final
 from unittest.mock import patch
 from urllib.parse import urlsplit
 
+import aiohttp
+
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import Unavailable
 from dfslib.namenode.repair.worker import Repair
+from dfslib.wire import routes
 from tests.simulation.cluster import Server
 from tests.simulation.processes import CURRENT
 from tests.simulation.scenario import scenario
@@ -113,3 +116,35 @@ async def test_while_the_answer_to_its_second_join_is_on_the_way(scene: Scene) -
         with answered_late(late):
             is_changed.set()
             await is_read_whenever_alive(scene, late)
+
+
+@three
+async def test_before_a_join_arrives_that_it_has_given_up(scene: Scene) -> None:
+    late, request, report = scene.datanodes[0], aiohttp.ClientSession.request, NamenodeClient.report
+    held: list[dict[str, Any]] = []
+    reports, has_arrived = Event(), Event()
+    await scene.write("/file", _CONTENT)
+
+    def hold_up(session: aiohttp.ClientSession, method: str, url: Any, **named: Any) -> Any:
+        is_join = str(url).endswith(routes.CLUSTER_JOIN)
+        if is_join and named["headers"].get(routes.HEADER_SIGNATURE, "?") != "?" and not held:
+            held.append(named)
+            raise aiohttp.ServerDisconnectedError
+        return request(session, method, url, **named)
+
+    async def report_behind_it(client: NamenodeClient, request: Any) -> Any:
+        reports.set()
+        await has_arrived.wait()
+        return await report(client, request)
+
+    scene.kill(late)
+    with patch.object(NamenodeClient, "report", report_behind_it), answered_late(late):
+        with patch.object(aiohttp.ClientSession, "request", hold_up):
+            late.start()
+            await reports.wait()
+        await change_key(scene)
+        await sleep(3)
+        answer = await scene.call("POST", routes.CLUSTER_JOIN, held[0]["data"], **held[0]["headers"])
+        has_arrived.set()
+        await is_read_whenever_alive(scene, late)
+    assert answer.status == 503

@@ -100,6 +100,7 @@ class Joining:
         cluster.level.require(Role.DATANODE, message.features)
         if said.by is not None:  # asked here, as nothing comes between this and its entry
             self._acceptance.require(said.by, said.request.remote or "")
+            self._refuse_overtaken(message, said.by.signature.number)
         verdict, admitted, reason = self._decide(message, said.by.root if said.by is not None else "")
         if verdict is Verdict.LATER:
             raise Unavailable(reason)
@@ -132,6 +133,13 @@ class Joining:
                 names = [key.name for key in answer.readings]
                 self._trust.readings.told(node.id, names if knows_all else names[:1])
         return answer
+
+    def _refuse_overtaken(self, message: messages.JoinRequest, number: int) -> None:
+        """Raises Unavailable for a join that was held up until its process has said something later: nobody gets the
+        answer, with the keys in it."""
+        node = self._registry.get(NodeId(message.node_id))
+        if node is not None and message.incarnation and node.incarnation == message.incarnation and number < node.said:
+            raise Unavailable(f"datanode {node.id} has said something later since")
 
     def _refuse_copies(self, message: messages.JoinRequest) -> None:
         """Before the metadata is served, a copy of a datanode's volume does not speak for that datanode. Raises
