@@ -188,7 +188,7 @@ class KernelCache:
         return handle.drops_before is None
 
     def used(self, handle: OpenFile) -> None:
-        """A program reads or writes through it: so open(2) has returned, and has dropped what it was to."""
+        """A program reads, writes or closes it: so open(2) has returned, and has dropped what it was to."""
         if handle.drops_before is not None and handle.drops_before == self._dropping.get(handle.file.ino):
             del self._dropping[handle.file.ino]
 

@@ -408,8 +408,7 @@ class OpenFiles:
         writer = self._writer(handle.file)
         handle.check_behind_loss(None if append else offset, writer.size, self._clock.monotonic_s())
         handle.wrote = True
-        if not by_kernel:  # it writes pages back through any handle, also while it drops them
-            self._kernel.used(handle)
+        self._kernel.used(handle)
         await writer.write(
             None if by_kernel else handle,
             offset,

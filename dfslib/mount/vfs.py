@@ -416,7 +416,7 @@ class VFS:
         return await self._reserve.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
-        holder = Holder(self._files.get(handle).file.ino, owner, flock=False)
+        holder = self._closing(handle, owner)
         late = False
         try:
             await self._files.flush(handle, closes=True)
@@ -434,9 +434,13 @@ class VFS:
         await self._completing.told(self._files.get(handle).file.ino, self._options.timeout_s)
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
-        if not self._files.has_flushed(handle):
-            return False
-        return not self._locks.holds(Holder(self._files.get(handle).file.ino, owner, flock=False))
+        return self._files.has_flushed(handle) and not self._locks.holds(self._closing(handle, owner))
+
+    def _closing(self, number: Handle, owner: LockOwner) -> Holder:
+        """A program closes a descriptor; whose locks end with that."""
+        handle = self._files.get(number)
+        self._kernel.used(handle)
+        return Holder(handle.file.ino, owner, flock=False)
 
     async def release(self, handle: Handle) -> None:
         self._passthrough.released(handle)

@@ -9,8 +9,10 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import pytest
+
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Caller, Handle
+from dfslib.mount.filesystem import AttrUpdate, Caller, Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.wire.session import Attributes, GetAttr, Invalidate
 from tests.unit.mount.in_process import InProcess
@@ -105,7 +107,8 @@ def test_the_kernel_does_not_keep_pages_from_before_a_change_that_nobody_told_of
     with_two_mounts(run)
 
 
-def test_each_open_drops_older_pages_until_one_is_known_to_have_done_so() -> None:
+@pytest.mark.parametrize("use", ["read", "flush", "has_flushed"])
+def test_each_open_drops_older_pages_until_one_is_known_to_have_done_so(use: str) -> None:
     async def run(ino: InodeId, here: Opened, there: Opened) -> None:
         vfs, older = here
         await change_twice(ino, there)
@@ -113,7 +116,12 @@ def test_each_open_drops_older_pages_until_one_is_known_to_have_done_so() -> Non
         await read(vfs, older)
         assert not first.keep_cache
         assert not (await vfs.open(PROGRAM, ino, os.O_RDONLY)).keep_cache
-        await read(vfs, first.handle)
+        if use == "read":
+            await read(vfs, first.handle)
+        elif use == "flush":
+            await vfs.flush(first.handle, LockOwner(1))
+        else:
+            vfs.has_flushed(first.handle, LockOwner(1))
         assert (await vfs.open(PROGRAM, ino, os.O_RDONLY)).keep_cache
 
     with_two_mounts(run)
