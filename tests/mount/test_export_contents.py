@@ -73,6 +73,21 @@ for byte in b"b", b"c", b"d":
 """)
 
 
+def test_a_file_has_its_new_size_though_the_mount_has_heard_of_that_before_the_kernel(play: Play) -> None:
+    """Who looks at names in their order has those behind them fetched, too."""
+    play("""
+        names = [f"{number:02}" for number in range(12)]
+        for name in names:
+            (there / name).write_text("old")
+        assert (here / names[-1]).read_text() == "old"
+        os.stat(here / names[-1])
+        (there / names[-1]).write_text("new and longer")
+        for name in names[:8]:
+            os.stat(here / name)
+        assert (here / names[-1]).read_text() == "new and longer"
+    """)
+
+
 def test_names_and_attributes_are_changed(play: Play) -> None:
     play("""
         (here / "d").mkdir()

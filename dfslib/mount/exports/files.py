@@ -238,7 +238,7 @@ class ExportedFiles:
         place = self._places.find(told.attr.ino)
         if place is None or place.parent is not parent or place.name != name:
             return self._places.enter(parent, name, replace(told.attr, ino=told.theirs), until_s)
-        place.until_s, place.shown = until_s, told.attr.version
+        place.until_s, place.shown = until_s, place.shown or told.attr.version
         return told.attr
 
     async def lookup(self, parent: ExportedInode, name: bytes) -> Attr:
@@ -407,6 +407,7 @@ class ExportedFiles:
         attr = self._again(place, found.attr)
         if attr.version != shown and self._notifier is not None:  # it would read as far as the file went before
             await self._notifier.invalidate_inode(attr.ino, attributes_only=True)
+            place.shown = attr.version
         return self._open(place, attr, flags, found.data)
 
     def _open(self, place: ExportedInode, attr: Attr, flags: int, content: bytes | None = None) -> Opened:

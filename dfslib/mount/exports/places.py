@@ -65,7 +65,7 @@ class ExportedInode:
         self.until_s = 0.0
         """What was last said of it may be believed for so long."""
         self.shown = 0
-        """The version of which the kernel has the attributes, if it has any."""
+        """The oldest version of which the kernel may have the attributes: it is not given all that this mount hears."""
         self.asked = b""
         """The last name in it that was looked up."""
         self.ahead = 0
@@ -183,7 +183,7 @@ class Places:
         elif place.parent is parent or not parent.is_within(place):  # what is said to lie in itself stays where it is
             place.parent, place.name = parent, name
         place.until_s = until_s
-        place.shown = attr.version
+        place.shown = place.shown or attr.version
         return replace(attr, ino=ino, parent=parent.ino if attr.is_dir else InodeId(0))
 
     def _number(self, root: InodeId, attr: Attr) -> InodeId:
