@@ -3,6 +3,7 @@
 Thin as the Linux one, and less able, because libfuse's interface of paths has no room for more:
 
 - No invalidation: the kernel may keep nothing, so every stat asks the namenode.
+- The kernel has pages by paths, not by files: each open drops them.
 - lseek(2) for data and holes and copy_file_range(2) are not passed on. With fusepy, fallocate(2) is not either, and
   flock(2) holds among the programs of one host only; fcntl(2) locks hold everywhere.
 - renameat2(2) with flags needs libfuse 3.
@@ -404,7 +405,7 @@ class _Operations:
         return Caller(*self._fuse.fuse_get_context())
 
     def _note(self, fi: Any, ino: InodeId, opened: Opened) -> int:
-        fi.fh, fi.keep_cache, fi.direct_io = opened.handle, opened.keep_cache, opened.direct
+        fi.fh, fi.keep_cache, fi.direct_io = opened.handle, False, opened.direct
         self._open[opened.handle] = ino
         return 0
 

@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.real_cluster import Cluster
 from tests.deadline import DEADLINE_S
 from tests.mount.posix import scenarios
-from tests.mount.real_mount import MakeMount, run
+from tests.mount.real_mount import MakeMount, run, run_python
 
 OTHERWISE: Final = {
     "a_directory_that_is_removed_while_open",  # libfuse finds it by its path
@@ -43,3 +43,27 @@ def test_it_answers_as_a_local_directory(
     assert {name: there[name] for name in names - OTHERWISE if there[name] != here[name]} == {}
     assert mount.stop() == 0
     assert "Traceback" not in mount.log.read_text()
+
+
+@pytest.mark.parametrize(("binding", "library"), [("fusepy", "fuse"), ("mfusepy", "fuse3")])
+def test_a_path_has_the_content_of_the_file_that_it_leads_to(
+    cluster: Cluster, make_mount: MakeMount, monkeypatch: pytest.MonkeyPatch, binding: str, library: str
+) -> None:
+    """Behind libfuse the kernel has pages by paths: several sets for a file with links, one for files in turn."""
+    monkeypatch.setenv("FUSE_LIBRARY_NAME", library)
+    mount, other = make_mount(cluster.url, "--binding", binding), make_mount(cluster.url)
+    name = f"paths-{binding}"
+    program = f"""
+import os, pathlib
+there, here = pathlib.Path({name!r}), pathlib.Path({str(mount.path / name)!r})
+there.mkdir()
+def read(*names): return [(here / name).read_text() for name in names]
+for name in "ab": (there / name).write_text(name)
+assert read("a", "b") == ["a", "b"]
+os.rename(there / "b", there / "a")
+os.link(there / "a", there / "link")
+assert read("a", "link") == ["b", "b"]
+with open(there / "a", "r+") as file: file.write("c")
+assert read("a", "link") == ["c", "c"]
+"""
+    run_python(program, other.path)
