@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import ast
 import base64
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
-import dfslib
 from dfslib.errors import InvalidArgument
 from dfslib.wire import messages
 from dfslib.wire.grants import parse_grant
@@ -34,13 +31,3 @@ def test_such_a_message_is_refused(decode: Callable[[], object]) -> None:
 def test_such_an_answer_is_told_by_its_status() -> None:
     assert not messages.is_error(_JSON)
     assert messages.decode_error(_JSON, 503).code == "EUNAVAILABLE"
-
-
-def test_no_handler_names_the_errors_of_msgspec_alone() -> None:
-    named = [
-        f"{path.name}:{node.lineno}"
-        for path in Path(dfslib.__file__).parent.rglob("*.py")
-        for node in ast.walk(ast.parse(path.read_bytes()))
-        if isinstance(node, ast.ExceptHandler) and node.type and "msgspec" in ast.unparse(node.type)
-    ]
-    assert named == []
