@@ -12,7 +12,7 @@ from typing import Any
 import aiohttp
 
 from dfslib.errors import InvalidArgument
-from dfslib.wire.messages import ClusterBody, FsckBody, decode
+from dfslib.wire.messages import ClusterBody, FsckBody, NodeBody, decode
 from tests.cluster.plain_http import Answer
 from tests.simulation.cluster import PORT, Cluster, Server, World
 
@@ -94,10 +94,13 @@ class Scene:
     async def is_healthy(self) -> bool:
         return (await self.check()).healthy
 
-    async def state(self, datanode: Server) -> str:
+    async def node(self, datanode: Server) -> NodeBody:
         """As the namenode has it."""
         nodes = (await self.status()).nodes
-        return next(node.state for node in nodes if f"//{datanode.process.ip}:" in node.url)
+        return next(node for node in nodes if f"//{datanode.process.ip}:" in node.url)
+
+    async def state(self, datanode: Server) -> str:
+        return (await self.node(datanode)).state
 
     async def all_alive(self) -> bool:
         """Those that run."""

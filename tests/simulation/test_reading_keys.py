@@ -42,12 +42,8 @@ def answered_late(datanode: Server) -> Iterator[None]:
         yield
 
 
-async def id_of(scene: Scene, datanode: Server) -> str:
-    return next(node.id for node in (await scene.status()).nodes if f"//{datanode.process.ip}:" in node.url)
-
-
 async def change_key(scene: Scene) -> None:
-    answer = await scene.call("POST", f"/cluster/revoke?node={await id_of(scene, scene.datanodes[-1])}")
+    answer = await scene.call("POST", f"/cluster/revoke?node={(await scene.node(scene.datanodes[-1])).id}")
     assert answer.status < 300, answer
 
 
@@ -84,7 +80,7 @@ async def test_between_its_join_and_its_report(scene: Scene) -> None:
 async def test_while_the_namenode_takes_so_long_over_its_heartbeat_that_it_is_missed(scene: Scene) -> None:
     late, outcome, is_held = scene.datanodes[0], Repair.outcome, Event()
     await scene.write("/file", _CONTENT)
-    late_id = await id_of(scene, late)
+    late_id = (await scene.node(late)).id
 
     async def wait_for_the_disk(repair: Repair, node: Any, *told: Any) -> None:
         if node == late_id and not is_held.is_set():
