@@ -15,7 +15,6 @@ PACKAGE = sorted((ROOT / "dfslib").rglob("*.py"))
 
 EXCEPTIONS = {
     ("dfslib/mount/exports/connection.py", "ExporterConnection._connected"): "it has the connection's turn",
-    ("dfslib/mount/exports/files.py", "ExportedFiles.open"): "an older version has attributes dropped once more",
     ("dfslib/mount/volumes/driver.py", "Driver.mount"): "whoever changes a volume has the driver's lock",
     ("dfslib/namenode/group/postgres_log.py", "_Connection.ask"): "it has the connection's turn",
     ("dfslib/namenode/group/raft/store.py", "Store._apply"): "its caller has the store's lock",

@@ -7,7 +7,6 @@ after fsync(2).
 
 from __future__ import annotations
 
-import asyncio
 import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
@@ -32,6 +31,7 @@ from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
 from dfslib.mount.capabilities import may_open
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
+from dfslib.mount.exports.kernel_cache import KernelCache
 from dfslib.mount.exports.locks import ExporterLocks
 from dfslib.mount.exports.open_file import OpenFile, OpenFiles
 from dfslib.mount.exports.places import ExportedInode, Places
@@ -60,8 +60,6 @@ from dfslib.wire import exports as wire
 _SEEK_HOLE: Final = 4
 _AGAIN: Final = 10
 """Contents that a read may find changed under it, and files that an open may find removed."""
-_TAKEN_S: Final = 0.9
-"""By then a program has taken the answer to its lookup, as good as surely."""
 _HIDDEN: Final = b".dfs-removed-"
 _CREATE, _REPLACE = 1, 2
 _KINDS: Final = {0: FileType.FILE, stat.S_IFREG: FileType.FILE, stat.S_IFIFO: FileType.FIFO}
@@ -90,10 +88,10 @@ class ExportedFiles:
         self._tasks = Tasks()
         self._session = open_peer_session(tls=ClientTls.of_environment())
         self._connections: dict[InodeId, ExporterConnection] = {}
-        self._places = Places(chance, self._is_known)
+        self._kernel = KernelCache(self._tasks)
+        self._places = Places(chance, self._kernel.knows)
         self._files = OpenFiles(lambda place: self._connection(place.root).locks.is_locked(place), clock.monotonic_s)
         self._told = ToldNames(clock.monotonic_s, self._dropped)
-        self._notifier: Notifier | None = None
         self._directories = OpenDirectories()
         self._changes = 0
         """By this mount."""
@@ -105,29 +103,14 @@ class ExportedFiles:
         await self._session.close()
 
     def attach(self, notifier: Notifier) -> None:
-        self._notifier = notifier
-
-    def _is_known(self, ino: InodeId) -> bool:
-        """To the kernel."""
-        return self._notifier is not None and self._notifier.knows(ino)
+        self._kernel.attach(notifier)
 
     def _dropped(self, names: Sequence[Dropped]) -> None:
         """What the kernel was told of these is not to be gone by."""
         for dropped in names:
             if (place := self._places.find(dropped.ino)) is not None:
                 place.until_s = 0
-        known = [dropped for dropped in names if self._is_known(dropped.ino)]
-        if known:
-            self._tasks.spawn(self._expire(known), "names of exports")
-
-    async def _expire(self, known: Sequence[Dropped]) -> None:
-        """The kernel may be taking an answer with one of them just now, and does not say when it has: so it is told
-        twice."""
-        names, inodes = [(one.directory, one.name) for one in known], [one.ino for one in known]
-        assert self._notifier is not None
-        await self._notifier.expire(names, inodes)
-        await asyncio.sleep(_TAKEN_S)
-        await self._notifier.expire(names, inodes)
+        self._kernel.expire(names)
 
     def find(self, ino: InodeId) -> ExportedInode | None:
         return self._places.find(ino)
@@ -142,7 +125,7 @@ class ExportedFiles:
         if place is None or place.parent is None or self._told.has_locks(place.parent):
             return 0
         left_s = max(0.0, place.until_s - self._clock.monotonic_s())
-        return left_s if self._notifier is not None and self._notifier.can_expire else min(left_s, wire.CACHED_S)
+        return left_s if self._kernel.can_expire else min(left_s, wire.CACHED_S)
 
     def forget(self, ino: InodeId) -> None:
         self._places.forget(ino)
@@ -405,9 +388,8 @@ class ExportedFiles:
                 await self._change_file(place, wire.SetAttr(place.path, follow=False, opens=True))
             )
         attr = self._again(place, found.attr)
-        if attr.version != shown and self._notifier is not None:  # it would read as far as the file went before
-            await self._notifier.invalidate_inode(attr.ino, attributes_only=True)
-            place.shown = attr.version
+        if attr.version != shown:
+            await self._kernel.before_open(place, attr)
         return self._open(place, attr, flags, found.data)
 
     def _open(self, place: ExportedInode, attr: Attr, flags: int, content: bytes | None = None) -> Opened:
@@ -530,11 +512,8 @@ class ExportedFiles:
             self._told.changed(place.root, directory.theirs, None)
         if is_first or attr.version != place.version:
             await self._renew(place)
-        contents = place.contents
-        if self._uses_pages and (is_first or place.cached != contents) and self._notifier is not None:
-            await self._notifier.expire([], [])  # behind what it is told of the names
-            await self._notifier.invalidate_inode(place.ino)
-            place.cached = max(place.cached, contents)
+        if self._uses_pages and (is_first or place.cached != place.contents):
+            await self._kernel.before_lock(place)
 
     async def _renew(self, place: ExportedInode) -> None:
         """Find out what it has now. Raises Stale where its name leads to another file."""
