@@ -93,8 +93,6 @@ class File:
         self.attr = attr
         self.fresh = True
         self.watched = True
-        self.shown_size: int | None = None
-        """What the kernel takes for its size, where others may have changed that since."""
         self.layouts = Layouts()
         self.handles: set[OpenFile] = set()
         self.opens = 0

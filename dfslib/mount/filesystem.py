@@ -124,9 +124,9 @@ class Notifier(Protocol):
         """Drop an inode's attributes and pages; done when the kernel has. Unknown inodes are fine."""
         ...
 
-    def show_end(self, ino: InodeId, offset: int, last: bytes) -> Awaitable[None]:
-        """A file is longer than the kernel has it, and ends with these bytes; done when the kernel knows. Dropped
-        attributes are not enough: appends, mappings and sendfile(2) go by the size that it has, without asking."""
+    def show_end(self, ino: InodeId, size: int) -> Awaitable[None]:
+        """A file has at least so many bytes; done when the kernel knows. No page changes. Dropped attributes are not
+        enough: appends, mappings and sendfile(2) go by the size that it has, without asking."""
         ...
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> Awaitable[None]:
@@ -261,7 +261,7 @@ class FileSystem(Protocol):
         ...
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
-        """Whether `flush` has nothing to do, and succeeds."""
+        """Whether `flush` has nothing to wait for, and succeeds; then this is that close."""
         ...
 
     async def fsync(self, handle: Handle, *, data_only: bool) -> None:

@@ -13,6 +13,7 @@ import contextlib
 import errno
 import fcntl
 import logging
+import mmap
 import os
 import queue
 import struct
@@ -31,7 +32,9 @@ log = logging.getLogger("dfs.fuse")
 _GONE = (errno.ENOENT, errno.ENODEV, errno.ENOTCONN, errno.EBADF)
 """The kernel does not know the inode or name (any more), or the mount is no more: nothing is left to drop."""
 
-_Queue = queue.SimpleQueue[tuple[list[bytes], asyncio.Future[None]] | None]
+_Message = Sequence[bytes | mmap.mmap]
+"""The pieces of one notification."""
+_Queue = queue.SimpleQueue[tuple[list[_Message], asyncio.Future[None]] | None]
 """What is to be written, and what is done then; None ends the thread."""
 
 
@@ -78,6 +81,8 @@ class KernelNotifier:
         self._minor = minor
         self._known = known
         self._loop = asyncio.get_running_loop()
+        self._unreadable = mmap.mmap(-1, 1, prot=0)
+        """One byte, for the kernel alone: a process that reads it ends with SIGSEGV."""
         self._of_inodes: _Queue = executor.queue()
         self._of_names: _Queue = executor.queue()
         for waiting in (self._of_inodes, self._of_names):
@@ -86,9 +91,12 @@ class KernelNotifier:
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
         return self._put(self._of_inodes, [_inode(ino, attributes_only)])
 
-    def show_end(self, ino: InodeId, offset: int, last: bytes) -> asyncio.Future[None]:
-        stored = fuse.STORE.pack(ino, offset, len(last), 0) + last
-        return self._put(self._of_inodes, [_message(fuse.NOTIFY_STORE, stored)])
+    def show_end(self, ino: InodeId, size: int) -> asyncio.Future[None]:
+        """No notification sets a size but the one that stores bytes past the end, and it sets the size before it copies
+        them (fuse_notify_store in fs/fuse). So it is given a last byte that it cannot copy, and ends with EFAULT. The
+        true byte would take a datanode, and could be stored over one that a program here has just written."""
+        stores = [_message(fuse.NOTIFY_STORE, fuse.STORE.pack(ino, size - 1, 1, 0), self._unreadable)] if size else []
+        return self._put(self._of_inodes, stores)
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
         return self._put(self._of_names, [_entry(parent, name, 0)])
@@ -100,13 +108,13 @@ class KernelNotifier:
     def invalidate_all(self) -> asyncio.Future[None]:
         messages = [_inode(ino, attributes_only=False) for ino in (ROOT, *self._known)]  # which it was never given
         if self._minor >= fuse.EPOCH_SINCE:
-            messages.insert(0, _message(fuse.NOTIFY_INC_EPOCH, b""))
+            messages.insert(0, _message(fuse.NOTIFY_INC_EPOCH))
         return self._put(self._of_names, messages)
 
     async def drop_names(self) -> bool:
         if self._minor < fuse.EPOCH_SINCE:
             return False
-        await self._put(self._of_names, [_message(fuse.NOTIFY_INC_EPOCH, b"")])
+        await self._put(self._of_names, [_message(fuse.NOTIFY_INC_EPOCH)])
         return True
 
     def knows(self, ino: InodeId) -> bool:
@@ -119,7 +127,7 @@ class KernelNotifier:
         self._of_inodes.put(None)
         self._of_names.put(None)
 
-    def _put(self, waiting: _Queue, messages: list[bytes]) -> asyncio.Future[None]:
+    def _put(self, waiting: _Queue, messages: list[_Message]) -> asyncio.Future[None]:
         done: asyncio.Future[None] = self._loop.create_future()
         waiting.put((messages, done))
         return done
@@ -129,9 +137,9 @@ class KernelNotifier:
             messages, done = entry
             for message in messages:
                 try:
-                    os.write(self._device, message)
+                    os.writev(self._device, message)
                 except OSError as error:
-                    if error.errno not in _GONE:
+                    if error.errno not in _GONE and error.errno != errno.EFAULT:  # see `show_end`
                         log.warning(event("the kernel refused a notification", reason=error))
             try:
                 self._loop.call_soon_threadsafe(settle, done, None)
@@ -139,15 +147,15 @@ class KernelNotifier:
                 return
 
 
-def _entry(parent: InodeId, name: bytes, flags: int) -> bytes:
+def _entry(parent: InodeId, name: bytes, flags: int) -> _Message:
     body = fuse.INVAL_ENTRY.pack(parent, len(name), flags) + name + b"\0"
     return _message(fuse.NOTIFY_INVAL_ENTRY, body)
 
 
-def _inode(ino: InodeId, attributes_only: bool) -> bytes:
+def _inode(ino: InodeId, attributes_only: bool) -> _Message:
     # A negative offset means attributes alone; from 0 with no length, all pages as well.
     return _message(fuse.NOTIFY_INVAL_INODE, fuse.INVAL_INODE.pack(ino, -1 if attributes_only else 0, 0))
 
 
-def _message(code: int, body: bytes) -> bytes:
-    return fuse.OUT_HEADER.pack(fuse.OUT_HEADER.size + len(body), code, 0) + body
+def _message(code: int, *body: bytes | mmap.mmap) -> _Message:
+    return fuse.OUT_HEADER.pack(fuse.OUT_HEADER.size + sum(map(len, body)), code, 0), *body

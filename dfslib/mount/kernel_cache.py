@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from dfslib.model import InodeId
-from dfslib.mount.file import OpenFile
+from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Notifier
 from dfslib.mount.names import Names
 from dfslib.runtime.tasks import Tasks
@@ -37,6 +37,9 @@ class KernelCache:
         of no other until it is asked again."""
         self._dropping: dict[InodeId, int] = {}
         """Those of which it may still have older pages, with the version that was opened when that was found."""
+        self._doubted_ends: set[InodeId] = set()
+        """Those that may be longer than the kernel has them. No answer with attributes ends that doubt: the kernel
+        drops one that a notification overtakes."""
         self._telling: dict[InodeId, asyncio.Task[None]] = {}
         """The last notification of each inode that is under way; they are written in order."""
         self._breaks = 0
@@ -52,6 +55,8 @@ class KernelCache:
     # Changes of others.
 
     def others_changed(self, push: Invalidate) -> None:
+        for ino in (*push.contents, *push.attributes):  # behind the latter the namenode may tell of no more
+            self.doubt_end(ino)
         for ino in push.contents:
             if self.knows(ino):  # it has forgotten most of what it removed, before that is freed
                 self.drop_inode(ino)
@@ -89,6 +94,7 @@ class KernelCache:
         self._tasks.spawn(self._drop_attributes_soon(ino), "drop attributes")
 
     async def _drop_attributes_soon(self, ino: InodeId) -> None:
+        self.doubt_end(ino)  # only now does the kernel know it
         for delay_s in _TAKEN_S:
             await asyncio.sleep(delay_s)
             if self._notifier is not None:
@@ -99,11 +105,6 @@ class KernelCache:
         self._forget_pages(ino)
         if self._notifier is not None:
             self._tell(ino, self._notifier.invalidate_inode(ino))
-
-    def show_end(self, ino: InodeId, offset: int, last: bytes) -> None:
-        """As `Notifier.show_end`."""
-        if self._notifier is not None:
-            self._tell(ino, self._notifier.show_end(ino, offset, last))
 
     def drop_all(self) -> None:
         """From here on nobody tells of changes. Names, where they cannot be dropped, are suspect until the kernel
@@ -175,6 +176,24 @@ class KernelCache:
         """Whether it has still to drop something of it."""
         return ino in self._telling
 
+    # Sizes.
+
+    def doubt_end(self, ino: InodeId) -> None:
+        """Others may have made it longer."""
+        if self.knows(ino):
+            self._doubted_ends.add(ino)
+
+    def is_end_doubted(self, ino: InodeId) -> bool:
+        return ino in self._doubted_ends
+
+    def show_end(self, file: File) -> None:
+        """As `Notifier.show_end`, where that is in doubt. Also with attributes that have changed again since: they have
+        all that was written before they were asked for."""
+        if self._notifier is not None and file.ino in self._doubted_ends:
+            self._tell(file.ino, self._notifier.show_end(file.ino, file.attr.size))
+            if file.fresh:
+                self._doubted_ends.remove(file.ino)
+
     # Pages.
 
     def opened(self, handle: OpenFile) -> bool:
@@ -201,6 +220,7 @@ class KernelCache:
 
     def forget(self, ino: InodeId) -> None:
         self._forget_pages(ino)
+        self._doubted_ends.discard(ino)
         self.names.forget(ino)
 
     def _forget_pages(self, ino: InodeId) -> None:

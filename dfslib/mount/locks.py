@@ -45,7 +45,7 @@ class LockedFiles(Protocol):
         ...
 
     async def seen(self, ino: InodeId) -> bool:
-        """What others have changed of it up to now is what programs here see. False where that takes too long."""
+        """What others have changed of it up to now is what programs here see. False where that cannot be had."""
         ...
 
     def fence(self, ino: InodeId) -> None:
@@ -179,7 +179,7 @@ class Locks:
             self._spawn_giving_up(holder, self._take_back(holder, asking, seq))
             raise
         if not granted.is_seen:  # the lock is kept until the close: it may have been a part of what the program had
-            raise Unavailable("the kernel still has pages from before the lock was had")
+            raise Unavailable("the kernel may still have the size or pages from before the lock was had")
 
     async def _acquire(self, holder: Holder, lock: Lock, call: Awaitable[wire.Result]) -> _Granted:
         """The namenode tells of what the last holder wrote before it grants. The kernel is told of that on another way

@@ -6,7 +6,6 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -38,8 +37,6 @@ log = logging.getLogger("dfs.open_files")
 
 _FETCH_AT_OPEN: Final = 128 << 10
 """Who opens a file this small is going to read all of it."""
-_GROWTH_S: Final = 3.0
-"""For the last byte of a file that others have made longer."""
 _ON_DISK_MAX: Final = 1 << 16
 """Some 100 bytes each."""
 
@@ -160,7 +157,9 @@ class OpenFiles:
     ) -> tuple[File, OpenFile, Handle]:
         ino = answer.attr.ino
         changed = self._invalidations.has_changed(ino, mark)
-        if is_told and not changed:
+        if changed:  # perhaps while nobody told of it
+            self._kernel.doubt_end(ino)
+        elif is_told:
             self._tree.learn(answer.attr)
             if answer.extents is not None and self._invalidations.may_rely(mark):
                 self._leaves.learn(answer.attr, wire.Content(answer.extents, answer.holders, answer.deferred))
@@ -266,8 +265,6 @@ class OpenFiles:
     def present(self, attr: Attr) -> Attr:
         """The namenode's attributes with what was written here and is not committed."""
         attr = self.accesses.present(attr)
-        if (file := self._files.get(attr.ino)) is not None and file.fresh:
-            file.shown_size = None
         writer = self._writers.get(attr.ino)
         if writer is None or writer.idle:
             return attr
@@ -307,6 +304,8 @@ class OpenFiles:
         if (file := self._files.get(ino)) is not None:
             file.learn(attr, fresh=fresh)
             file.layouts.forget()
+        if self._kernel.is_being_told(ino):  # perhaps of an end that is cut off now: its last page would be padded
+            self._kernel.drop_inode(ino)
         if fresh:
             self._tree.learn(attr)
             self._kernel.changed_here(ino, attr.version)
@@ -343,12 +342,6 @@ class OpenFiles:
     def _doubt_content(self, file: File) -> None:
         file.layouts.forget()
         file.committed_unsynced()
-        if file.shown_size is None:
-            file.shown_size = self._size(file)
-
-    def _size(self, file: File) -> int:
-        writer = self._writers.get(file.ino)
-        return file.attr.size if writer is None else writer.size
 
     def names_changed_here(self) -> None:
         """Link counts may be others."""
@@ -360,6 +353,7 @@ class OpenFiles:
         for file in self._files.values():
             file.fresh = False
             self._doubt_content(file)
+            self._kernel.doubt_end(file.ino)
 
     async def refresh(self, file: File) -> None:
         if not file.fresh:
@@ -461,21 +455,15 @@ class OpenFiles:
         return None if writer is None else await writer.flush()
 
     async def seen(self, ino: InodeId) -> bool:
-        """What others have changed of it up to now is what programs here see. False where that takes too long."""
-        if (file := self._files.get(ino)) is not None and file.shown_size is not None:
-            with suppress(DfsError, TimeoutError):  # who has a lock keeps it, and hears of that when he reads
-                async with asyncio.timeout(_GROWTH_S):
-                    await self._show_growth(file)
+        """What others have changed of it up to now is what programs here see. False where that cannot be had."""
+        if (file := self._files.get(ino)) is not None and self._kernel.is_end_doubted(ino):
+            try:
+                await self.refresh(file)
+            except DfsError as error:
+                log.warning(event("size of a locked file not known", inode=ino, reason=error))
+                return False
+            self._kernel.show_end(file)
         return await self._kernel.has_been_told(ino)
-
-    async def _show_growth(self, file: File) -> None:
-        await self.refresh(file)
-        if file.shown_size is not None and (size := self._size(file)) > file.shown_size:
-            last = b"".join(await self._reader.read(OpenFile(file), self._writers.get(file.ino), size - 1, 1))
-            if last and file.fresh and file.shown_size is not None and size == self._size(file):
-                self._kernel.show_end(file.ino, size - 1, last)
-        if file.fresh:
-            file.shown_size = None
 
     async def before_renaming(self, parent: InodeId, name: bytes) -> None:
         """A file has all that was written of it before it takes another name: what is replaced by that is gone. Raises

@@ -44,11 +44,13 @@ class Opening:
         self._tasks = tasks
 
     def find(self, caller: Caller, ino: InodeId, flags: int) -> Opened | None:
-        """As `FileSystem.find_open`. Not for who comes the second time, and for nobody before the kernel has dropped
-        what has changed, or where it may read the file itself."""
+        """As `FileSystem.find_open`. Not for who comes the second time, and for nobody before the kernel has heard
+        of what has changed, or where it may read the file itself."""
         if flags & (os.O_ACCMODE | os.O_TRUNC) or self._passthrough.unchanging:
             return None
-        if self._retries.is_expected(caller) or self._kernel.is_being_told(ino) or self._passthrough.has_open(ino):
+        if self._retries.is_expected(caller) or self._passthrough.has_open(ino):
+            return None
+        if self._kernel.is_being_told(ino) or self._kernel.is_end_doubted(ino):
             return None
         if self._retries.waited_s(caller) and self._kernel.names.are_suspect(
             ino, since_s=self._retries.since_s(caller, ino)
@@ -72,6 +74,7 @@ class Opening:
         number = await self.open_if_current(caller, ino, flags, kill_privileges=kill_privileges)
         if self._session.gives_leave and not flags & (os.O_ACCMODE | os.O_TRUNC):
             self._ahead.opened(ino, was_known=False)
+        self._kernel.show_end(self._files.get(number).file)
         try:
             await self._kernel.has_been_told(ino)
         except asyncio.CancelledError:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.exporter import Exporter
 from tests.mount.real_mount import MakeSharedMount, Mount, run, run_python
 
 
@@ -53,10 +54,13 @@ def test_a_file_that_has_just_been_written_has_blocks(folder: Path) -> None:
 
 
 GROWN_UNDER_A_LOCK = """
-import fcntl, os, sys
+import fcntl, os, sys, threading
 here = os.open("f", os.O_RDWR | os.O_CREAT)
 os.write(here, b"0" * 4096); os.fsync(here)
 there = os.open(sys.argv[1] + "/f", os.O_RDWR)
+def change_mode():
+    while sys.argv[2] == "True": os.fchmod(there, 0o644)
+threading.Thread(target=change_mode, daemon=True).start()
 for turn in range(5):
     fcntl.flock(there, fcntl.LOCK_EX)
     os.pwrite(there, b"B" * 4096, 4096 * (2 * turn + 1))
@@ -69,9 +73,62 @@ for turn in range(5):
 
 
 @pytest.mark.skipif(not hasattr(os, "RWF_APPEND"), reason="this Python has no pwritev2")
+@pytest.mark.parametrize("keeps_changing", [False, True])
 def test_who_gets_a_lock_finds_the_end_where_another_host_has_left_it(
-    folder: Path, mount: Mount, other_mount: Mount
+    folder: Path, mount: Mount, other_mount: Mount, keeps_changing: bool
 ) -> None:
     there = other_mount.path / folder.relative_to(mount.path)
-    seen = run([sys.executable, "-c", GROWN_UNDER_A_LOCK, str(there)], folder).split()
+    seen = run([sys.executable, "-c", GROWN_UNDER_A_LOCK, str(there), str(keeps_changing)], folder).split()
     assert seen == ["0" + "BA" * turns for turns in range(1, 6)]
+
+
+SENT = """
+import concurrent.futures, fcntl, os, re, signal, sys, threading, time
+
+def grow(data):
+    with open(sys.argv[1] + "/f", "ab") as file: file.write(data)
+
+def sent(fd):
+    reading, writing = os.pipe()
+    os.sendfile(writing, fd, 0, 1 << 16)
+    os.close(writing)
+    return os.read(reading, 1 << 16)
+"""
+"""sendfile(2) goes by the size that the kernel has. Each file ends with the first byte of a page, which the kernel
+would take for all of that page if it were stored."""
+
+UNDER_A_LOCK = """
+grow(b"A")
+here = os.open("f", os.O_RDWR)
+for turn in range(1, 4):
+    grow(b"B" * 4096)
+    fcntl.flock(here, fcntl.LOCK_EX)
+    assert sent(here) == b"A" + b"B" * 4096 * turn
+    fcntl.flock(here, fcntl.LOCK_UN)
+"""
+
+OPENED_BEFORE_THE_MOUNT_HAS_HEARD = """
+grow(b"A")
+os.stat("f")
+pool = concurrent.futures.ThreadPoolExecutor(1)
+opener = pool.submit(threading.get_native_id).result()
+os.kill(int(sys.argv[2]), signal.SIGSTOP)
+try:
+    grow(b"B" * 4096)
+    opening = pool.submit(os.open, "f", os.O_RDONLY)
+    while not opening.done() and not re.search("fuse|request_wait", open(f"/proc/{opener}/wchan").read()):
+        time.sleep(0.001)
+finally:
+    os.kill(int(sys.argv[2]), signal.SIGCONT)
+assert sent(opening.result()) == b"A" + b"B" * 4096
+"""
+
+
+@pytest.mark.parametrize("place", [".", "alice"], ids=["tree", "export"])
+@pytest.mark.parametrize("program", [UNDER_A_LOCK, OPENED_BEFORE_THE_MOUNT_HAS_HEARD], ids=["lock", "open"])
+def test_a_file_that_another_host_has_made_longer_is_sent_to_its_end(
+    mount: Mount, other_mount: Mount, exporter: Exporter, tmp_path: Path, place: str, program: str
+) -> None:
+    folder = Path(place, tmp_path.name)
+    run(["mkdir", str(folder)], other_mount.path)
+    run([sys.executable, "-c", SENT + program, str(other_mount.path / folder), str(mount.pid)], mount.path / folder)

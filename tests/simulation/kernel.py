@@ -64,7 +64,7 @@ class Kernel:
         if not attributes_only:
             self.written(ino)
 
-    async def show_end(self, ino: InodeId, offset: int, last: bytes) -> None:
+    async def show_end(self, ino: InodeId, size: int) -> None:
         """It asks for the size at each read."""
 
     async def invalidate_entry(self, parent: InodeId, name: bytes) -> None:

@@ -389,6 +389,7 @@ class ExportedFiles:
             )
         attr = self._again(place, found.attr)
         if attr.version != shown:
+            place.found(attr.version)
             await self._kernel.before_open(place, attr)
         return self._open(place, attr, flags, found.data)
 
@@ -513,7 +514,7 @@ class ExportedFiles:
         if is_first or attr.version != place.version:
             await self._renew(place)
         if self._uses_pages and (is_first or place.cached != place.contents):
-            await self._kernel.before_lock(place)
+            await self._kernel.before_lock(place, attr)
 
     async def _renew(self, place: ExportedInode) -> None:
         """Find out what it has now. Raises Stale where its name leads to another file."""

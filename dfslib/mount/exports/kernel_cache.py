@@ -44,15 +44,24 @@ class KernelCache:
         """It may have the attributes of another version, and would read as far as the file went then."""
         if self._notifier is not None:
             await self._notifier.invalidate_inode(place.ino, attributes_only=True)
+            await _show_end(self._notifier, place, attr)
             place.shown = attr.version
 
-    async def before_lock(self, place: ExportedInode) -> None:
-        """Return when it has nothing of the file from before, nor of the names that were to expire."""
+    async def before_lock(self, place: ExportedInode, attr: Attr) -> None:
+        """Return when it has nothing of the file from before, nor of the names that were to expire. `attr`: as they
+        are under the lock."""
         if self._notifier is not None:
             contents = place.contents
             await self._notifier.expire([], [])  # behind what it is told of the names
             await self._notifier.invalidate_inode(place.ino)
+            await _show_end(self._notifier, place, attr)
             place.cached = max(place.cached, contents)
+
+
+async def _show_end(notifier: Notifier, place: ExportedInode, attr: Attr) -> None:
+    await notifier.show_end(place.ino, attr.size)
+    if place.version != attr.version:  # a program here may have cut it off meanwhile: its last page would be padded
+        await notifier.invalidate_inode(place.ino)
 
 
 async def _expire_twice(notifier: Notifier, known: Sequence[Dropped]) -> None:
