@@ -380,9 +380,8 @@ class ExportedFiles:
             return self._open(place, await self.setattr(place, AttrUpdate(size=0)), flags)
         shown = place.shown
         if flags & os.O_ACCMODE == os.O_RDONLY:
-            found = await self._ask(
-                place, wire.Open(place.path, 0 if place.has_pages else wire.SHORT_MAX), wire.ExportContent
-            )
+            wanted = 0 if self._keeps_pages(place) else wire.SHORT_MAX
+            found = await self._ask(place, wire.Open(place.path, wanted), wire.ExportContent)
         else:  # refused now, where nothing can be written
             found = wire.ExportContent(
                 await self._change_file(place, wire.SetAttr(place.path, follow=False, opens=True))
@@ -393,6 +392,9 @@ class ExportedFiles:
             await self._kernel.before_open(place, attr)
         return self._open(place, attr, flags, found.data)
 
+    def _keeps_pages(self, place: ExportedInode) -> bool:
+        return self._uses_pages and place.has_pages
+
     def _open(self, place: ExportedInode, attr: Attr, flags: int, content: bytes | None = None) -> Opened:
         """`content`: all that is in it, where that is known."""
 
@@ -401,7 +403,7 @@ class ExportedFiles:
             return (await self._ask(place, operation, wire.Data)).data[: end - start]
 
         place.found(attr.version)
-        is_same = self._uses_pages and place.has_pages
+        is_same = self._keeps_pages(place)
         # The kernel has one set of pages for all who have it open: who has read some would read on in the new ones.
         direct = not self._uses_pages or self._files.are_behind(place)
         shares_pages = not direct and flags & os.O_ACCMODE != os.O_WRONLY
