@@ -135,11 +135,10 @@ class Joining:
         return answer
 
     def _refuse_overtaken(self, message: messages.JoinRequest, number: int) -> None:
-        """Raises Unavailable for a join that was held up until its process has said something later: nobody gets the
-        answer, with the keys in it."""
+        """Raises as `Datanode.require_latest`, where this process has joined before."""
         node = self._registry.get(NodeId(message.node_id))
-        if node is not None and message.incarnation and node.incarnation == message.incarnation and number < node.said:
-            raise Unavailable(f"datanode {node.id} has said something later since")
+        if node is not None and message.incarnation and node.incarnation == message.incarnation:
+            node.require_latest(number)
 
     def _refuse_copies(self, message: messages.JoinRequest) -> None:
         """Before the metadata is served, a copy of a datanode's volume does not speak for that datanode. Raises

@@ -118,6 +118,12 @@ class Datanode:
         except ValueError:  # kept by a release that looked at no URL
             return self.url
 
+    def require_latest(self, number: int) -> None:
+        """`number`: as `said`. Raises Unavailable for what was held up on its way until the datanode has given it up,
+        and has said something later: nobody gets the answer, with the keys in it."""
+        if number < self.said:
+            raise Unavailable(f"datanode {self.id} has said something later since")
+
     def record(self) -> NodeRecord:
         return NodeRecord(
             self.id,

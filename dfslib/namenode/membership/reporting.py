@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from dfslib.errors import InvalidArgument, Unavailable, UnknownNode
+from dfslib.errors import InvalidArgument, UnknownNode
 from dfslib.model import NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
@@ -138,13 +138,11 @@ class Reporting:
             log.warning(event("datanode lost, its connection ended", node=node.id, url=node.url))
 
     def _speaker(self, said: Said, node_id: str, incarnation: str) -> Datanode:
-        """Raises as `Said.require` and `Registry.joined`; Unavailable for what was held up on its way until the
-        datanode has given it up, and has said something later."""
+        """Raises as `Said.require`, `Registry.joined` and `Datanode.require_latest`."""
         said.require(node_id)
         node = self._registry.joined(node_id, incarnation)
         if said.by is not None:
-            if said.by.signature.number < node.said:
-                raise Unavailable(f"datanode {node_id} has said something later since")
+            node.require_latest(said.by.signature.number)
             node.said = said.by.signature.number
         return node
 
