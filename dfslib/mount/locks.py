@@ -97,7 +97,7 @@ class Locks:
         return Lock(LockKind.WRITE if answer.write else LockKind.READ, answer.start, answer.end, answer.pid)
 
     async def set(self, handle: Handle, holder: Holder, lock: Lock, *, wait: bool) -> None:
-        """Raises WouldBlock, Deadlock, Unavailable. Cancelled while it waits, it leaves no lock behind."""
+        """Raises WouldBlock, Deadlock, Unavailable. Where it raises or is cancelled, it leaves no lock behind."""
         if self._held.holds(holder) and (lock.kind is not LockKind.WRITE or holder.flock):
             await self._content.written(holder.ino)  # it gives up some of what it has, if only for a moment: flock(2)
         if lock.kind is LockKind.UNLOCK:
@@ -178,7 +178,8 @@ class Locks:
         except asyncio.CancelledError:
             self._spawn_giving_up(holder, self._take_back(holder, asking, seq))
             raise
-        if not granted.is_seen:  # the lock is kept until the close: it may have been a part of what the program had
+        if not granted.is_seen:
+            self._spawn_giving_up(holder, self._take_back(holder, asking, seq))
             raise Unavailable("the kernel may still have the size or pages from before the lock was had")
 
     async def _acquire(self, holder: Holder, lock: Lock, call: Awaitable[wire.Result]) -> _Granted:

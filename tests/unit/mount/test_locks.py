@@ -153,14 +153,13 @@ async def test_a_lock_is_had_once_the_kernel_knows_what_others_have_written(name
 
 
 @scenario
-async def test_a_lock_of_which_the_kernel_shows_what_was_before_is_refused_and_kept_until_the_close(
-    namenode: Namenode,
-) -> None:
+async def test_a_lock_of_which_the_kernel_shows_what_was_before_is_refused_and_given_up(namenode: Namenode) -> None:
     namenode.kernel_answers = False
     with pytest.raises(Unavailable):
         await namenode.set(FIRST, write())
-    await namenode.locks.closed(HANDLE)
-    assert namenode.kinds == [1, 2]
+    await rest()
+    assert not namenode.locks.holds(FIRST)
+    assert namenode.asked[-1].kind == LockKind.UNLOCK
 
 
 @scenario
