@@ -108,7 +108,6 @@ WANTED: Final = (
     | Init.FLOCK_LOCKS  # flock(2) as well
     | Init.DONT_MASK  # the umask comes along; here it is applied
     | Init.HANDLE_KILLPRIV_V2  # setuid and setgid are cleared by the namenode, with the write: no request for each
-    | Init.EXPLICIT_INVAL_DATA  # pages stay until they are invalidated: the namenode pushes changes of others
     | Init.CACHE_SYMLINKS  # their targets never change
     | Init.PASSTHROUGH  # it reads some files itself, where this process is root's
     | Init.NO_EXPORT_SUPPORT  # an inode that the kernel has forgotten is not found by number
@@ -116,7 +115,8 @@ WANTED: Final = (
     | Init.INIT_EXT  # the flags above 32 bits
 )
 """Left out: WRITEBACK_CACHE, for the size of a file and the place of an append are the cluster's, not one kernel's;
-AUTO_INVAL_DATA, which drops pages when times change, ours included; EXPORT_SUPPORT, for NFS over it."""
+AUTO_INVAL_DATA, which drops pages when times change, ours included; EXPLICIT_INVAL_DATA, with which a file that has
+grown keeps the zeros behind its old end in its last page; EXPORT_SUPPORT, for NFS over it."""
 
 IN_HEADER: Final = Struct("=IIQQIIIHH")
 """length, opcode, unique, node, uid, gid, pid, length of extensions, padding"""
