@@ -124,9 +124,12 @@ class Notifier(Protocol):
         """Drop an inode's attributes and pages; done when the kernel has. Unknown inodes are fine."""
         ...
 
-    def show_end(self, ino: InodeId, size: int) -> Awaitable[None]:
+    def show_end(self, ino: InodeId, size: Callable[[], int]) -> Awaitable[None]:
         """A file has at least so many bytes; done when the kernel knows. No page changes. Dropped attributes are not
-        enough: appends, mappings and sendfile(2) go by the size that it has, without asking."""
+        enough: appends, mappings and sendfile(2) go by the size that it has, without asking.
+
+        `size` is called in another thread, at the last moment: nothing lowers a size that comes behind a truncation.
+        This does not keep the order of the other calls, nor wait for them."""
         ...
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> Awaitable[None]:

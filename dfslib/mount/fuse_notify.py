@@ -4,6 +4,7 @@ Writing one blocks while the kernel holds a lock that it needs: the directory's 
 up, a page's while it is being read. Both end when the event loop has answered those requests, so the loop must never
 wait here. Those of single inodes are written in the order in which they were asked for, and so are all others, but
 apart: a request that holds an inode waits for the first kind, and a rename that waits for the inode holds a directory.
+Sizes go apart from both: an open waits for one, and is not to wait for all pages of other files.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import mmap
 import os
 import queue
 import struct
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -34,7 +35,7 @@ _GONE = (errno.ENOENT, errno.ENODEV, errno.ENOTCONN, errno.EBADF)
 
 _Message = Sequence[bytes | mmap.mmap]
 """The pieces of one notification."""
-_Queue = queue.SimpleQueue[tuple[list[_Message], asyncio.Future[None]] | None]
+_Queue = queue.SimpleQueue[tuple[Iterable[_Message], asyncio.Future[None]] | None]
 """What is to be written, and what is done then; None ends the thread."""
 
 
@@ -85,18 +86,23 @@ class KernelNotifier:
         """One byte, for the kernel alone: a process that reads it ends with SIGSEGV."""
         self._of_inodes: _Queue = executor.queue()
         self._of_names: _Queue = executor.queue()
-        for waiting in (self._of_inodes, self._of_names):
-            executor.thread(partial(self._run, waiting), "fuse-notify", daemon=True).start()
+        self._of_sizes: _Queue = executor.queue()
+        for waiting, expected in (self._of_inodes, ()), (self._of_names, ()), (self._of_sizes, (errno.EFAULT,)):
+            executor.thread(partial(self._run, waiting, _GONE + expected), "fuse-notify", daemon=True).start()
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
         return self._put(self._of_inodes, [_inode(ino, attributes_only)])
 
-    def show_end(self, ino: InodeId, size: int) -> asyncio.Future[None]:
+    def show_end(self, ino: InodeId, size: Callable[[], int]) -> asyncio.Future[None]:
         """No notification sets a size but the one that stores bytes past the end, and it sets the size before it copies
         them (fuse_notify_store in fs/fuse). So it is given a last byte that it cannot copy, and ends with EFAULT. The
         true byte would take a datanode, and could be stored over one that a program here has just written."""
-        stores = [_message(fuse.NOTIFY_STORE, fuse.STORE.pack(ino, size - 1, 1, 0), self._unreadable)] if size else []
-        return self._put(self._of_inodes, stores)
+
+        def stores() -> Iterator[_Message]:
+            if end := size():
+                yield _message(fuse.NOTIFY_STORE, fuse.STORE.pack(ino, end - 1, 1, 0), self._unreadable)
+
+        return self._put(self._of_sizes, stores())
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
         return self._put(self._of_names, [_entry(parent, name, 0)])
@@ -124,22 +130,22 @@ class KernelNotifier:
         """What is queued is dropped; one that is being written ends with the mount."""
         if self.backings is not None:
             self.backings.close()
-        self._of_inodes.put(None)
-        self._of_names.put(None)
+        for waiting in self._of_inodes, self._of_names, self._of_sizes:
+            waiting.put(None)
 
-    def _put(self, waiting: _Queue, messages: list[_Message]) -> asyncio.Future[None]:
+    def _put(self, waiting: _Queue, messages: Iterable[_Message]) -> asyncio.Future[None]:
         done: asyncio.Future[None] = self._loop.create_future()
         waiting.put((messages, done))
         return done
 
-    def _run(self, waiting: _Queue) -> None:
+    def _run(self, waiting: _Queue, harmless: Collection[int]) -> None:
         while (entry := waiting.get()) is not None:
             messages, done = entry
             for message in messages:
                 try:
                     os.writev(self._device, message)
                 except OSError as error:
-                    if error.errno not in _GONE and error.errno != errno.EFAULT:  # see `show_end`
+                    if error.errno not in harmless:
                         log.warning(event("the kernel refused a notification", reason=error))
             try:
                 self._loop.call_soon_threadsafe(settle, done, None)

@@ -83,7 +83,7 @@ class _NoNotifier:
     async def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> None:
         return
 
-    async def show_end(self, ino: InodeId, size: int) -> None:
+    async def show_end(self, ino: InodeId, size: Callable[[], int]) -> None:
         return
 
     async def invalidate_entry(self, parent: InodeId, name: bytes) -> None:

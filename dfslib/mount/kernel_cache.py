@@ -41,7 +41,7 @@ class KernelCache:
         """Those that may be longer than the kernel has them. No answer with attributes ends that doubt: the kernel
         drops one that a notification overtakes."""
         self._telling: dict[InodeId, asyncio.Task[None]] = {}
-        """The last notification of each inode that is under way; they are written in order."""
+        """The last notification of each inode that is under way; it ends behind those before."""
         self._breaks = 0
         """How often changes were told of no more."""
 
@@ -151,7 +151,7 @@ class KernelCache:
             self.names.dropped(led_to)
 
     def _tell(self, ino: InodeId, telling: Awaitable[None]) -> None:
-        task = self._tasks.spawn(_until_done(telling), "notify kernel")
+        task = self._tasks.spawn(_until_done(telling, self._telling.get(ino)), "notify kernel")
         self._telling[ino] = task
         task.add_done_callback(lambda _: self._told(ino, task))
 
@@ -190,7 +190,7 @@ class KernelCache:
         """As `Notifier.show_end`, where that is in doubt. Also with attributes that have changed again since: they have
         all that was written before they were asked for."""
         if self._notifier is not None and file.ino in self._doubted_ends:
-            self._tell(file.ino, self._notifier.show_end(file.ino, file.attr.size))
+            self._tell(file.ino, _show_end(self._notifier, file, self._telling.get(file.ino)))
             if file.fresh:
                 self._doubted_ends.remove(file.ino)
 
@@ -229,5 +229,14 @@ class KernelCache:
         self._unwatched.discard(ino)
 
 
-async def _until_done(telling: Awaitable[None]) -> None:
+async def _until_done(telling: Awaitable[None], before: asyncio.Task[None] | None = None) -> None:
     await telling
+    if before is not None and not before.done():
+        await asyncio.wait([before])
+
+
+async def _show_end(notifier: Notifier, file: File, before: asyncio.Task[None] | None) -> None:
+    """Behind the dropping of its pages: the last of them has zeros past the old end."""
+    if before is not None:
+        await asyncio.wait([before])
+    await notifier.show_end(file.ino, lambda: file.attr.size)

@@ -157,9 +157,9 @@ class OpenFiles:
     ) -> tuple[File, OpenFile, Handle]:
         ino = answer.attr.ino
         changed = self._invalidations.has_changed(ino, mark)
-        if changed:  # perhaps while nobody told of it
+        if self._invalidations.others_have_changed(ino, mark):  # perhaps while nobody told of it
             self._kernel.doubt_end(ino)
-        elif is_told:
+        if is_told and not changed:
             self._tree.learn(answer.attr)
             if answer.extents is not None and self._invalidations.may_rely(mark):
                 self._leaves.learn(answer.attr, wire.Content(answer.extents, answer.holders, answer.deferred))
@@ -304,8 +304,6 @@ class OpenFiles:
         if (file := self._files.get(ino)) is not None:
             file.learn(attr, fresh=fresh)
             file.layouts.forget()
-        if self._kernel.is_being_told(ino):  # perhaps of an end that is cut off now: its last page would be padded
-            self._kernel.drop_inode(ino)
         if fresh:
             self._tree.learn(attr)
             self._kernel.changed_here(ino, attr.version)

@@ -83,7 +83,7 @@ def test_who_gets_a_lock_finds_the_end_where_another_host_has_left_it(
 
 
 SENT = """
-import concurrent.futures, fcntl, os, re, signal, sys, threading, time
+import concurrent.futures, errno, fcntl, os, re, signal, sys, threading, time
 
 def grow(data):
     with open(sys.argv[1] + "/f", "ab") as file: file.write(data)
@@ -132,3 +132,18 @@ def test_a_file_that_another_host_has_made_longer_is_sent_to_its_end(
     folder = Path(place, tmp_path.name)
     run(["mkdir", str(folder)], other_mount.path)
     run([sys.executable, "-c", SENT + program, str(other_mount.path / folder), str(mount.pid)], mount.path / folder)
+
+
+FOLLOWED = """
+grow(b"A")
+here = os.open("f", os.O_RDONLY)
+os.read(here, 100)
+grow(b"B")
+while os.fstat(here).st_size < 2: time.sleep(0.01)
+try: assert os.read(here, 100) in (b"", b"B")  # a short one came whole with its open
+except OSError as error: assert error.errno == errno.ESTALE
+"""
+
+
+def test_who_follows_a_file_of_an_export_reads_no_zeros(mount: Mount, exporter: Exporter) -> None:
+    run([sys.executable, "-c", SENT + FOLLOWED, str(exporter.root)], mount.path / "alice")

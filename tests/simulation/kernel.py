@@ -10,7 +10,7 @@ import itertools
 import os
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -64,7 +64,7 @@ class Kernel:
         if not attributes_only:
             self.written(ino)
 
-    async def show_end(self, ino: InodeId, size: int) -> None:
+    async def show_end(self, ino: InodeId, size: Callable[[], int]) -> None:
         """It asks for the size at each read."""
 
     async def invalidate_entry(self, parent: InodeId, name: bytes) -> None:

@@ -1,15 +1,19 @@
-"""truncate(2) cuts the file that has the name now, as open(2) finds it."""
+"""truncate(2) cuts the file that has the name now, as open(2) finds it, and nothing undoes that."""
 
 from __future__ import annotations
 
+import os
 from asyncio import sleep
+from collections.abc import Callable
+from unittest.mock import patch
 
-from dfslib.model import ROOT
+from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import AttrUpdate
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.simulation.test_killed_programs import mount_with_files
 from tests.stale import again_where_stale
 
 
@@ -32,3 +36,23 @@ async def test_a_log_that_another_host_has_just_rotated_is_not_cut(scene: Scene)
     world.later(0.1, world.network.mend)
     await world.run(mount.process, again_where_stale(truncate))
     assert (await scene.read("/log"), await scene.read("/log.1")) == (b"new", b"old lines")
+
+
+@scenario(1)
+async def test_the_kernel_is_not_shown_an_end_that_has_been_cut_off_meanwhile(scene: Scene) -> None:
+    world, (mount, directory) = scene.world, await mount_with_files(scene, "a")
+    ino = (await world.run(mount.process, mount.vfs.lookup(caller(), directory, b"a"))).ino
+    mount.kernel.used.add(ino)
+    first = await world.run(mount.process, mount.vfs.open(caller(), ino, os.O_RDWR))
+    assert (await scene.call("POST", "/fs/d/a?op=append", b"more")).status < 300
+    await sleep(1)
+    shown = []
+
+    async def show_late(_: InodeId, size: Callable[[], int]) -> None:
+        shown.append(size())
+        await mount.vfs.setattr(caller(), ino, AttrUpdate(size=2), first.handle)
+        shown.append(size())
+
+    with patch.object(mount.kernel, "show_end", show_late):
+        await world.run(mount.process, mount.vfs.open(caller(), ino, os.O_RDONLY))
+    assert shown == [5, 2]

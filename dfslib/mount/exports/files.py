@@ -7,6 +7,7 @@ after fsync(2).
 
 from __future__ import annotations
 
+import asyncio
 import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
@@ -293,7 +294,9 @@ class ExportedFiles:
             ino=place.theirs if is_open else 0,
             meant=place.meant,
         )
-        return self._again(place, await self._change_file(place, operation))
+        attr = await self._change_file(place, operation)
+        place.cuts += update.size is not None
+        return self._again(place, attr)
 
     async def readlink(self, place: ExportedInode) -> bytes:
         return (await self.getattr(place)).target
@@ -378,7 +381,7 @@ class ExportedFiles:
         """A short file that is to be read comes with what is in it, unless the kernel may have that."""
         if flags & os.O_TRUNC:
             return self._open(place, await self.setattr(place, AttrUpdate(size=0)), flags)
-        shown = place.shown
+        shown, cuts = place.shown, place.cuts
         if flags & os.O_ACCMODE == os.O_RDONLY:
             wanted = 0 if self._keeps_pages(place) else wire.SHORT_MAX
             found = await self._ask(place, wire.Open(place.path, wanted), wire.ExportContent)
@@ -387,10 +390,14 @@ class ExportedFiles:
                 await self._change_file(place, wire.SetAttr(place.path, follow=False, opens=True))
             )
         attr = self._again(place, found.attr)
+        opened = self._open(place, attr, flags, found.data)  # in this step: later, a write here would look foreign
         if attr.version != shown:
-            place.found(attr.version)
-            await self._kernel.before_open(place, attr)
-        return self._open(place, attr, flags, found.data)
+            try:
+                await self._kernel.before_open(place, attr, cuts)
+            except asyncio.CancelledError:
+                await self.release(opened.handle)
+                raise
+        return opened
 
     def _keeps_pages(self, place: ExportedInode) -> bool:
         return self._uses_pages and place.has_pages
@@ -505,7 +512,7 @@ class ExportedFiles:
         """Who gets a lock finds the file, and the names beside it, as they are then."""
         file = self._files.get(handle)
         file.require_usable()
-        place = file.place
+        place, cuts = file.place, file.place.cuts
         attr = await self._locks(file).set(place, handle, Holder(place.theirs, owner, flock), lock, wait=wait)
         if attr is None or (directory := place.parent) is None:
             return
@@ -516,7 +523,7 @@ class ExportedFiles:
         if is_first or attr.version != place.version:
             await self._renew(place)
         if self._uses_pages and (is_first or place.cached != place.contents):
-            await self._kernel.before_lock(place, attr)
+            await self._kernel.before_lock(place, attr, cuts)
 
     async def _renew(self, place: ExportedInode) -> None:
         """Find out what it has now. Raises Stale where its name leads to another file."""

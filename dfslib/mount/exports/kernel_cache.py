@@ -40,28 +40,29 @@ class KernelCache:
         if known and self._notifier is not None:
             self._tasks.spawn(_expire_twice(self._notifier, known), "names of exports")
 
-    async def before_open(self, place: ExportedInode, attr: Attr) -> None:
-        """It may have the attributes of another version, and would read as far as the file went then."""
+    async def before_open(self, place: ExportedInode, attr: Attr, cuts: int) -> None:
+        """It may have the attributes of another version, and would read as far as the file went then. `cuts`: as
+        `place` had them before the attributes were asked for."""
         if self._notifier is not None:
-            await self._notifier.invalidate_inode(place.ino, attributes_only=True)
-            await _show_end(self._notifier, place, attr)
+            # Old pages go first, though the open drops them: the last one has zeros past the old end.
+            await self._notifier.invalidate_inode(place.ino, attributes_only=place.has_pages)
+            await _show_end(self._notifier, place, attr, cuts)
             place.shown = attr.version
 
-    async def before_lock(self, place: ExportedInode, attr: Attr) -> None:
+    async def before_lock(self, place: ExportedInode, attr: Attr, cuts: int) -> None:
         """Return when it has nothing of the file from before, nor of the names that were to expire. `attr`: as they
-        are under the lock."""
+        are under the lock. `cuts`: see `before_open`."""
         if self._notifier is not None:
             contents = place.contents
             await self._notifier.expire([], [])  # behind what it is told of the names
             await self._notifier.invalidate_inode(place.ino)
-            await _show_end(self._notifier, place, attr)
+            await _show_end(self._notifier, place, attr, cuts)
             place.cached = max(place.cached, contents)
 
 
-async def _show_end(notifier: Notifier, place: ExportedInode, attr: Attr) -> None:
-    await notifier.show_end(place.ino, attr.size)
-    if place.version != attr.version:  # a program here may have cut it off meanwhile: its last page would be padded
-        await notifier.invalidate_inode(place.ino)
+async def _show_end(notifier: Notifier, place: ExportedInode, attr: Attr, cuts: int) -> None:
+    """Unless a program here has set the size since: the kernel has that from its answer."""
+    await notifier.show_end(place.ino, lambda: attr.size if place.cuts == cuts else 0)
 
 
 async def _expire_twice(notifier: Notifier, known: Sequence[Dropped]) -> None:

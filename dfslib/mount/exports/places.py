@@ -36,6 +36,7 @@ class ExportedInode:
         "asked",
         "cached",
         "contents",
+        "cuts",
         "gets_locked",
         "hidden",
         "ino",
@@ -80,6 +81,8 @@ class ExportedInode:
         """How often others have been found to have changed it."""
         self.cached = 0
         """`contents` when the kernel's pages were right."""
+        self.cuts = 0
+        """How often this mount has set its size."""
         self.hidden: list[tuple[ExportedInode, bytes]] = []
         """Names that it has until it is closed, in place of those that were removed."""
         self.is_read = False
