@@ -120,6 +120,11 @@ class File:
         """Whether something of it may be in the datanodes' memory only."""
         return self._synced < self._unsynced
 
+    @property
+    def may_be_mapped(self) -> bool:
+        """Whether programs may write it in memory; a mapping keeps its open file open."""
+        return any(handle.may_map for handle in self.handles)
+
     def pass_on(self) -> bool:
         """Have one of the namenode's opens stand for a handle of which it has not been told; False without one."""
         untold = next((one for one in self.handles if not one.is_told), None)

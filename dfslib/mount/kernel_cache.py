@@ -190,7 +190,10 @@ class KernelCache:
         """As `Notifier.show_end`, where that is in doubt. Also with attributes that have changed again since: they have
         all that was written before they were asked for."""
         if self._notifier is not None and file.ino in self._doubted_ends:
-            self._tell(file.ino, _show_end(self._notifier, file, self._telling.get(file.ino)))
+            # Else the zeros past the old end are written back with a changed last page. Behind O_TRUNC no page may be.
+            if file.may_be_mapped and file.attr.size:
+                self._tell(file.ino, self._notifier.invalidate_inode(file.ino))
+            self._tell(file.ino, _show_end(self._notifier, file, file.attr.size, self._telling.get(file.ino)))
             if file.fresh:
                 self._doubted_ends.remove(file.ino)
 
@@ -235,8 +238,8 @@ async def _until_done(telling: Awaitable[None], before: asyncio.Task[None] | Non
         await asyncio.wait([before])
 
 
-async def _show_end(notifier: Notifier, file: File, before: asyncio.Task[None] | None) -> None:
-    """Behind the dropping of its pages: the last of them has zeros past the old end."""
+async def _show_end(notifier: Notifier, file: File, size: int, before: asyncio.Task[None] | None) -> None:
+    """Behind the dropping of its pages: the last of them has zeros past the old end. `size`: from before that."""
     if before is not None:
         await asyncio.wait([before])
-    await notifier.show_end(file.ino, lambda: file.attr.size)
+    await notifier.show_end(file.ino, lambda: min(size, file.attr.size))

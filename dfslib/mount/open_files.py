@@ -187,9 +187,8 @@ class OpenFiles:
         return ino in self._files
 
     def may_be_mapped(self, ino: InodeId) -> bool:
-        """Whether programs may write the file in memory; a mapping keeps its open file open."""
         file = self._files.get(ino)
-        return file is not None and any(handle.may_map for handle in file.handles)
+        return file is not None and file.may_be_mapped
 
     def get(self, number: Handle) -> OpenFile:
         handle = self._handles.get(number)
