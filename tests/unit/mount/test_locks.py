@@ -159,7 +159,7 @@ async def test_a_lock_of_which_the_kernel_shows_what_was_before_is_refused_and_g
         await namenode.set(FIRST, write())
     await rest()
     assert not namenode.locks.holds(FIRST)
-    assert namenode.asked[-1].kind == LockKind.UNLOCK
+    assert [request.kind for request in namenode.asked if isinstance(request, wire.SetLock)] == [1, 2]
 
 
 @scenario
