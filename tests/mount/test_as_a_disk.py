@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.exporter import Exporter
-from tests.mount.real_mount import MakeSharedMount, Mount, run, run_python
+from tests.mount.real_mount import MakeSharedMount, Mount, run, run_python, waits_for_mount
 
 
 def test_what_is_stored_in_mapped_memory_is_no_hole(folder: Path) -> None:
@@ -83,7 +84,15 @@ def test_who_gets_a_lock_finds_the_end_where_another_host_has_left_it(
 
 
 SENT = """
-import concurrent.futures, errno, fcntl, os, re, signal, sys, threading, time
+import concurrent.futures, errno, fcntl, os, signal, sys, threading, time
+from pathlib import Path
+
+def begin(*call):
+    pool = concurrent.futures.ThreadPoolExecutor(1)
+    thread = pool.submit(threading.get_native_id).result()
+    called = pool.submit(*call)
+    while not called.done() and not waits_for_mount(thread): time.sleep(0.001)
+    return called
 
 def grow(data):
     with open(sys.argv[1] + "/f", "ab") as file: file.write(data)
@@ -93,7 +102,7 @@ def sent(fd):
     os.sendfile(writing, fd, 0, 1 << 16)
     os.close(writing)
     return os.read(reading, 1 << 16)
-"""
+""" + inspect.getsource(waits_for_mount)
 """sendfile(2) goes by the size that the kernel has. Each file ends with the first byte of a page, which the kernel
 would take for all of that page if it were stored."""
 
@@ -107,17 +116,25 @@ for turn in range(1, 4):
     fcntl.flock(here, fcntl.LOCK_UN)
 """
 
+CUT_WHILE_THE_LOCK_IS_WAITED_FOR = """
+grow(b"AA")
+here, there = os.open("f", os.O_RDWR), os.open(sys.argv[1] + "/f", os.O_RDWR)
+fcntl.flock(there, fcntl.LOCK_EX)
+locking = begin(fcntl.flock, here, fcntl.LOCK_EX)
+os.ftruncate(here, 1)
+grow(b"B" * 4096)
+fcntl.flock(there, fcntl.LOCK_UN)
+locking.result()
+assert sent(here) == b"A" + b"B" * 4096
+"""
+
 OPENED_BEFORE_THE_MOUNT_HAS_HEARD = """
 grow(b"A")
 os.stat("f")
-pool = concurrent.futures.ThreadPoolExecutor(1)
-opener = pool.submit(threading.get_native_id).result()
 os.kill(int(sys.argv[2]), signal.SIGSTOP)
 try:
     grow(b"B" * 4096)
-    opening = pool.submit(os.open, "f", os.O_RDONLY)
-    while not opening.done() and not re.search("fuse|request_wait", open(f"/proc/{opener}/wchan").read()):
-        time.sleep(0.001)
+    opening = begin(os.open, "f", os.O_RDONLY)
 finally:
     os.kill(int(sys.argv[2]), signal.SIGCONT)
 assert sent(opening.result()) == b"A" + b"B" * 4096
@@ -125,7 +142,11 @@ assert sent(opening.result()) == b"A" + b"B" * 4096
 
 
 @pytest.mark.parametrize("place", [".", "alice"], ids=["tree", "export"])
-@pytest.mark.parametrize("program", [UNDER_A_LOCK, OPENED_BEFORE_THE_MOUNT_HAS_HEARD], ids=["lock", "open"])
+@pytest.mark.parametrize(
+    "program",
+    [UNDER_A_LOCK, CUT_WHILE_THE_LOCK_IS_WAITED_FOR, OPENED_BEFORE_THE_MOUNT_HAS_HEARD],
+    ids=["lock", "cut", "open"],
+)
 def test_a_file_that_another_host_has_made_longer_is_sent_to_its_end(
     mount: Mount, other_mount: Mount, exporter: Exporter, tmp_path: Path, place: str, program: str
 ) -> None:

@@ -66,6 +66,25 @@ def test_readers_share_and_ranges_are_apart(exporter: Exporter, mount: Mount, ho
     assert hold(here, start=30).said() == "locked"
 
 
+REMOVED = """
+import errno, fcntl, os, sys
+there, here = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT), os.open(sys.argv[2], os.O_RDWR)
+def lock(file, start):
+    try: fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, start)
+    except OSError as error: return errno.errorcode[error.errno]
+    return "locked"
+print(lock(here, 0))
+os.write(there, b"changed")
+os.unlink(sys.argv[1])
+print(lock(here, 1), lock(there, 0), lock(there, 1))
+"""
+
+
+def test_a_call_that_fails_behind_the_grant_leaves_what_was_locked_before(exporter: Exporter, mount: Mount) -> None:
+    said = run([sys.executable, "-c", REMOVED, str(exporter.root / "removed"), str(mount.path / "alice/removed")])
+    assert said.split() == ["locked", "ESTALE", "EAGAIN", "locked"]
+
+
 COUNT = """
 import fcntl, os, sys
 with open(sys.argv[1], "r+b", buffering=0) as file:

@@ -32,7 +32,7 @@ from dfslib.model import FIRST_EXPORT_INODE, Attr, Entry, FileType, InodeId
 from dfslib.mount.capabilities import may_open
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
-from dfslib.mount.exports.kernel_cache import KernelCache
+from dfslib.mount.exports.kernel_cache import ExportedKernelCache
 from dfslib.mount.exports.locks import ExporterLocks
 from dfslib.mount.exports.open_file import OpenFile, OpenFiles
 from dfslib.mount.exports.places import ExportedInode, Places
@@ -89,7 +89,7 @@ class ExportedFiles:
         self._tasks = Tasks()
         self._session = open_peer_session(tls=ClientTls.of_environment())
         self._connections: dict[InodeId, ExporterConnection] = {}
-        self._kernel = KernelCache(self._tasks)
+        self._kernel = ExportedKernelCache(self._tasks)
         self._places = Places(chance, self._kernel.knows)
         self._files = OpenFiles(lambda place: self._connection(place.root).locks.is_locked(place), clock.monotonic_s)
         self._told = ToldNames(clock.monotonic_s, self._dropped)
@@ -512,23 +512,29 @@ class ExportedFiles:
         """Who gets a lock finds the file, and the names beside it, as they are then."""
         file = self._files.get(handle)
         file.require_usable()
-        place, cuts = file.place, file.place.cuts
-        attr = await self._locks(file).set(place, handle, Holder(place.theirs, owner, flock), lock, wait=wait)
-        if attr is None or (directory := place.parent) is None:
+        holder, granted = Holder(file.place.theirs, owner, flock), partial(self._granted, file, file.place.cuts)
+        await self._locks(file).set(file.place, handle, holder, lock, granted, wait=wait)
+
+    async def _granted(self, file: OpenFile, cuts: int, attr: Attr) -> None:
+        """`cuts`: as the file had them before the lock was asked for; behind another one `attr` may be too old."""
+        place = file.place
+        if (directory := place.parent) is None:
             return
         is_first = not self._told.has_locks(directory)
         self._files.locked(file, directory)
         if is_first:
             self._told.changed(place.root, directory.theirs, None)
-        if is_first or attr.version != place.version:
-            await self._renew(place)
+        if is_first or attr.version != place.version or cuts != place.cuts:
+            attr = await self._renew(place)
         if self._uses_pages and (is_first or place.cached != place.contents):
-            await self._kernel.before_lock(place, attr, cuts)
+            await self._kernel.before_lock(place, attr)
 
-    async def _renew(self, place: ExportedInode) -> None:
-        """Find out what it has now. Raises Stale where its name leads to another file."""
+    async def _renew(self, place: ExportedInode) -> Attr:
+        """What it has now, behind all changes of this mount. Raises Stale where its name leads to another file."""
         async with place.turn:
-            place.found((await self.getattr(place)).version)
+            attr = await self.getattr(place)
+            place.found(attr.version)
+        return attr
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
         file = self._files.get(handle)

@@ -16,7 +16,7 @@ _TAKEN_S: Final = 0.9
 """By then a program has taken the answer to its lookup, as good as surely."""
 
 
-class KernelCache:
+class ExportedKernelCache:
     """Does nothing before `attach`."""
 
     def __init__(self, tasks: Tasks) -> None:
@@ -49,11 +49,11 @@ class KernelCache:
             await _show_end(self._notifier, place, attr, cuts)
             place.shown = attr.version
 
-    async def before_lock(self, place: ExportedInode, attr: Attr, cuts: int) -> None:
+    async def before_lock(self, place: ExportedInode, attr: Attr) -> None:
         """Return when it has nothing of the file from before, nor of the names that were to expire. `attr`: as they
-        are under the lock. `cuts`: see `before_open`."""
+        are under the lock, with each size that this mount has set."""
         if self._notifier is not None:
-            contents = place.contents
+            contents, cuts = place.contents, place.cuts
             await self._notifier.expire([], [])  # behind what it is told of the names
             await self._notifier.invalidate_inode(place.ino)
             await _show_end(self._notifier, place, attr, cuts)

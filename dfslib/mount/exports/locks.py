@@ -31,6 +31,9 @@ _TRIES: Final = 60
 """An exporter that was not reached for so long has given the locks up itself."""
 _EVERYTHING: Final = Lock(LockKind.UNLOCK, 0, LOCK_END, 0)
 
+Granted = Callable[[Attr], Awaitable[None]]
+"""What is done with the file as it is under a lock, before the program hears that it has that."""
+
 
 class ExporterLocks:
     """Inodes are by the exporter's numbers."""
@@ -73,29 +76,33 @@ class ExporterLocks:
             return None
         return Lock(LockKind.WRITE if found.write else LockKind.READ, found.start, found.end, 0)
 
-    async def set(self, place: ExportedInode, handle: Handle, holder: Holder, lock: Lock, *, wait: bool) -> Attr | None:
-        """The file as it is under the lock; None where one is given up. Raises WouldBlock. Cancelled while it waits, it
-        leaves what was locked before."""
+    async def set(
+        self, place: ExportedInode, handle: Handle, holder: Holder, lock: Lock, granted: Granted, *, wait: bool
+    ) -> None:
+        """Raises WouldBlock, and what `granted` raises. Where it raises or is cancelled, nothing is locked that was not
+        before; an upgrade is not undone."""
         if lock.kind is LockKind.UNLOCK:
             await self._give_up(holder, lock)
-            return None
+            return
         self._through.add(handle, holder)
         pause_s = _PAUSE_FIRST_S
         while True:
-            trying = asyncio.ensure_future(self._try(place, holder, lock))
+            trying = asyncio.ensure_future(self._try(place, holder, lock, granted))
             try:
-                return await asyncio.shield(trying)
+                await asyncio.shield(trying)
+                return
             except WouldBlock:
                 if not wait:
                     raise
             except asyncio.CancelledError:
                 with suppress(WouldBlock):
-                    return await trying  # a signal that came too late
+                    await trying  # a signal that came too late
+                    return
                 raise
             await asyncio.sleep(pause_s)
             pause_s = min(_PAUSE_MAX_S, 2 * pause_s)
 
-    async def _try(self, place: ExportedInode, holder: Holder, lock: Lock) -> Attr:
+    async def _try(self, place: ExportedInode, holder: Holder, lock: Lock, granted: Granted) -> None:
         if (leaving := self._leaving.get(holder)) is not None:
             heard, _ = await asyncio.wait([leaving], timeout=_HEARD_S)
             if not heard:
@@ -111,8 +118,14 @@ class ExporterLocks:
             raise
         if not isinstance(found, wire.Found):
             raise InputOutput("the machine that has this file answers something else than it was asked")
+        gained = self._held.gaps(holder, lock)
         self._held.set(holder, lock)
-        return found.attr
+        try:
+            await granted(found.attr)
+        except DfsError:
+            for part in gained:
+                await self._give_up(holder, part._replace(kind=LockKind.UNLOCK))
+            raise
 
     async def flushed(self, place: ExportedInode, owner: LockOwner) -> None:
         """A program has closed the file: it has no locks of fcntl(2) on it any more."""
