@@ -4,7 +4,7 @@ Writing one blocks while the kernel holds a lock that it needs: the directory's 
 up, a page's while it is being read. Both end when the event loop has answered those requests, so the loop must never
 wait here. Those of single inodes are written in the order in which they were asked for, and so are all others, but
 apart: a request that holds an inode waits for the first kind, and a rename that waits for the inode holds a directory.
-Sizes go apart from both: an open waits for one, and is not to wait for all pages of other files.
+Sizes go apart from both: an open that waits for a size alone is not to wait for all pages of other files.
 """
 
 from __future__ import annotations

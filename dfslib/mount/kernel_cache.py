@@ -234,12 +234,15 @@ class KernelCache:
 
 async def _until_done(telling: Awaitable[None], before: asyncio.Task[None] | None = None) -> None:
     await telling
-    if before is not None and not before.done():
-        await asyncio.wait([before])
+    await _behind(before)
 
 
 async def _show_end(notifier: Notifier, file: File, size: int, before: asyncio.Task[None] | None) -> None:
     """Behind the dropping of its pages: the last of them has zeros past the old end. `size`: from before that."""
-    if before is not None:
-        await asyncio.wait([before])
+    await _behind(before)
     await notifier.show_end(file.ino, lambda: min(size, file.attr.size))
+
+
+async def _behind(before: asyncio.Task[None] | None) -> None:
+    if before is not None and not before.done():
+        await asyncio.wait([before])
