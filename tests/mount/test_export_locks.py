@@ -76,13 +76,15 @@ def lock(file, start):
 print(lock(here, 0))
 os.write(there, b"changed")
 os.unlink(sys.argv[1])
-print(lock(here, 1), lock(there, 0), lock(there, 1))
+print(lock(here, 1))
+fcntl.lockf(there, fcntl.LOCK_EX, 1, 1)
+print(lock(there, 0))
 """
 
 
 def test_a_call_that_fails_behind_the_grant_leaves_what_was_locked_before(exporter: Exporter, mount: Mount) -> None:
     said = run([sys.executable, "-c", REMOVED, str(exporter.root / "removed"), str(mount.path / "alice/removed")])
-    assert said.split() == ["locked", "ESTALE", "EAGAIN", "locked"]
+    assert said.split() == ["locked", "ESTALE", "EAGAIN"]
 
 
 COUNT = """

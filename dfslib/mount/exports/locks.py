@@ -8,6 +8,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
+from weakref import WeakValueDictionary
 
 from dfslib.errors import DfsError, ExporterAway, InputOutput, WouldBlock
 from dfslib.model import Attr, InodeId
@@ -52,6 +53,8 @@ class ExporterLocks:
         self._through = LockedThrough()
         self._leaving: dict[Holder, asyncio.Task[None]] = {}
         """Of what is given up the exporter is going to hear."""
+        self._turns: WeakValueDictionary[Holder, asyncio.Lock] = WeakValueDictionary()
+        """Threads of one holder try one after the other: one that fails takes back nothing that another has got."""
 
     @property
     def are_held(self) -> bool:
@@ -79,26 +82,21 @@ class ExporterLocks:
     async def set(
         self, place: ExportedInode, handle: Handle, holder: Holder, lock: Lock, granted: Granted, *, wait: bool
     ) -> None:
-        """Raises WouldBlock, and what `granted` raises. Where it raises or is cancelled, nothing is locked that was not
-        before; an upgrade is not undone."""
+        """Raises WouldBlock, ExporterAway, and what `granted` raises. Where it raises, also CancelledError, nothing
+        stays locked that was not before; an upgrade is not undone."""
         if lock.kind is LockKind.UNLOCK:
             await self._give_up(holder, lock)
             return
         self._through.add(handle, holder)
         pause_s = _PAUSE_FIRST_S
         while True:
-            trying = asyncio.ensure_future(self._try(place, holder, lock, granted))
             try:
-                await asyncio.shield(trying)
+                async with self._turns.setdefault(holder, asyncio.Lock()):
+                    await self._try(place, holder, lock, granted)
                 return
             except WouldBlock:
                 if not wait:
                     raise
-            except asyncio.CancelledError:
-                with suppress(WouldBlock):
-                    await trying  # a signal that came too late
-                    return
-                raise
             await asyncio.sleep(pause_s)
             pause_s = min(_PAUSE_MAX_S, 2 * pause_s)
 
@@ -107,6 +105,19 @@ class ExporterLocks:
             heard, _ = await asyncio.wait([leaving], timeout=_HEARD_S)
             if not heard:
                 raise ExporterAway("the machine that has this file has not heard yet that a lock is given up")
+        gained = self._held.gaps(holder, lock)
+        try:
+            attr = await _unless_too_late(self._acquire(place, holder, lock))
+        except ExporterAway:  # it may have granted it
+            self._take_back(holder, gained)
+            raise
+        try:
+            await granted(attr)
+        except (DfsError, asyncio.CancelledError):
+            self._take_back(holder, gained)
+            raise
+
+    async def _acquire(self, place: ExportedInode, holder: Holder, lock: Lock) -> Attr:
         is_write = lock.kind is LockKind.WRITE
         try:
             found = await self._ask(
@@ -118,14 +129,12 @@ class ExporterLocks:
             raise
         if not isinstance(found, wire.Found):
             raise InputOutput("the machine that has this file answers something else than it was asked")
-        gained = self._held.gaps(holder, lock)
         self._held.set(holder, lock)
-        try:
-            await granted(found.attr)
-        except DfsError:
-            for part in gained:
-                await self._give_up(holder, part._replace(kind=LockKind.UNLOCK))
-            raise
+        return found.attr
+
+    def _take_back(self, holder: Holder, gained: list[Lock]) -> None:
+        for part in gained:
+            self._begin_giving_up(holder, part._replace(kind=LockKind.UNLOCK))
 
     async def flushed(self, place: ExportedInode, owner: LockOwner) -> None:
         """A program has closed the file: it has no locks of fcntl(2) on it any more."""
@@ -145,10 +154,13 @@ class ExporterLocks:
         self._when_lost(lost)
 
     async def _give_up(self, holder: Holder, lock: Lock) -> None:
+        await asyncio.wait([self._begin_giving_up(holder, lock)], timeout=_HEARD_S)
+
+    def _begin_giving_up(self, holder: Holder, lock: Lock) -> asyncio.Task[None]:
         self._held.set(holder, lock)
         before = self._leaving.get(holder)
         leaving = self._leaving[holder] = self._tasks.spawn(self._tell(holder, lock, before), "lock given up")
-        await asyncio.wait([leaving], timeout=_HEARD_S)
+        return leaving
 
     async def _tell(self, holder: Holder, lock: Lock, before: asyncio.Task[None] | None) -> None:
         if before is not None:
@@ -165,3 +177,15 @@ class ExporterLocks:
         finally:
             if self._leaving.get(holder) is asyncio.current_task():
                 del self._leaving[holder]
+
+
+async def _unless_too_late(acquiring: Awaitable[Attr]) -> Attr:
+    """A cancellation counts only where the lock is refused: else a program that gets signals faster than the exporter
+    answers would never have it."""
+    asking = asyncio.ensure_future(acquiring)
+    try:
+        return await asyncio.shield(asking)
+    except asyncio.CancelledError:
+        with suppress(WouldBlock):
+            return await asking
+        raise
