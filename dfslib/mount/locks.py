@@ -98,7 +98,7 @@ class Locks:
 
     async def set(self, handle: Handle, holder: Holder, lock: Lock, *, wait: bool) -> None:
         """Raises WouldBlock, Deadlock, Unavailable. Where it raises or is cancelled, nothing stays locked that was not
-        before; an upgrade is not undone."""
+        before; a change between shared and exclusive is not undone."""
         if self._held.holds(holder) and (lock.kind is not LockKind.WRITE or holder.flock):
             await self._content.written(holder.ino)  # it gives up some of what it has, if only for a moment: flock(2)
         if lock.kind is LockKind.UNLOCK:

@@ -33,7 +33,7 @@ from dfslib.mount.capabilities import may_open
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.exports.connection import ExporterConnection
 from dfslib.mount.exports.kernel_cache import ExportedKernelCache
-from dfslib.mount.exports.locks import ExporterLocks
+from dfslib.mount.exports.locks import ExporterLocks, unless_too_late
 from dfslib.mount.exports.open_file import OpenFile, OpenFiles
 from dfslib.mount.exports.places import ExportedInode, Places
 from dfslib.mount.exports.reading import Reading
@@ -525,7 +525,7 @@ class ExportedFiles:
         if is_first:
             self._told.changed(place.root, directory.theirs, None)
         if is_first or attr.version != place.version or cuts != place.cuts:
-            attr = await self._renew(place)
+            attr = await unless_too_late(self._renew(place))
         if self._uses_pages and (is_first or place.cached != place.contents):
             await self._kernel.before_lock(place, attr)
 

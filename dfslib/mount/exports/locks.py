@@ -7,7 +7,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, Protocol
 from weakref import WeakValueDictionary
 
 from dfslib.errors import DfsError, ExporterAway, InputOutput, WouldBlock
@@ -36,15 +36,16 @@ Granted = Callable[[Attr], Awaitable[None]]
 """What is done with the file as it is under a lock, before the program hears that it has that."""
 
 
+class _Ask(Protocol):
+    """As `ExporterConnection.ask`."""
+
+    def __call__(self, operation: wire.Operation, require: Callable[[], object] = ...) -> Awaitable[wire.Result]: ...
+
+
 class ExporterLocks:
     """Inodes are by the exporter's numbers."""
 
-    def __init__(
-        self,
-        ask: Callable[[wire.Operation], Awaitable[wire.Result]],
-        tasks: Tasks,
-        when_lost: Callable[[set[InodeId]], None],
-    ) -> None:
+    def __init__(self, ask: _Ask, tasks: Tasks, when_lost: Callable[[set[InodeId]], None]) -> None:
         """`when_lost` is told of the files."""
         self._ask = ask
         self._tasks = tasks
@@ -83,7 +84,7 @@ class ExporterLocks:
         self, place: ExportedInode, handle: Handle, holder: Holder, lock: Lock, granted: Granted, *, wait: bool
     ) -> None:
         """Raises WouldBlock, ExporterAway, and what `granted` raises. Where it raises, also CancelledError, nothing
-        stays locked that was not before; an upgrade is not undone."""
+        stays locked that was not before; a change between shared and exclusive is not undone."""
         if lock.kind is LockKind.UNLOCK:
             await self._give_up(holder, lock)
             return
@@ -106,26 +107,26 @@ class ExporterLocks:
             if not heard:
                 raise ExporterAway("the machine that has this file has not heard yet that a lock is given up")
         gained = self._held.gaps(holder, lock)
-        try:
-            attr = await _unless_too_late(self._acquire(place, holder, lock))
-        except ExporterAway:  # it may have granted it
-            self._take_back(holder, gained)
-            raise
+        attr = await unless_too_late(self._acquire(place, holder, lock, gained))
         try:
             await granted(attr)
         except (DfsError, asyncio.CancelledError):
             self._take_back(holder, gained)
             raise
 
-    async def _acquire(self, place: ExportedInode, holder: Holder, lock: Lock) -> Attr:
+    async def _acquire(self, place: ExportedInode, holder: Holder, lock: Lock, gained: list[Lock]) -> Attr:
         is_write = lock.kind is LockKind.WRITE
+        operation = wire.SetLock(place.path, holder.ino, holder.owner, is_write, lock.start, lock.end, holder.flock)
+        sent = asyncio.Event()
         try:
-            found = await self._ask(
-                wire.SetLock(place.path, holder.ino, holder.owner, is_write, lock.start, lock.end, holder.flock)
-            )
+            found = await self._ask(operation, sent.set)
         except WouldBlock:
             if holder.flock:  # flock(2) gives up the old lock first
                 self._held.drop(holder)
+            raise
+        except (DfsError, asyncio.CancelledError):
+            if sent.is_set():  # it may have been granted
+                self._take_back(holder, gained)
             raise
         if not isinstance(found, wire.Found):
             raise InputOutput("the machine that has this file answers something else than it was asked")
@@ -179,10 +180,10 @@ class ExporterLocks:
                 del self._leaving[holder]
 
 
-async def _unless_too_late(acquiring: Awaitable[Attr]) -> Attr:
-    """A cancellation counts only where the lock is refused: else a program that gets signals faster than the exporter
-    answers would never have it."""
-    asking = asyncio.ensure_future(acquiring)
+async def unless_too_late(question: Awaitable[Attr]) -> Attr:
+    """The answer to what a call for a lock asks the exporter. A cancellation counts only where the lock is refused:
+    else a program that gets signals faster than the exporter answers would never have it."""
+    asking = asyncio.ensure_future(question)
     try:
         return await asyncio.shield(asking)
     except asyncio.CancelledError:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.errors import ExporterAway, Stale
+from dfslib.errors import DfsError, ExporterAway, Stale, Unavailable
 from dfslib.export.changes import Changes
 from dfslib.export.folder import Folder
 from dfslib.export.locks import Locks
@@ -42,9 +42,13 @@ class Scene:
         self._place = ExportedInode(InodeId(2), ExportedInode(InodeId(2), None, b"", InodeId(2)), b"f", theirs)
         self._locks = ExporterLocks(self._ask, tasks, lambda _: None)
         self.behind_grant: Callable[[], Awaitable[None]] = nothing
+        self.is_away = False
 
-    async def _ask(self, operation: wire.Operation) -> wire.Result:
+    async def _ask(self, operation: wire.Operation, require: Callable[[], object] = lambda: None) -> wire.Result:
         assert isinstance(operation, wire.SetLock | wire.Unlock)
+        if self.is_away:
+            raise ExporterAway("no connection")
+        require()
         result = self._exporter.run(self._changes, operation, None)
         if isinstance(operation, wire.SetLock):
             await self.behind_grant()
@@ -85,15 +89,26 @@ def play(root: Path, steps: Callable[[Scene], Awaitable[None]]) -> None:
         asyncio.run(run(Changes(folder, DISK, EXECUTOR), exporter))
 
 
-def test_a_lock_whose_grant_is_not_heard_of_is_given_up(tmp_path: Path) -> None:
+@pytest.mark.parametrize("error", [ExporterAway, Unavailable])
+def test_a_lock_whose_grant_is_not_heard_of_is_given_up(tmp_path: Path, error: type[DfsError]) -> None:
     async def lose_answer() -> None:
-        raise ExporterAway
+        raise error
 
     async def steps(scene: Scene) -> None:
         scene.behind_grant = lose_answer
-        with pytest.raises(ExporterAway):
+        with pytest.raises(error):
             await scene.lock()
         await until(scene.is_free)
+
+    play(tmp_path, steps)
+
+
+def test_a_call_that_reached_nobody_leaves_nothing_for_which_the_next_one_waits(tmp_path: Path) -> None:
+    async def steps(scene: Scene) -> None:
+        scene.is_away = True
+        for _ in range(2):
+            with pytest.raises(ExporterAway, match="no connection"):
+                await scene.lock()
 
     play(tmp_path, steps)
 
