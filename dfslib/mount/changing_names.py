@@ -90,12 +90,13 @@ class ChangingNames:
             raise InvalidArgument("only one of RENAME_NOREPLACE and RENAME_EXCHANGE")
         check_name(new_name)
         exchange = bool(flags & _RENAME_EXCHANGE)
-        await self._files.before_renaming(parent, name)
-        if exchange:
-            await self._files.before_renaming(new_parent, new_name)
-        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
-        old, new, mark = (parent, name), (new_parent, new_name), self._invalidations.now()
+        old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
+        found = {source: self._names.find(*source) for source in moves}
+        for source in moves:
+            await self._files.before_renaming(*source)
+        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
+        mark = self._invalidations.now()
         moved = {source: self._lookups.leads_to(source) for source in moves}
         await self._change_names(operation, old, new)
         for source, target in moves.items():
@@ -103,8 +104,11 @@ class ChangingNames:
                 self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
             else:
                 self._lookups.made(target, ino, mark)
-        # The kernel moves what it has found by the name, even where it is being told that others have changed that.
-        unsure = [target for source, target in moves.items() if self._names.find(*source) is None]
+        # The kernel moves what it had found by the name, even where it has been told otherwise since: it checks names
+        # without the directory's lock (fuse_dentry_revalidate in fs/fuse/dir.c). Such an answer may be still to come.
+        unsure = [to for source, to in moves.items() if not found[source] or found[source] != self._names.find(*source)]
+        for one in old, new:
+            self._invalidations.name_changed(*one)
         self._names.move(old, new, exchange=exchange)
         for target in unsure:
             self._kernel.name_is_old(*target)

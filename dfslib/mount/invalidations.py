@@ -29,7 +29,7 @@ class Invalidations:
         self._all_changed = 0
         self._recalled = 0
         self._name_changed = 0
-        """When others changed one last."""
+        """When one was changed last."""
 
     def now(self) -> int:
         """A mark: changes from here on are behind it."""
@@ -53,7 +53,7 @@ class Invalidations:
             self._by_others.popitem(last=False)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
-        """By others."""
+        """By others, or by a rename here that has ended."""
         self._count += 1
         self._name_changed = self._count
         self._names.pop((parent, name), None)
@@ -83,7 +83,7 @@ class Invalidations:
         return self._floor > mark or self._inodes.get(ino, 0) > mark
 
     def name_has_changed(self, parent: InodeId, name: bytes, mark: int) -> bool:
-        """Whether others may have changed where it leads since the mark was taken."""
+        """Whether others, or a rename here, may have changed where it leads since the mark was taken."""
         return self._names_floor > mark or self._names.get((parent, name), 0) > mark
 
     def any_name_has_changed(self, mark: int) -> bool:

@@ -1,0 +1,61 @@
+"""A name is looked up while the same mount renames it: Linux checks one that it has without the directory's lock."""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio import sleep
+from typing import Any, Final
+from unittest.mock import patch
+
+from dfslib.mount.session import SessionClient
+from dfslib.wire import session as wire
+from tests.simulation.kernel import caller
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+from tests.simulation.test_killed_programs import mount_with_files
+
+_EXCHANGE: Final = 2
+
+
+async def exchange_twice(scene: Scene, slow: type[wire.Lookup | wire.Rename]) -> None:
+    """The first time beside a lookup. `slow` is asked first, and answered last."""
+    mount, directory = await mount_with_files(scene, "abx")
+    vfs, call = mount.vfs, SessionClient.call
+
+    async def answer_late(session: SessionClient, operation: wire.Operation, **options: Any) -> wire.Result:
+        answer = await call(session, operation, **options)
+        await sleep(0.5 if isinstance(operation, slow) else 0)
+        return answer
+
+    async def exchange() -> None:
+        await vfs.rename(caller(), directory, b"a", directory, b"b", _EXCHANGE)
+
+    async def look_up() -> None:
+        await vfs.lookup(caller(), directory, b"b")
+
+    async def programs() -> list[bytes]:
+        files = [await vfs.lookup(caller(), directory, name) for name in (b"a", b"b")]
+        first, second = (look_up, exchange) if slow is wire.Lookup else (exchange, look_up)
+        with patch.object(SessionClient, "call", answer_late):
+            waiting = asyncio.create_task(first())
+            await sleep(0.2)
+            await second()
+            await waiting
+        await vfs.rename(caller(), directory, b"x", directory, b"y", 0)  # of an unknown one: it forgets its tree
+        await exchange()
+        for file in files:  # with these it answers lookups by itself
+            await vfs.getattr(caller(), file.ino, None)
+        return [await mount.kernel.read(vfs, (directory, name)) for name in (b"a", b"b")]
+
+    assert await scene.world.run(mount.process, programs()) == [b"a", b"b"]
+
+
+@scenario(1)
+async def test_a_name_that_is_found_exchanged_already_is_not_moved_again(scene: Scene) -> None:
+    """Seed 770366 of `any`."""
+    await exchange_twice(scene, wire.Rename)
+
+
+@scenario(1)
+async def test_a_name_from_before_an_exchange_is_not_believed_behind_it(scene: Scene) -> None:
+    await exchange_twice(scene, wire.Lookup)
