@@ -92,7 +92,7 @@ class ChangingNames:
         exchange = bool(flags & _RENAME_EXCHANGE)
         old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
-        found = {source: self._names.find(*source) for source in moves}
+        found, began = {source: self._names.find(*source) for source in moves}, self._invalidations.now()
         for source in moves:
             await self._files.before_renaming(*source)
         operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
@@ -104,11 +104,17 @@ class ChangingNames:
                 self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
             else:
                 self._lookups.made(target, ino, mark)
-        # The kernel moves what it had found by the name, even where it has been told otherwise since: it checks names
-        # without the directory's lock (fuse_dentry_revalidate in fs/fuse/dir.c). Such an answer may be still to come.
-        unsure = [to for source, to in moves.items() if not found[source] or found[source] != self._names.find(*source)]
+        # The kernel moves what it had found by the name, even where it has been told otherwise since: of changes of
+        # others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate).
+        unsure = []
+        for source, target in moves.items():
+            ino, is_kept = found[source], self._names.find(*source) is not None
+            if ino is not None and is_kept and not self._invalidations.name_has_changed(*source, began):
+                self._names.learn(*source, ino)
+            else:
+                unsure.append(target)
         for one in old, new:
-            self._invalidations.name_changed(*one)
+            self._invalidations.renamed(*one)
         self._names.move(old, new, exchange=exchange)
         for target in unsure:
             self._kernel.name_is_old(*target)

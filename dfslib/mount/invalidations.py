@@ -26,10 +26,11 @@ class Invalidations:
         """Of changes up to this one nothing is known any more."""
         self._names: OrderedDict[tuple[InodeId, bytes], int] = OrderedDict()
         self._names_floor = 0
+        self._renamed: OrderedDict[tuple[InodeId, bytes], int] = OrderedDict()
         self._all_changed = 0
         self._recalled = 0
         self._name_changed = 0
-        """When one was changed last."""
+        """When others changed one last."""
 
     def now(self) -> int:
         """A mark: changes from here on are behind it."""
@@ -53,13 +54,21 @@ class Invalidations:
             self._by_others.popitem(last=False)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
-        """By others, or by a rename here that has ended."""
+        """By others."""
         self._count += 1
         self._name_changed = self._count
         self._names.pop((parent, name), None)
         self._names[parent, name] = self._count
         if len(self._names) > _KEPT:
-            self._names_floor = self._names.popitem(last=False)[1]
+            self._names_floor = max(self._names_floor, self._names.popitem(last=False)[1])
+
+    def renamed(self, parent: InodeId, name: bytes) -> None:
+        """This mount has moved something from or to the name."""
+        self._count += 1
+        self._renamed.pop((parent, name), None)
+        self._renamed[parent, name] = self._count
+        if len(self._renamed) > _KEPT:
+            self._names_floor = max(self._names_floor, self._renamed.popitem(last=False)[1])
 
     def recalled(self) -> None:
         """Something is going to be changed by others: what is asked for now may be from before."""
@@ -83,8 +92,12 @@ class Invalidations:
         return self._floor > mark or self._inodes.get(ino, 0) > mark
 
     def name_has_changed(self, parent: InodeId, name: bytes, mark: int) -> bool:
-        """Whether others, or a rename here, may have changed where it leads since the mark was taken."""
+        """Whether others may have changed where it leads since the mark was taken."""
         return self._names_floor > mark or self._names.get((parent, name), 0) > mark
+
+    def was_renamed(self, parent: InodeId, name: bytes, mark: int) -> bool:
+        """By this mount, since the mark was taken. Where that is not known any more, `name_has_changed`."""
+        return self._renamed.get((parent, name), 0) > mark
 
     def any_name_has_changed(self, mark: int) -> bool:
         """As `name_has_changed`, of all."""

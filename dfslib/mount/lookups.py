@@ -369,10 +369,13 @@ class Lookups:
                 self._tree.learn(attr)
 
     def given(self, parent: InodeId, name: bytes, ino: InodeId, mark: int) -> None:
-        """The kernel is being given a name that was asked for after the mark was taken."""
-        self._names.learn(parent, name, ino)
+        """The kernel is being given a name that was asked for after the mark was taken. Beside a rename of its own it
+        only checks a name that it had, and takes none from the answer."""
         if self._invalidations.name_has_changed(parent, name, mark):
+            self._names.learn(parent, name, ino)
             self._kernel.name_is_old(parent, name)
+        elif not self._invalidations.was_renamed(parent, name, mark):
+            self._names.learn(parent, name, ino)
 
     def _told(self, attr: Attr, mark: int) -> Attr:
         self._give(attr)
