@@ -32,7 +32,8 @@ _HASTY: Final = 0.1
 """So many of those requests are broken off before long, in the middle of whatever they do."""
 _HASTE_S: Final = 0.03
 _OWNER: Final = LockOwner(1)
-_EXCHANGE: Final = 2
+EXCHANGE: Final = 2
+"""RENAME_EXCHANGE of rename(2)."""
 
 
 Missing = NotFound
@@ -186,7 +187,7 @@ class MountFiles:
 
         async def exchange(vfs: VFS) -> None:
             folder = await self._folder(vfs, path)
-            await vfs.rename(caller(), folder, _name(path), folder, _name(other), _EXCHANGE)
+            await vfs.rename(caller(), folder, _name(path), folder, _name(other), EXCHANGE)
             for name in (path, other):
                 self._mount.kernel.unlinked((folder, _name(name)))
 

@@ -15,6 +15,7 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.sessions.session import Session
 from tests.simulation import threads
+from tests.simulation.clients import EXCHANGE
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.orders import Orders
@@ -22,9 +23,6 @@ from tests.simulation.own_directories import Program, part
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.stale import again_where_stale
-
-_EXCHANGE = 2
-"""RENAME_EXCHANGE of rename(2)."""
 
 
 @scenario(2)
@@ -154,7 +152,7 @@ async def own_directory(scene: Scene) -> tuple[Mount, Mount, InodeId]:
 async def test_a_directory_that_has_changed_places_with_another_one_is_asked_back(scene: Scene) -> None:
     world, (own, other, directory) = scene.world, await own_directory(scene)
     made = [await world.run(own.process, own.vfs.mkdir(caller(), directory, name, 0o777)) for name in (b"x", b"y")]
-    await world.run(own.process, own.vfs.rename(caller(), directory, b"x", directory, b"y", _EXCHANGE))
+    await world.run(own.process, own.vfs.rename(caller(), directory, b"x", directory, b"y", EXCHANGE))
     await sleep(0.2)
     for one in made:
         await Program(world, other, one.ino).make(b"theirs", 2)
@@ -184,7 +182,7 @@ async def test_steps_that_are_told_again_to_a_full_disk_are_not_done_again(scene
     """The answer to them is lost with the namenode, whose successor fails all commits at first."""
     world, (own, other, directory) = scene.world, await own_directory(scene)
     with patch.object(Session, "answer"):
-        await world.run(own.process, own.vfs.rename(caller(), directory, b"0", directory, b"1", _EXCHANGE))
+        await world.run(own.process, own.vfs.rename(caller(), directory, b"0", directory, b"1", EXCHANGE))
         await sleep(0.2)
         await Program(world, own, directory).remove(b"3")
         scene.kill(scene.namenode)

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from asyncio import sleep
-from typing import Any, Final
+from typing import Any
 from unittest.mock import patch
 
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
+from tests.simulation.clients import EXCHANGE
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_killed_programs import mount_with_files
-
-_EXCHANGE: Final = 2
 
 
 async def exchange_twice(scene: Scene, slow: type[wire.Lookup | wire.Rename]) -> None:
@@ -28,7 +27,7 @@ async def exchange_twice(scene: Scene, slow: type[wire.Lookup | wire.Rename]) ->
         return answer
 
     async def exchange() -> None:
-        await vfs.rename(caller(), directory, b"a", directory, b"b", _EXCHANGE)
+        await vfs.rename(caller(), directory, b"a", directory, b"b", EXCHANGE)
 
     async def look_up() -> None:
         await vfs.lookup(caller(), directory, b"b")

@@ -18,7 +18,7 @@ from dfslib.errors import Exists, NotFound, Stale, Unavailable
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.mount.names import Name
-from tests.simulation.clients import Broken
+from tests.simulation.clients import EXCHANGE, Broken
 from tests.simulation.cluster import Mount
 from tests.simulation.disturbances import GRACE_S, disturb
 from tests.simulation.kernel import caller
@@ -34,7 +34,6 @@ _ROUNDS: Final = 12
 _CALLS: Final = 4
 """Of a program in a round. They are few, since a later change corrects what a mount knows."""
 _SIZE_MAX: Final = 8
-_EXCHANGE: Final = 2
 
 
 class Programs:
@@ -113,7 +112,7 @@ class Programs:
             await self._vfs.unlink(caller(), *name)
 
     async def _rename(self, name: Name) -> None:
-        new, flags = self._chance.choice(self._names), self._chance.choice((0, _EXCHANGE))
+        new, flags = self._chance.choice(self._names), self._chance.choice((0, EXCHANGE))
         async with self._locked(name[0], new[0]):
             files = [await self._find(name)]
             with suppress(NotFound):
