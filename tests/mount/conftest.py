@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,6 +22,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not DEVICE.exists():
         for item in items:
             item.add_marker(pytest.mark.skip(reason=f"{DEVICE} is missing: nothing can be mounted here"))
+
+
+@pytest.fixture
+def room_for_copies(tmp_path: Path) -> None:
+    """On a disk that is nearly full datanodes make no copies for the kernel to read (docs/mounting.md), and a test
+    would wait for one until its deadline."""
+    disk = shutil.disk_usage(tmp_path)
+    needed = min(disk.total // 10, 4 << 30) + (256 << 20)  # with the reserve of a datanode, and the test's files
+    if disk.free < needed:
+        pytest.fail(f"{tmp_path} has {disk.free >> 20} MiB free, not {needed >> 20}: make room, or set TMPDIR")
 
 
 @pytest.fixture(scope="module")

@@ -16,6 +16,8 @@ from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, attempt, run, run_python
 
+pytestmark = pytest.mark.usefixtures("room_for_copies")
+
 SIZE = (3 << 20) + 123
 READ = """
 import errno, mmap, os, signal, sys

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+import pytest
 import requests
 
 from dfslib.client.namenode import HttpNameNode
@@ -256,6 +257,7 @@ def is_read_by_kernel(mount: Mount, name: str) -> bool:
     return mount.bytes_given() - before < SIZE // 2
 
 
+@pytest.mark.usefixtures("room_for_copies")
 def test_all_ways_read_the_same_through_every_transition(make_cluster: MakeCluster, tmp_path: Path) -> None:
     seed = random.randrange(1 << 32)
     print(f"seed={seed}")
