@@ -19,6 +19,9 @@ MODULE := $(BIN)/python dfslib/runtime/checkout.py# as python -m, for what lies 
 # worker: pytest-xdist 3.8 would give the new one tests that are done, and wait for them for ever.
 PARALLEL := -n $(WORKERS) --dist loadgroup --no-loadscope-reorder --max-worker-restart 0 \
 	-o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true
+# The folders of all tests have some 17 GB together, which would fill the disk for those that come later. So the
+# folder of one that has passed goes at once, and another test may get its name.
+PARALLEL += -o tmp_path_retention_policy=failed
 RUNTIME := $(VENV)/.runtime-installed
 DEV := $(VENV)/.dev-installed
 PACKER := build/python# what make dist works with, and nobody else

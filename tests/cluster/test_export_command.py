@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -174,10 +175,8 @@ SIZES = {"long": 1_000_000, "short": 1000}
         ("put - /B", 1),
     ],
 )
-def test_a_limit_holds_for_all_that_moves(
-    cluster: Cluster, shared: Path, tmp_path: Path, command: str, times: int
-) -> None:
-    (source := shared / tmp_path.name).mkdir()
+def test_a_limit_holds_for_all_that_moves(cluster: Cluster, shared: Path, command: str, times: int) -> None:
+    (source := shared / uuid4().hex).mkdir()
     for name, size in SIZES.items():
         (source / name).write_bytes(os.urandom(size))
     words = command.replace("/A", f"/{source.name}").replace("/B", f"/{source.name}.b").replace("LOCAL", str(source))

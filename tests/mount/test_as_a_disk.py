@@ -6,6 +6,7 @@ import inspect
 import os
 import sys
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -148,9 +149,9 @@ assert sent(opening.result()) == b"A" + b"B" * 4096
     ids=["lock", "cut", "open"],
 )
 def test_a_file_that_another_host_has_made_longer_is_sent_to_its_end(
-    mount: Mount, other_mount: Mount, exporter: Exporter, tmp_path: Path, place: str, program: str
+    mount: Mount, other_mount: Mount, exporter: Exporter, place: str, program: str
 ) -> None:
-    folder = Path(place, tmp_path.name)
+    folder = Path(place, uuid4().hex)
     run(["mkdir", str(folder)], other_mount.path)
     run([sys.executable, "-c", SENT + program, str(other_mount.path / folder), str(mount.pid)], mount.path / folder)
 
