@@ -21,12 +21,13 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Coroutine
 from contextlib import asynccontextmanager, nullcontext, suppress
-from typing import Any, Final, NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
 
 from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable, WouldBlock
 from dfslib.model import InodeId
 from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
-from dfslib.mount.held_locks import HeldLocks, Holder, LockedThrough
+from dfslib.mount.held_locks import HeldLocks, Holder, LockCalls, LockedThrough
 from dfslib.mount.session import Call, SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -53,11 +54,14 @@ class LockedFiles(Protocol):
         ...
 
 
-class _Granted(NamedTuple):
-    """`gained`: the parts of which the holder had nothing before. `is_seen`: as LockedFiles.seen."""
+@dataclass
+class _Attempt:
+    """A program's call for a lock. It makes one request after the other."""
 
-    gained: list[Lock]
-    is_seen: bool
+    holder: Holder
+    lock: Lock
+    unanswered: tuple[int, asyncio.Future[bool]] | None = None
+    """The number of the request during which it was cancelled, and what `_acquire` makes of that."""
 
 
 class Locks:
@@ -70,6 +74,7 @@ class Locks:
         self._timeout_s = timeout_s
         self._held = HeldLocks()
         self._through = LockedThrough()
+        self._calls = LockCalls()
         self._giving_up: dict[asyncio.Task[None], Holder] = {}
         self._unsure: set[InodeId] = set()
         """Locked in a session that was lost, and not claimed in this one."""
@@ -109,12 +114,19 @@ class Locks:
         async with nullcontext() if wait else self._in_time():
             await self._until_given_up(holder)
             self._through.add(handle, holder)
-            if lock.kind is LockKind.READ and self._held.writes_within(holder, lock):
-                await self._downgrade(holder, lock, wait=wait)
-            elif holder.flock and wait and self._held.holds(holder):
-                await self._convert(holder, lock)
-            else:
-                await self._ask(holder, lock, wait=wait)
+            attempt = _Attempt(holder, lock)
+            self._calls.begin(holder, lock)
+            try:
+                if lock.kind is LockKind.READ and self._held.writes_within(holder, lock):
+                    await self._downgrade(attempt, wait=wait)
+                elif holder.flock and wait and self._held.holds(holder):
+                    await self._convert(attempt)
+                else:
+                    await self._ask(attempt, lock, wait=wait)
+            except (DfsError, asyncio.CancelledError):
+                self._spawn_giving_up(holder, self._take_back(attempt))
+                raise
+            self._calls.succeeded(holder, lock)
 
     @asynccontextmanager
     async def _in_time(self) -> AsyncIterator[None]:
@@ -153,57 +165,61 @@ class Locks:
         task.add_done_callback(self._giving_up.pop)
         return task
 
-    async def _downgrade(self, holder: Holder, lock: Lock, *, wait: bool) -> None:
+    async def _downgrade(self, attempt: _Attempt, *, wait: bool) -> None:
         """First what may be refused. The rest is as an unlock: it is done even if the call fails."""
+        holder, lock = attempt.holder, attempt.lock
         for gap in self._held.gaps(holder, lock):
-            await self._ask(holder, gap, wait=wait)
+            await self._ask(attempt, gap, wait=wait)
+        self._calls.gained(holder, self._held.gaps(holder, lock))  # another thread may have unlocked meanwhile
         self._held.set(holder, lock)
-        await self._ask(holder, lock, wait=False)
+        await self._ask(attempt, lock, wait=False)
 
-    async def _convert(self, holder: Holder, lock: Lock) -> None:
+    async def _convert(self, attempt: _Attempt) -> None:
         """A flock that has to wait gives up what it had (flock(2)), and this mount has to know."""
+        holder, lock = attempt.holder, attempt.lock
         try:
-            await self._ask(holder, lock, wait=False)
+            await self._ask(attempt, lock, wait=False)
         except WouldBlock:
             self._held.drop(holder)
             self._spawn_giving_up(holder, self._give_up(holder, _EVERYTHING))
             await self._until_given_up(holder)
-            await self._ask(holder, lock, wait=True)
+            await self._ask(attempt, lock, wait=True)
 
-    async def _ask(self, holder: Holder, lock: Lock, *, wait: bool) -> None:
+    async def _ask(self, attempt: _Attempt, lock: Lock, *, wait: bool) -> None:
         """The request is never dropped: only its answer tells whether there is something to be taken back."""
-        seq, call = self._session.begin(_request(holder, lock, wait=wait), patient=True)
-        asking = asyncio.ensure_future(self._acquire(holder, lock, call))
+        seq, call = self._session.begin(_request(attempt.holder, lock, wait=wait), patient=True)
+        asking = asyncio.ensure_future(self._acquire(attempt.holder, lock, call))
         try:
-            granted = await asyncio.shield(asking)
+            is_seen = await asyncio.shield(asking)
         except asyncio.CancelledError:
-            self._spawn_giving_up(holder, self._take_back(holder, asking, seq))
+            attempt.unanswered = seq, asking
             raise
-        if not granted.is_seen:
-            self._spawn_giving_up(holder, self._take_back(holder, asking, seq))
+        if not is_seen:
             raise Unavailable("the kernel may still have the size or pages from before the lock was had")
 
-    async def _acquire(self, holder: Holder, lock: Lock, call: Awaitable[wire.Result]) -> _Granted:
+    async def _acquire(self, holder: Holder, lock: Lock, call: Awaitable[wire.Result]) -> bool:
         """The namenode tells of what the last holder wrote before it grants. The kernel is told of that on another way
-        than it is answered on: without waiting, the program could find the size and the pages from before."""
+        than it is answered on: without waiting, the program could find the size and the pages from before. Returns what
+        `LockedFiles.seen` does."""
         answer = await call
         assert isinstance(answer, wire.Done)
-        gained = self._held.gaps(holder, lock)
+        self._calls.gained(holder, self._held.gaps(holder, lock))
         self._held.set(holder, lock, answer.generation)
-        return _Granted(gained, await self._content.seen(holder.ino))
+        return await self._content.seen(holder.ino)
 
-    async def _take_back(self, holder: Holder, asking: asyncio.Future[_Granted], seq: int) -> None:
+    async def _take_back(self, attempt: _Attempt) -> None:
         """What the holder had before stays, since the program relies on it; an upgrade is not undone."""
-        with suppress(DfsError):  # the session has ended, and the request with it
-            await self._session.call(wire.CancelLock(seq), patient=True)
-        try:
-            granted = await asking
-        except DfsError:
-            return
-        for gained in granted.gained:
-            unlock = gained._replace(kind=LockKind.UNLOCK)
-            self._held.set(holder, unlock)
-            await self._give_up(holder, unlock)
+        if attempt.unanswered is not None:
+            seq, asking = attempt.unanswered
+            with suppress(DfsError):  # the session has ended, and the request with it
+                await self._session.call(wire.CancelLock(seq), patient=True)
+            with suppress(DfsError):  # it has gained nothing
+                await asking
+        unlocks = self._calls.failed(attempt.holder, attempt.lock)
+        for unlock in unlocks:
+            self._held.set(attempt.holder, unlock)
+        for unlock in unlocks:
+            await self._give_up(attempt.holder, unlock)
 
     def were_asked_for(self, handle: Handle) -> bool:
         """Through this open file."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from asyncio import Event, Task, sleep, wait
+from contextlib import suppress
 
 import pytest
 
@@ -166,6 +167,54 @@ async def test_a_request_that_is_interrupted_takes_no_other_lock_along(scene: Sc
             await other.lock(WRITE, held, held)
     for free in (10, 30):
         await other.lock(WRITE, free, free + 9)
+
+
+async def free_bytes(other: Program, *places: int) -> list[int]:
+    """Those of the places that another program can lock."""
+    free = []
+    for place in places:
+        with suppress(WouldBlock):
+            await other.lock(WRITE, place, place)
+            free.append(place)
+    return free
+
+
+@scenario(1)
+async def test_a_request_that_is_interrupted_leaves_what_another_thread_gets(scene: Scene) -> None:
+    one, other = await programs(scene)
+    await scene.stop(scene.namenode)
+    interrupted, staying = one.lock(WRITE, 0, 19, waits=True), one.lock(WRITE, 10, 29, waits=True)
+    await interrupt(interrupted)
+    scene.namenode.start()
+    await staying
+    await sleep(5)
+    assert await free_bytes(other, 0, 9, 10, 19, 29) == [0, 9]
+
+
+@scenario(1)
+async def test_threads_that_are_all_interrupted_leave_nothing_locked(scene: Scene) -> None:
+    """The second one still waits when the first one has failed."""
+    one, other = await programs(scene)
+    await other.lock(WRITE, 29, 29)
+    await scene.stop(scene.namenode)
+    first, second = one.lock(WRITE, 0, 19, waits=True), one.lock(WRITE, 10, 29, waits=True)
+    await interrupt(first)
+    scene.namenode.start()
+    await sleep(20)
+    await interrupt(second)
+    await sleep(5)
+    assert await free_bytes(other, 0, 10, 19, 20) == [0, 10, 19, 20]
+
+
+@scenario(1)
+async def test_a_longer_read_lock_that_is_refused_leaves_no_part_of_it(scene: Scene) -> None:
+    one, other = await programs(scene)
+    await one.lock(WRITE, 10, 19)
+    await other.lock(WRITE, 20, 29)
+    with pytest.raises(WouldBlock):
+        await one.lock(READ, 0, 29)
+    await sleep(5)
+    assert await free_bytes(other, 0, 10) == [0]
 
 
 @scenario(1)
