@@ -7,12 +7,38 @@ before may still come behind. So whoever wants to keep an answer takes a mark be
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Hashable
+from typing import Final, Generic, TypeVar
 
 from dfslib.model import InodeId
 
 _KEPT: Final = 8192
+
+_Key = TypeVar("_Key", bound=Hashable)
+
+
+class _LastChanges(Generic[_Key]):
+    """When each of what has changed lately did so last."""
+
+    def __init__(self) -> None:
+        self._counts: OrderedDict[_Key, int] = OrderedDict()
+        self.floor = 0
+        """Of changes up to this one nothing is known any more."""
+
+    def note(self, key: _Key, count: int) -> None:
+        self._counts[key] = count
+        self._counts.move_to_end(key)
+        if len(self._counts) > _KEPT:
+            self.floor = self._counts.popitem(last=False)[1]
+
+    def forget(self, count: int) -> None:
+        """All changes up to this one, which is the last."""
+        self._counts.clear()
+        self.floor = count
+
+    def is_noted(self, key: _Key, mark: int) -> bool:
+        """As changed since the mark was taken."""
+        return self._counts.get(key, 0) > mark
 
 
 class Invalidations:
@@ -20,13 +46,10 @@ class Invalidations:
         """`on_changed` is told of each inode that has changed."""
         self._on_changed = on_changed
         self._count = 0
-        self._inodes: OrderedDict[InodeId, int] = OrderedDict()
-        self._by_others: OrderedDict[InodeId, int] = OrderedDict()
-        self._floor = 0
-        """Of changes up to this one nothing is known any more."""
-        self._names: OrderedDict[tuple[InodeId, bytes], int] = OrderedDict()
-        self._names_floor = 0
-        self._renamed: OrderedDict[tuple[InodeId, bytes], int] = OrderedDict()
+        self._inodes: _LastChanges[InodeId] = _LastChanges()
+        self._by_others: _LastChanges[InodeId] = _LastChanges()
+        self._names: _LastChanges[tuple[InodeId, bytes]] = _LastChanges()
+        self._renamed: _LastChanges[tuple[InodeId, bytes]] = _LastChanges()
         self._all_changed = 0
         self._recalled = 0
         self._name_changed = 0
@@ -40,35 +63,23 @@ class Invalidations:
         """Somebody, perhaps this mount, has changed the inode."""
         self._on_changed(ino)
         self._count += 1
-        self._inodes.pop(ino, None)
-        self._inodes[ino] = self._count
-        if len(self._inodes) > _KEPT:
-            self._floor = self._inodes.popitem(last=False)[1]
+        self._inodes.note(ino, self._count)
 
     def changed_by_others(self, ino: InodeId) -> None:
         """The namenode said so; or it was told that this inode is not cached here any more, and says nothing."""
         self.changed(ino)
-        self._by_others.pop(ino, None)
-        self._by_others[ino] = self._count
-        if len(self._by_others) > _KEPT:
-            self._by_others.popitem(last=False)
+        self._by_others.note(ino, self._count)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
         """By others."""
         self._count += 1
         self._name_changed = self._count
-        self._names.pop((parent, name), None)
-        self._names[parent, name] = self._count
-        if len(self._names) > _KEPT:
-            self._names_floor = max(self._names_floor, self._names.popitem(last=False)[1])
+        self._names.note((parent, name), self._count)
 
     def renamed(self, parent: InodeId, name: bytes) -> None:
         """This mount has moved something from or to the name."""
         self._count += 1
-        self._renamed.pop((parent, name), None)
-        self._renamed[parent, name] = self._count
-        if len(self._renamed) > _KEPT:
-            self._names_floor = max(self._names_floor, self._renamed.popitem(last=False)[1])
+        self._renamed.note((parent, name), self._count)
 
     def recalled(self) -> None:
         """Something is going to be changed by others: what is asked for now may be from before."""
@@ -82,27 +93,29 @@ class Invalidations:
     def all_changed(self) -> None:
         """Nothing is known for a while."""
         self._count += 1
-        self._floor = self._names_floor = self._all_changed = self._count
-        self._names.clear()
-        self._inodes.clear()
-        self._by_others.clear()
+        self._all_changed = self._count
+        for changes in self._names, self._inodes, self._by_others:
+            changes.forget(self._count)
 
     def has_changed(self, ino: InodeId, mark: int) -> bool:
         """Whether it may have changed since the mark was taken."""
-        return self._floor > mark or self._inodes.get(ino, 0) > mark
+        return self._inodes.floor > mark or self._inodes.is_noted(ino, mark)
 
     def name_has_changed(self, parent: InodeId, name: bytes, mark: int) -> bool:
         """Whether others may have changed where it leads since the mark was taken."""
-        return self._names_floor > mark or self._names.get((parent, name), 0) > mark
+        return self._names_are_forgotten(mark) or self._names.is_noted((parent, name), mark)
 
     def was_renamed(self, parent: InodeId, name: bytes, mark: int) -> bool:
         """By this mount, since the mark was taken. Where that is not known any more, `name_has_changed`."""
-        return self._renamed.get((parent, name), 0) > mark
+        return self._renamed.is_noted((parent, name), mark)
 
     def any_name_has_changed(self, mark: int) -> bool:
         """As `name_has_changed`, of all."""
-        return self._names_floor > mark or self._name_changed > mark
+        return self._names_are_forgotten(mark) or self._name_changed > mark
+
+    def _names_are_forgotten(self, mark: int) -> bool:
+        return self._names.floor > mark or self._renamed.floor > mark
 
     def others_have_changed(self, ino: InodeId, mark: int) -> bool:
         """Whether others may have, as far as that is known; or may later, without a word from the namenode."""
-        return self._all_changed > mark or self._by_others.get(ino, 0) > mark
+        return self._all_changed > mark or self._by_others.is_noted(ino, mark)
