@@ -92,7 +92,8 @@ class ChangingNames:
         exchange = bool(flags & _RENAME_EXCHANGE)
         old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
-        found, began = {source: self._names.find(*source) for source in moves}, self._invalidations.now()
+        found = {source: self._names.find(*source) for source in moves}
+        began = self._invalidations.now()
         for source in moves:
             await self._files.before_renaming(*source)
         operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & _RENAME_NOREPLACE), exchange)
@@ -104,15 +105,22 @@ class ChangingNames:
                 self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
             else:
                 self._lookups.made(target, ino, mark)
-        # The kernel moves what it had found by the name, even where it has been told otherwise since: of changes of
-        # others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate).
+        self._move_as_the_kernel(old, new, found, began, exchange=exchange)
+
+    def _move_as_the_kernel(
+        self, old: Name, new: Name, found: dict[Name, InodeId | None], began: int, *, exchange: bool
+    ) -> None:
+        """The kernel moves what it had found by a name, even where it has been told otherwise since: of changes of
+        others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate).
+
+        `found`: where each name that is moved led for the kernel at the mark `began`; both, in an exchange."""
         unsure = []
-        for source, target in moves.items():
-            ino, is_kept = found[source], self._names.find(*source) is not None
+        for source, ino in found.items():
+            is_kept = self._names.find(*source) is not None
             if ino is not None and is_kept and not self._invalidations.name_has_changed(*source, began):
                 self._names.learn(*source, ino)
             else:
-                unsure.append(target)
+                unsure.append(new if source == old else old)
         for one in old, new:
             self._invalidations.renamed(*one)
         self._names.move(old, new, exchange=exchange)
