@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.datanode.store.plain_copy import _FREE_BYTES, _FREE_PART
+from dfslib.datanode.store.plain_copy import bytes_left_to_blocks
 from tests.cluster.conftest import cluster, make_cluster
 from tests.cluster.exporter import Exporter
 from tests.cluster.real_cluster import Cluster
@@ -30,7 +30,7 @@ def room_for_copies(tmp_path: Path) -> None:
     """On a disk that is nearly full datanodes make no copies for the kernel to read (docs/mounting.md), and a test
     would wait for one until its deadline."""
     disk = shutil.disk_usage(tmp_path)
-    needed = min(disk.total // _FREE_PART, _FREE_BYTES) + (256 << 20)  # with a datanode's reserve, and the test's files
+    needed = bytes_left_to_blocks(disk.total) + (256 << 20)  # with a datanode's reserve, and the test's files
     if disk.free < needed:
         pytest.fail(f"{tmp_path} has {disk.free >> 20} MiB free, not {needed >> 20}: make room, or set TMPDIR")
 

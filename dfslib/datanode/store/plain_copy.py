@@ -24,7 +24,11 @@ from dfslib.wire.local import WholeBlock
 
 _FREE_PART: Final = 10
 _FREE_BYTES: Final = 4 << 30
-"""No copies are made that leave less to blocks than a tenth of the disk, or than this where a tenth is more."""
+
+
+def bytes_left_to_blocks(capacity: int) -> int:
+    """No copy is made that leaves less free on a disk of so many bytes."""
+    return min(capacity // _FREE_PART, _FREE_BYTES)
 
 
 def plain_copy(blocks: Sequence[WholeBlock], store: BlockStore, is_wanted: Callable[[], bool]) -> int:
@@ -33,7 +37,7 @@ def plain_copy(blocks: Sequence[WholeBlock], store: BlockStore, is_wanted: Calla
     where a block has another size, InputOutput, OSError where there can be no such file, BadBlock where a block is bad,
     and Unavailable where it is not wanted any more."""
     usage = store.usage()
-    if usage.free - sum(block.size for block in blocks) < min(usage.capacity // _FREE_PART, _FREE_BYTES):
+    if usage.free - sum(block.size for block in blocks) < bytes_left_to_blocks(usage.capacity):
         raise NoSpace("the disk is too full for copies of blocks")
     # It has a name until it is sealed: ext4 takes what it seals off its list of files to be freed after a power cut.
     path = store.tmp / f"plain-{format_block(blocks[0].block)}"
