@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from dfslib.model import InodeId
@@ -108,39 +108,3 @@ class HeldLocks:
 
     def of(self, ino: InodeId) -> list[tuple[Holder, Lock]]:
         return [(holder, lock) for holder in self._holders.get(ino, ()) for lock in self._locks[holder]]
-
-
-class LockCalls:
-    """Calls for locks that are under way, and what they have gained that no program has been told it has.
-
-    Threads of a process are one holder, so what one call gains, another may have asked for as well. A call that fails
-    takes back neither what another has returned with, nor what one still asks for: that one takes it back if it fails.
-    """
-
-    def __init__(self) -> None:
-        self._asked: list[tuple[Holder, Lock]] = []
-        self._untold = HeldLocks()
-
-    def begin(self, holder: Holder, lock: Lock) -> None:
-        self._asked.append((holder, lock))
-
-    def gained(self, holder: Holder, parts: Iterable[Lock]) -> None:
-        """The holder had nothing of these before."""
-        for part in parts:
-            self._untold.set(holder, part)
-
-    def succeeded(self, holder: Holder, lock: Lock) -> None:
-        self._asked.remove((holder, lock))
-        self._untold.set(holder, lock._replace(kind=LockKind.UNLOCK))
-
-    def failed(self, holder: Holder, lock: Lock) -> list[Lock]:
-        """The unlocks that take it back. The namenode has answered all that the call has asked."""
-        self._asked.remove((holder, lock))
-        wanted = HeldLocks()
-        for asked in self._asked:
-            wanted.set(*asked)
-        untold = [part for whose, part in self._untold.of(holder.ino) if whose == holder]
-        unlocks = [gap._replace(kind=LockKind.UNLOCK) for part in untold for gap in wanted.gaps(holder, part)]
-        for unlock in unlocks:
-            self._untold.set(holder, unlock)
-        return unlocks

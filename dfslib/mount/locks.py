@@ -13,6 +13,9 @@ any more (open_files.py).
 
 What is held here is claimed from a namenode that has started anew, which believes it. So a lock counts as given up, or
 as shared, from before that is asked for.
+
+Answers do not tell in which order the namenode has taken a lock and an unlock of one holder. So bytes are unlocked only
+while no request for them is open: one that waits is withdrawn, and made again behind the unlock.
 """
 
 from __future__ import annotations
@@ -21,13 +24,13 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Coroutine
 from contextlib import asynccontextmanager, nullcontext, suppress
-from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 from dfslib.errors import DfsError, LockLost, SessionLost, Unavailable, WouldBlock
 from dfslib.model import InodeId
 from dfslib.mount.filesystem import Handle, Lock, LockKind, LockOwner
-from dfslib.mount.held_locks import HeldLocks, Holder, LockCalls, LockedThrough
+from dfslib.mount.held_locks import HeldLocks, Holder, LockedThrough
+from dfslib.mount.lock_calls import LockCall, LockCalls, LockRequest
 from dfslib.mount.session import Call, SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -52,16 +55,6 @@ class LockedFiles(Protocol):
     def fence(self, ino: InodeId) -> None:
         """A lock on it is lost."""
         ...
-
-
-@dataclass
-class _Attempt:
-    """A program's call for a lock. It makes one request after the other."""
-
-    holder: Holder
-    lock: Lock
-    unanswered: tuple[int, asyncio.Future[bool]] | None = None
-    """The number of the request during which it was cancelled, and what `_acquire` makes of that."""
 
 
 class Locks:
@@ -114,19 +107,15 @@ class Locks:
         async with nullcontext() if wait else self._in_time():
             await self._until_given_up(holder)
             self._through.add(handle, holder)
-            attempt = _Attempt(holder, lock)
-            self._calls.begin(holder, lock)
+            call = self._calls.begin(holder, lock)
             try:
-                if lock.kind is LockKind.READ and self._held.writes_within(holder, lock):
-                    await self._downgrade(attempt, wait=wait)
-                elif holder.flock and wait and self._held.holds(holder):
-                    await self._convert(attempt)
-                else:
-                    await self._ask(attempt, lock, wait=wait)
+                while not await self._advance(call, wait=wait):
+                    await self._until_given_up(holder)
+                    self._through.add(handle, holder)  # a close by another thread has dropped that
             except (DfsError, asyncio.CancelledError):
-                self._spawn_giving_up(holder, self._take_back(attempt))
+                self._spawn_giving_up(holder, self._take_back(call))
                 raise
-            self._calls.succeeded(holder, lock)
+            self._calls.succeeded(call)
 
     @asynccontextmanager
     async def _in_time(self) -> AsyncIterator[None]:
@@ -165,61 +154,81 @@ class Locks:
         task.add_done_callback(self._giving_up.pop)
         return task
 
-    async def _downgrade(self, attempt: _Attempt, *, wait: bool) -> None:
+    async def _advance(self, call: LockCall, *, wait: bool) -> bool:
+        """Make the next request of a call: whether it has its lock then."""
+        holder, lock = call.holder, call.lock
+        if lock.kind is LockKind.READ and self._held.writes_within(holder, lock):
+            return await self._downgrade(call, wait=wait)
+        if holder.flock and wait and self._held.holds(holder):
+            return await self._convert(call)
+        return await self._ask(call, lock, wait=wait)
+
+    async def _downgrade(self, call: LockCall, *, wait: bool) -> bool:
         """First what may be refused. The rest is as an unlock: it is done even if the call fails."""
-        holder, lock = attempt.holder, attempt.lock
-        for gap in self._held.gaps(holder, lock):
-            await self._ask(attempt, gap, wait=wait)
-        self._calls.gained(holder, self._held.gaps(holder, lock))  # another thread may have unlocked meanwhile
-        self._held.set(holder, lock)
-        await self._ask(attempt, lock, wait=False)
+        if gaps := self._held.gaps(call.holder, call.lock):
+            await self._ask(call, gaps[0], wait=wait)
+            return False
+        self._held.set(call.holder, call.lock)
+        return await self._ask(call, call.lock, wait=False)
 
-    async def _convert(self, attempt: _Attempt) -> None:
+    async def _convert(self, call: LockCall) -> bool:
         """A flock that has to wait gives up what it had (flock(2)), and this mount has to know."""
-        holder, lock = attempt.holder, attempt.lock
         try:
-            await self._ask(attempt, lock, wait=False)
+            return await self._ask(call, call.lock, wait=False)
         except WouldBlock:
-            self._held.drop(holder)
-            self._spawn_giving_up(holder, self._give_up(holder, _EVERYTHING))
-            await self._until_given_up(holder)
-            await self._ask(attempt, lock, wait=True)
+            self._held.drop(call.holder)
+            self._spawn_giving_up(call.holder, self._give_up(call.holder, _EVERYTHING))
+            return False
 
-    async def _ask(self, attempt: _Attempt, lock: Lock, *, wait: bool) -> None:
-        """The request is never dropped: only its answer tells whether there is something to be taken back."""
-        seq, call = self._session.begin(_request(attempt.holder, lock, wait=wait), patient=True)
-        asking = asyncio.ensure_future(self._acquire(attempt.holder, lock, call))
+    async def _ask(self, call: LockCall, lock: Lock, *, wait: bool) -> bool:
+        """False where it was withdrawn. The request is never dropped: only its answer tells whether there is something
+        to be taken back."""
+        seq, answering = self._session.begin(_request(call.holder, lock, wait=wait), patient=True)
+        request = call.last_request = LockRequest(
+            seq, lock, asyncio.ensure_future(self._acquire(call, lock, answering))
+        )
         try:
-            is_seen = await asyncio.shield(asking)
-        except asyncio.CancelledError:
-            attempt.unanswered = seq, asking
+            is_seen = await asyncio.shield(request.outcome)
+        except WouldBlock:
+            if request.is_withdrawn:
+                return False
             raise
         if not is_seen:
             raise Unavailable("the kernel may still have the size or pages from before the lock was had")
+        return True
 
-    async def _acquire(self, holder: Holder, lock: Lock, call: Awaitable[wire.Result]) -> bool:
+    async def _acquire(self, call: LockCall, lock: Lock, answering: Awaitable[wire.Result]) -> bool:
         """The namenode tells of what the last holder wrote before it grants. The kernel is told of that on another way
         than it is answered on: without waiting, the program could find the size and the pages from before. Returns what
         `LockedFiles.seen` does."""
-        answer = await call
+        answer = await answering
         assert isinstance(answer, wire.Done)
-        self._calls.gained(holder, self._held.gaps(holder, lock))
-        self._held.set(holder, lock, answer.generation)
-        return await self._content.seen(holder.ino)
+        self._calls.granted(call, lock, self._held.gaps(call.holder, lock))
+        self._held.set(call.holder, lock, answer.generation)
+        return await self._content.seen(call.holder.ino)
 
-    async def _take_back(self, attempt: _Attempt) -> None:
-        """What the holder had before stays, since the program relies on it; an upgrade is not undone."""
-        if attempt.unanswered is not None:
-            seq, asking = attempt.unanswered
-            with suppress(DfsError):  # the session has ended, and the request with it
-                await self._session.call(wire.CancelLock(seq), patient=True)
-            with suppress(DfsError):  # it has gained nothing
-                await asking
-        unlocks = self._calls.failed(attempt.holder, attempt.lock)
+    async def _withdraw(self, requests: list[LockRequest]) -> None:
+        """Each is granted or refused when this returns."""
+        for request in requests:
+            if not request.outcome.done():
+                request.is_withdrawn = True
+                with suppress(DfsError):  # the session has ended, and the request with it
+                    await self._session.call(wire.CancelLock(request.seq), patient=True)
+            with suppress(DfsError):  # its call raises that, unless it has been cancelled
+                await request.outcome
+
+    async def _take_back(self, call: LockCall) -> None:
+        """What the holder had before stays, and what its other threads get; an upgrade is not undone."""
+        holder = call.holder
+        await self._withdraw([call.last_request] if call.last_request is not None else [])
+        self._calls.failed(call)
+        while requests := self._calls.open_requests(holder, self._calls.left_over(holder)):
+            await self._withdraw(requests)
+        unlocks = self._calls.left_over(holder)
         for unlock in unlocks:
-            self._held.set(attempt.holder, unlock)
+            self._held.set(holder, unlock)
         for unlock in unlocks:
-            await self._give_up(attempt.holder, unlock)
+            await self._give_up(holder, unlock)
 
     def were_asked_for(self, handle: Handle) -> bool:
         """Through this open file."""
@@ -271,6 +280,9 @@ class Locks:
         return bool(done)
 
     async def _give_up(self, holder: Holder, lock: Lock) -> None:
+        await self._withdraw(self._calls.open_requests(holder, [lock]))
+        self._held.set(holder, lock)  # some of it may have been granted meanwhile
+        self._calls.given_up(holder, lock)
         try:
             await self._session.call(_request(holder, lock, wait=False), patient=True)
         except SessionLost:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from asyncio import Event, Task, sleep, wait
+from asyncio import Event, Task, gather, sleep, wait
 from contextlib import suppress
 
 import pytest
@@ -204,6 +204,58 @@ async def test_threads_that_are_all_interrupted_leave_nothing_locked(scene: Scen
     await interrupt(second)
     await sleep(5)
     assert await free_bytes(other, 0, 10, 19, 20) == [0, 10, 19, 20]
+
+
+@scenario(1)
+async def test_what_an_interrupted_thread_was_granted_is_not_kept_for_one_that_waits(scene: Scene) -> None:
+    """The one that waits does so for a program that wants those bytes: no program has made a deadlock."""
+    one, other, third = await programs(scene, 3)
+    await third.lock(WRITE, 10, 10)
+    await other.lock(WRITE, 29, 29)
+    interrupted, staying = one.lock(WRITE, 0, 19, waits=True), one.lock(WRITE, 10, 29, waits=True)
+    await sleep(1)
+    wanting = other.lock(WRITE, 10, 10, waits=True)
+    await sleep(1)
+    scene.world.network.cut(scene.namenode.process, one.mount.process)
+    await third.lock(UNLOCK, 10, 10)
+    await interrupt(interrupted)
+    scene.world.network.mend()
+    await wait([wanting], timeout=300)
+    wanting.result()
+    assert not staying.done()
+    await other.lock(UNLOCK, 0, 29)
+    await staying
+
+
+@scenario(1)
+async def test_a_lock_that_another_thread_unlocks_at_once_is_not_claimed(scene: Scene) -> None:
+    one, other = await programs(scene)
+    await one.lock(WRITE, 100, 100)
+    await gather(one.lock(WRITE), one.lock(UNLOCK))
+    await free_bytes(other, 0)  # where the unlock came last
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await sleep(60)
+    for program in one, other:
+        await program.write(b"no lock is lost")
+        await program.fsync()
+
+
+@scenario(1)
+async def test_a_read_lock_that_fails_leaves_a_write_lock_that_came_meanwhile(scene: Scene) -> None:
+    one, other = await programs(scene)
+    for start in 10, 30:
+        await one.lock(WRITE, start, start + 9)
+    for place in 0, 49:
+        await other.lock(WRITE, place, place)
+    reading = one.lock(READ, 0, 49, waits=True)
+    await sleep(1)
+    await one.lock(WRITE, 20, 29)
+    await other.lock(UNLOCK, 0, 0)
+    await interrupt(reading)
+    await sleep(5)
+    with pytest.raises(WouldBlock):
+        await other.lock(READ, 20, 29)
 
 
 @scenario(1)
