@@ -20,8 +20,10 @@ class LockRequest:
     seq: int
     lock: Lock
     outcome: asyncio.Future[bool]
+    only_gives_up: bool
+    """It makes a read lock of what is held. The mount counts that as done, so it is never cancelled."""
     is_withdrawn: bool = False
-    """The namenode is told not to let it wait: a refusal then says nothing of others."""
+    """An unlock comes behind it: whatever its answer is, it is made again."""
 
 
 @dataclass(eq=False)

@@ -15,7 +15,8 @@ What is held here is claimed from a namenode that has started anew, which believ
 as shared, from before that is asked for.
 
 Answers do not tell in which order the namenode has taken a lock and an unlock of one holder. So bytes are unlocked only
-while no request for them is open: one that waits is withdrawn, and made again behind the unlock.
+while no request for them is open: one that is gets withdrawn, and is made again behind the unlock, as the last
+in the namenode's queue.
 """
 
 from __future__ import annotations
@@ -184,18 +185,18 @@ class Locks:
         """False where it was withdrawn. The request is never dropped: only its answer tells whether there is something
         to be taken back."""
         seq, answering = self._session.begin(_request(call.holder, lock, wait=wait), patient=True)
-        request = call.last_request = LockRequest(
-            seq, lock, asyncio.ensure_future(self._acquire(call, lock, answering))
-        )
+        outcome = asyncio.ensure_future(self._acquire(call, lock, answering))
+        only_gives_up = lock.kind is LockKind.READ and not self._held.gaps(call.holder, lock)
+        request = call.last_request = LockRequest(seq, lock, outcome, only_gives_up)
         try:
-            is_seen = await asyncio.shield(request.outcome)
+            is_seen = await asyncio.shield(outcome)
         except WouldBlock:
             if request.is_withdrawn:
                 return False
             raise
         if not is_seen:
             raise Unavailable("the kernel may still have the size or pages from before the lock was had")
-        return True
+        return not request.is_withdrawn
 
     async def _acquire(self, call: LockCall, lock: Lock, answering: Awaitable[wire.Result]) -> bool:
         """The namenode tells of what the last holder wrote before it grants. The kernel is told of that on another way
@@ -210,8 +211,9 @@ class Locks:
     async def _withdraw(self, requests: list[LockRequest]) -> None:
         """Each is granted or refused when this returns."""
         for request in requests:
-            if not request.outcome.done():
-                request.is_withdrawn = True
+            request.is_withdrawn = True
+        for request in requests:
+            if not request.outcome.done() and not request.only_gives_up:
                 with suppress(DfsError):  # the session has ended, and the request with it
                     await self._session.call(wire.CancelLock(request.seq), patient=True)
             with suppress(DfsError):  # its call raises that, unless it has been cancelled
@@ -257,6 +259,8 @@ class Locks:
     def release_later(self, holder: Holder) -> None:
         """Give up all that one owner holds of an inode, once what was written is not on its way any more."""
         if self._held.holds(holder):
+            for request in self._calls.open_requests(holder, [_EVERYTHING]):
+                request.is_withdrawn = True  # no program is told of a lock that this is going to take along
             self._spawn_giving_up(holder, self._release_later(holder))
 
     async def _release_later(self, holder: Holder) -> None:

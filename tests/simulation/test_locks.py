@@ -242,6 +242,36 @@ async def test_a_lock_that_another_thread_unlocks_at_once_is_not_claimed(scene: 
 
 
 @scenario(1)
+async def test_an_unlock_that_comes_late_takes_no_lock_along_that_another_thread_has_waited_for(scene: Scene) -> None:
+    one, other = await programs(scene)
+    await other.lock(WRITE)
+    waiting = one.lock(WRITE, waits=True)
+    await sleep(1)
+    scene.world.network.cut(one.mount.process, scene.namenode.process)
+    await interrupt(one.lock(UNLOCK))
+    await other.lock(UNLOCK)
+    scene.world.network.mend()
+    await waiting
+    await sleep(5)
+    assert await free_bytes(other, 0) == []
+
+
+@scenario(1)
+async def test_an_unlock_does_not_wait_the_grace_time_behind_another_thread(scene: Scene) -> None:
+    one, gone = await programs(scene)
+    await one.lock(WRITE)
+    scene.cluster.cut_off(gone.mount)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await sleep(5)
+    locking = one.lock(WRITE, 5, 20)
+    await sleep(1)
+    await one.lock(UNLOCK)
+    assert not locking.done()
+    await locking
+
+
+@scenario(1)
 async def test_a_read_lock_that_fails_leaves_a_write_lock_that_came_meanwhile(scene: Scene) -> None:
     one, other = await programs(scene)
     for start in 10, 30:

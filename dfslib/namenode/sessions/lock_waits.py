@@ -44,12 +44,16 @@ class LockWaits:
         self._owners: dict[Owner, list[_Waiter]] = {}
         """The same by who waits."""
         self._settled = asyncio.Event()
+        self._early: dict[tuple[str, int], asyncio.Event] = {}
+        """What wakes each request that has come before everybody is back."""
         self._given_up: set[tuple[str, int]] = set()
         """Requests that are to wait for nothing, and have not got so far."""
 
     def everybody_is_back(self) -> None:
         """After a start: whoever had locks has claimed them, or will not any more."""
         self._settled.set()
+        for woken in self._early.values():
+            woken.set()
 
     def count(self, session: str) -> int:
         return self._table.count(session)
@@ -78,6 +82,7 @@ class LockWaits:
             await self._acquire(session, seq, request, recovering)
         finally:
             self._given_up.discard((session, seq))
+            self._early.pop((session, seq), None)
         return self._generations.of(session, request.ino)
 
     async def _acquire(self, session: str, seq: int, request: SetLock, recovering: bool) -> None:
@@ -95,7 +100,7 @@ class LockWaits:
         if request.reclaim:
             self._reclaim(place, lock, request.generation, recovering)
             return
-        await self._settled.wait()
+        await self._until_settled(session, seq)
         if self._table.count(session) >= LOCKS_MAX:
             raise TooManyLocks
         if not any(self._table.conflicts(place, lock)):
@@ -110,6 +115,13 @@ class LockWaits:
             self._release(place, lock)
             self._serve(place)
         await self._wait(_Waiter(seq, place, lock))
+
+    async def _until_settled(self, session: str, seq: int) -> None:
+        """Raises WouldBlock where the request is cancelled before everybody is back."""
+        if not self._settled.is_set() and (session, seq) not in self._given_up:
+            await self._early.setdefault((session, seq), asyncio.Event()).wait()
+        if not self._settled.is_set():
+            raise WouldBlock
 
     def _reclaim(self, place: LockDomain, lock: Held, generation: int, recovering: bool) -> None:
         """What a session had before the namenode was started, it has again. What it had in a session that has ended
@@ -170,6 +182,8 @@ class LockWaits:
     def cancel(self, session: str, seq: int) -> None:
         """A request that is under way does not wait any longer; or not at all, where it has not begun to."""
         self._given_up.add((session, seq))
+        if (woken := self._early.get((session, seq))) is not None:
+            woken.set()
         waiter = self._waiting.get(session, {}).get(seq)
         if waiter is not None and not waiter.granted.done():
             waiter.granted.set_exception(WouldBlock())
