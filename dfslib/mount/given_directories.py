@@ -32,6 +32,9 @@ class GivenDirectories:
                     self.forget(ino)
             self._most = 2 * len(self._attrs)
 
+    def has(self, ino: InodeId) -> bool:
+        return ino in self._attrs
+
     def renew(self, attr: Attr) -> None:
         """The namenode has told this, of any inode."""
         if attr.ino in self._attrs:

@@ -9,6 +9,7 @@ from typing import Final
 from dfslib.model import InodeId
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Notifier
+from dfslib.mount.given_directories import GivenDirectories
 from dfslib.mount.names import Names
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire.session import Invalidate
@@ -26,7 +27,8 @@ class KernelCache:
     """`monotonic`: seconds. `names`: see Names."""
 
     def __init__(self, tasks: Tasks, monotonic: Callable[[], float], names: int = 0) -> None:
-        self.names = Names(monotonic, names)
+        self.directories = GivenDirectories(self.knows)
+        self.names = Names(monotonic, self.directories.has, names)
         self._tasks = tasks
         self._monotonic = monotonic
         self._notifier: Notifier | None = None
@@ -224,6 +226,7 @@ class KernelCache:
     def forget(self, ino: InodeId) -> None:
         self._forget_pages(ino)
         self._doubted_ends.discard(ino)
+        self.directories.forget(ino)
         self.names.forget(ino)
 
     def _forget_pages(self, ino: InodeId) -> None:

@@ -10,11 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, InvalidArgument, NotFound, Stale, Unavailable
-from dfslib.model import NAME_MAX, ROOT, Attr, Entry, FileType, InodeId
+from dfslib.model import NAME_MAX, Attr, Entry, FileType, InodeId
 from dfslib.mount.directories import OpenDirectories
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.forgetting import Forgetting
-from dfslib.mount.given_directories import GivenDirectories
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
@@ -67,7 +66,6 @@ class Lookups:
         whoever has found it."""
         self._specials: dict[InodeId, Attr] = {}
         """FIFOs, sockets and devices that the kernel knows. It does not tell that it has one open."""
-        self._given_directories = GivenDirectories(kernel.knows)
 
     # What is known.
 
@@ -101,7 +99,6 @@ class Lookups:
         self._kernel.forget(ino)
         self._targets.pop(ino, None)
         self._specials.pop(ino, None)
-        self._given_directories.forget(ino)
         self._forgetting.remembers_no_more(ino)
 
     # What is asked for.
@@ -136,17 +133,18 @@ class Lookups:
             return None if any(self._invalidations.name_has_changed(*one, mark) for one, _ in ways[0]) else True
         is_reached = False
         for way in ways:
-            last, is_missing = await self._walk([*(one for (_, one), _ in reversed(way)), name])
+            last, is_missing = await self._walk(way, name)
             if not is_missing:
                 return None if last == (parent, name) else False
             is_reached |= last == (parent, name)
         return is_reached  # else the name would be made where no path of the program leads
 
-    async def _walk(self, path: Sequence[bytes]) -> tuple[Name, bool]:
-        """From the root, as far as there are directories: the last name asked for, and whether it is missing."""
-        directory = ROOT
-        for name in path:
-            last = directory, name
+    async def _walk(self, way: Way, name: bytes) -> tuple[Name, bool]:
+        """Down the way and on to the name, as far as there are directories: the last name asked for, and whether it is
+        missing."""
+        (directory, _), _ = way[-1]
+        for step in (*(one for (_, one), _ in reversed(way)), name):
+            last = directory, step
             try:
                 answer = await self._session.call(wire.Lookup(*last))
             except (AccessDenied, NotFound) as error:
@@ -260,7 +258,7 @@ class Lookups:
         try:
             return await self.ask(wire.GetAttr(ino), self._invalidations.now())
         except NotFound:
-            removed = self._given_directories.as_removed(ino)
+            removed = self._kernel.directories.as_removed(ino)
             if self._directories.have(ino):
                 return removed or Attr(ino, FileType.DIRECTORY, 0o755, nlink=0)  # removed, and still open
             if (attr := self._retries.attr(caller, ino)) is not None:
@@ -362,7 +360,7 @@ class Lookups:
     def learn(self, attrs: Sequence[Attr], mark: int) -> None:
         """Told in an answer that was asked for after the mark was taken."""
         for attr in attrs:
-            self._given_directories.renew(attr)
+            self._kernel.directories.renew(attr)
             if self._invalidations.has_changed(attr.ino, mark):
                 self._tree.changed(attr.ino)  # which of the two is the later one is not known
             else:
@@ -390,7 +388,7 @@ class Lookups:
         if attr.type is FileType.SYMLINK:
             self._targets[attr.ino] = attr.target
         elif attr.is_dir:
-            self._given_directories.give(attr)
+            self._kernel.directories.give(attr)
         elif attr.type is not FileType.FILE:
             self._specials[attr.ino] = attr
 

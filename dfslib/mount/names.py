@@ -26,12 +26,15 @@ _FORGOTTEN_S: Final = 5.0
 """By then no program is on its way through a name that was forgotten, and nobody has kept what it led to from it."""
 _KEPT: Final = 1 << 16
 """At least; some 350 bytes each."""
+_EVICTION_STEPS: Final = 8
+"""For each new name: all the old ones may be those of directories."""
 _SETTLED_MAX: Final = 4096
 _WAYS_MAX: Final = 8
 
 Name = tuple[InodeId, bytes]
 Way = list[tuple[Name, InodeId]]
-"""The names of a path, upwards to the root, and where each led."""
+"""The names of a path, upwards, and where each led. It ends at the root, or at a directory to which no name has led
+lately: a program works in that one, or has it open."""
 
 
 class _Suspicion:
@@ -71,28 +74,28 @@ class _Forgotten:
         self._monotonic = monotonic
         self._led_to: OrderedDict[Name, tuple[InodeId, float]] = OrderedDict()
         """With the time until which that counts; the first ones first."""
-        self._parents: dict[InodeId, InodeId] = {}
+        self._names: dict[InodeId, Name] = {}
 
     def add(self, name: Name, ino: InodeId) -> None:
         self._expire()
         self._take(name)
         self._led_to[name] = ino, self._monotonic() + _FORGOTTEN_S
-        self._parents[ino] = name[0]
+        self._names[ino] = name
 
     def pop(self, name: Name) -> InodeId | None:
         """Where it led."""
         self._expire()
         return self._take(name)
 
-    def parent_of(self, ino: InodeId) -> InodeId | None:
-        """In which its last one was."""
+    def of(self, ino: InodeId) -> Sequence[Name]:
+        """Its last one, if any."""
         self._expire()
-        return self._parents.get(ino)
+        return (self._names[ino],) if ino in self._names else ()
 
     def _take(self, name: Name) -> InodeId | None:
         ino, _ = self._led_to.pop(name, (None, 0.0))
-        if ino is not None and self._parents.get(ino) == name[0]:
-            del self._parents[ino]
+        if ino is not None and self._names.get(ino) == name:
+            del self._names[ino]
         return ino
 
     def _expire(self) -> None:
@@ -101,11 +104,15 @@ class _Forgotten:
 
 
 class Names:
-    """`monotonic`: seconds. `limit`: of names."""
+    """`monotonic`: seconds. `is_directory`: one that the kernel may know. `limit`: of names; those of such directories
+    are kept beyond it, so that the ways to them are known."""
 
-    def __init__(self, monotonic: Callable[[], float], limit: int = 0) -> None:
+    def __init__(
+        self, monotonic: Callable[[], float], is_directory: Callable[[InodeId], bool], limit: int = 0
+    ) -> None:
         self._limit = max(_KEPT, limit)
         self._monotonic = monotonic
+        self._is_directory = is_directory
         self._leads_to: OrderedDict[Name, InodeId] = OrderedDict()
         self._names: dict[InodeId, tuple[Name, ...]] = {}
         self._below: dict[InodeId, set[bytes]] = {}
@@ -136,14 +143,16 @@ class Names:
             self._leads_to.move_to_end(key)
 
     def _evict(self) -> None:
-        """The oldest one that leads to no others: all that lies in a directory is relied on by its name."""
-        for _ in range(len(self._leads_to)):
+        """The oldest ones that lead to no directory: all that lies in one is relied on by its name."""
+        for _ in range(_EVICTION_STEPS):
             oldest, ino = next(iter(self._leads_to.items()))
-            if ino not in self._below:
-                break
-            self._leads_to.move_to_end(oldest)
-        self.remove(*oldest)
-        self._evicted = True
+            if self._is_directory(ino):
+                self._leads_to.move_to_end(oldest)
+                continue
+            self.remove(*oldest)
+            self._evicted = True
+            if len(self._leads_to) <= self._limit:
+                return
 
     def find(self, parent: InodeId, name: bytes) -> InodeId | None:
         """Where the kernel has been told that it leads."""
@@ -195,20 +204,19 @@ class Names:
 
     def ways_to(self, directory: InodeId) -> list[Way]:
         """By which the kernel may have come to it, also by names that others have changed, or made. Empty where they
-        are not all known, or too many."""
+        are too many, or form a ring."""
         self._forget_settled(self._monotonic())
         ways: list[Way] = []
         pending: list[tuple[InodeId, dict[InodeId, Name]]] = [(directory, {})]
         while pending:
             ino, below = pending.pop()
-            if ino == ROOT:
-                ways.append([(name, led_to) for led_to, name in below.items()])
-                continue
-            names = set(self.of(ino))
+            names = set(self.of(ino) or self._forgotten.of(ino))
             if (suspicion := self._suspicions.get(ino)) is not None:
                 names |= suspicion.names
+            if not names:
+                ways.append([(name, led_to) for led_to, name in below.items()])
             pending += [(name[0], below | {ino: name}) for name in sorted(names)]
-            if not names or None in self._suspicions or ino in below or len(ways) + len(pending) > _WAYS_MAX:
+            if ino in below or len(ways) + len(pending) > _WAYS_MAX:
                 return []
         return ways
 
@@ -272,7 +280,8 @@ class Names:
         if ino is not None or self._evicted:
             suspicion = self._suspicions.setdefault(ino, _Suspicion())
             suspicion.dropping += 1
-            suspicion.names.add((parent, name))
+            if ino is not None:
+                suspicion.names.add((parent, name))
         return ino
 
     def dropped(self, ino: InodeId | None) -> None:
@@ -306,13 +315,9 @@ class Names:
             return False
         if now_s - since_s > SETTLING_S and self.may_have_forgotten(ino, since_s):
             return True  # its way is not known any more
-        is_unknown = None in self._suspicions or None in settled
-        return any(
-            one in self._suspicions
-            or one in settled
-            or (is_unknown and len(self.of(one)) < (links if one == ino else 1))
-            for one in self._on_ways_to(ino)
-        )
+        if self._evicted and ino != ROOT and not self._is_directory(ino) and len(self.of(ino)) < links:
+            return True  # any of the changed names may be on the way to the one that is not here
+        return any(one in self._suspicions or one in settled for one in self._on_ways_to(ino))
 
     def _on_ways_to(self, ino: InodeId) -> Iterator[InodeId]:
         """It, and the directories by which the kernel came to it, without the root."""
@@ -322,9 +327,7 @@ class Names:
             if (one := pending.pop()) not in seen:
                 seen.add(one)
                 yield one
-                pending += [parent for parent, _ in self.of(one)]
-                if (parent := self._forgotten.parent_of(one)) is not None:
-                    pending.append(parent)
+                pending += [parent for parent, _ in (*self.of(one), *self._forgotten.of(one))]
 
     def _forget_settled(self, now_s: float) -> None:
         for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:

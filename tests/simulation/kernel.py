@@ -111,11 +111,11 @@ class Kernel:
     async def read(self, vfs: VFS, name: Name) -> bytes:
         """open(2), all of the file, close(2). Where lookup or open is refused as stale, both are done anew."""
         try:
-            ino = await self._lookup(vfs, name)
+            ino = await self.lookup(vfs, name)
             opened = await vfs.open(caller(), ino, os.O_RDONLY)
         except Stale:
             self._names.pop(name, None)
-            ino = await self._lookup(vfs, name)
+            ino = await self.lookup(vfs, name)
             opened = await vfs.open(caller(), ino, os.O_RDONLY)
         try:
             if ino not in self._pages:
@@ -132,7 +132,8 @@ class Kernel:
         finally:
             await vfs.release(opened.handle)
 
-    async def _lookup(self, vfs: VFS, name: Name) -> InodeId:
+    async def lookup(self, vfs: VFS, name: Name) -> InodeId:
+        """One step along a path. Raises NotFound, Stale."""
         ino, until_s = self._names.get(name, (InodeId(0), 0.0))
         if until_s > time.monotonic():
             return ino

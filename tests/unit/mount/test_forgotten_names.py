@@ -14,7 +14,7 @@ DIRECTORY, FILE, BESIDE = InodeId(5), InodeId(6), InodeId(7)
 @pytest.mark.parametrize("changed", [(DIRECTORY, b"file"), (ROOT, b"directory")])
 def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspect: bool) -> None:
     now_s = 0.0
-    names = Names(lambda: now_s)
+    names = Names(lambda: now_s, lambda ino: ino == DIRECTORY)
     names.learn(ROOT, b"directory", DIRECTORY)
     names.learn(DIRECTORY, b"file", FILE)
     names.learn(ROOT, b"beside", BESIDE)
@@ -28,7 +28,7 @@ def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspe
 
 def test_a_call_waits_for_longer_than_its_way_is_remembered() -> None:
     now_s = 0.0
-    names = Names(lambda: now_s)
+    names = Names(lambda: now_s, lambda ino: ino == DIRECTORY)
     names.learn(ROOT, b"directory", DIRECTORY)
     names.learn(DIRECTORY, b"file", FILE)
     names.learn(ROOT, b"beside", BESIDE)

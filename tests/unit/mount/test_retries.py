@@ -20,6 +20,10 @@ class Clock:
         return self.now_s
 
 
+def is_directory(ino: InodeId) -> bool:
+    return ino in (D, E)
+
+
 def found(ino: InodeId, handle: int | None = None) -> Found:
     return Found(Attr(ino, FileType.FILE, 0o644), None if handle is None else Handle(handle))
 
@@ -90,7 +94,7 @@ def test_what_is_kept_open_is_given_up_once(retries: Retries, released: list[Han
 
 
 def test_what_a_changed_name_led_to_is_suspect_and_all_below(clock: Clock) -> None:
-    names = Names(clock)
+    names = Names(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"x", X)
     names.learn(ROOT, b"y", Y)
@@ -106,7 +110,7 @@ def test_what_a_changed_name_led_to_is_suspect_and_all_below(clock: Clock) -> No
 
 
 def test_there_is_one_way_to_what_others_have_made_and_two_to_what_they_have_moved(clock: Clock) -> None:
-    names = Names(clock)
+    names = Names(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
     names.changed(ROOT, b"d")
@@ -123,7 +127,7 @@ def test_there_is_one_way_to_what_others_have_made_and_two_to_what_they_have_mov
 
 
 def test_a_name_that_the_kernel_never_had_makes_nothing_suspect(clock: Clock) -> None:
-    names = Names(clock)
+    names = Names(clock, is_directory)
     names.learn(ROOT, b"x", X)
     assert names.changed(ROOT, b"new") is None
     assert not names.are_suspect(X)
@@ -133,7 +137,7 @@ def test_of_names_that_were_too_many_the_forgotten_ones_are_reckoned_with(
     clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dfslib.mount.names._KEPT", 2)
-    names = Names(clock)
+    names = Names(clock, is_directory)
     names.learn(ROOT, b"x", X)
     names.learn(ROOT, b"y", Y)
     names.learn(ROOT, b"d", D)
@@ -143,8 +147,44 @@ def test_of_names_that_were_too_many_the_forgotten_ones_are_reckoned_with(
     assert names.are_suspect(Y, links=2)
 
 
+def test_of_names_that_are_too_many_those_of_directories_stay(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dfslib.mount.names._KEPT", 1)
+    names = Names(clock, is_directory)
+    names.learn(ROOT, b"d", D)
+    names.learn(D, b"e", E)
+    names.learn(E, b"x", X)
+    assert not names.of(X)
+    names.changed(ROOT, b"made by others")
+    assert not names.are_suspect(E)
+    names.changed(ROOT, b"d")
+    assert names.ways_to(E) == [[((D, b"e"), E), ((ROOT, b"d"), D)]]
+
+
+def test_what_has_lost_its_name_here_is_suspect_when_its_directory_is(
+    clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dfslib.mount.names._KEPT", 1)
+    names = Names(clock, is_directory)
+    names.learn(ROOT, b"d", D)
+    names.learn(D, b"x", X)
+    assert not names.are_suspect(X)
+    names.changed(ROOT, b"d")
+    assert names.are_suspect(X)
+
+
+def test_a_way_leads_through_a_name_just_forgotten_and_later_ends_below_it(clock: Clock) -> None:
+    names = Names(clock, is_directory)
+    names.learn(ROOT, b"d", D)
+    names.learn(D, b"e", E)
+    names.forget_below(ROOT)
+    assert names.ways_to(E) == [[((D, b"e"), E), ((ROOT, b"d"), D)]]
+    clock.now_s += 60
+    assert names.ways_to(E) == [[((D, b"e"), E)]]
+    assert names.ways_to(D) == [[]]
+
+
 def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
-    names = Names(lambda: 0.0)
+    names = Names(lambda: 0.0, is_directory)
     names.learn(ROOT, b"d", D)
     for number in range(100, 70_000):
         names.learn(D, b"%d" % number, InodeId(number))
@@ -154,7 +194,7 @@ def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
 
 @pytest.mark.parametrize("others", [0, 10_000])
 def test_a_suspicion_that_has_ended_counts_for_calls_from_before(clock: Clock, others: int) -> None:
-    names = Names(clock)
+    names = Names(clock, is_directory)
     came_s = clock.now_s
     for ino in (X, *range(100, 100 + others)):
         names.learn(ROOT, b"name", InodeId(ino))
