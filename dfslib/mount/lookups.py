@@ -73,7 +73,7 @@ class Lookups:
         """As `FileSystem.find_name`. Not for who comes the second time: what he finds is to be new. What is opened is
         looked at once more, when all is heard of that others did before."""
         ino = self._tree.find(parent, name)
-        if ino is None or self._retries.is_expected(caller) or (attr := self.find_attr(ino)) is None:
+        if ino is None or self._retries.is_expected(caller, (parent, name)) or (attr := self.find_attr(ino)) is None:
             return None
         self._give(attr)
         self._names.learn(parent, name, ino)
@@ -81,7 +81,8 @@ class Lookups:
 
     def is_missing(self, caller: Caller, parent: InodeId, name: bytes) -> bool:
         """As `FileSystem.is_missing`."""
-        if len(name) > NAME_MAX or self._retries.is_expected(caller) or not self._leaves.are_for(parent):
+        is_expected = self._retries.is_expected(caller, (parent, name))
+        if len(name) > NAME_MAX or is_expected or not self._leaves.are_for(parent):
             return False
         completing = self._session.completing
         return self._tree.is_missing(parent, name) or (completing is not None and completing.is_missing(parent, name))
@@ -117,7 +118,7 @@ class Lookups:
                     continue
                 if not is_missing and self._retries.refuse(caller, parent, LOOK_S):
                     raise Stale from None
-                self._retries.not_found(caller, parent)
+                self._retries.not_found(caller, (parent, name))
                 raise
         raise Unavailable("the names above this one change each time that it is looked up")
 
@@ -185,12 +186,12 @@ class Lookups:
             if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
                 self._leaves.looked_up(answer)
             handle: Handle | None = None
-            if attr.type is FileType.FILE and self._retries.is_expected(caller):
+            if attr.type is FileType.FILE and self._retries.is_expected(caller, (parent, name)):
                 try:
                     _, handle = await self._files.open(attr.ino, os.O_PATH, kill_privileges=False)
                 except NotFound:
                     continue  # it has been replaced meanwhile
-            self._retries.found(caller, Found(attr, handle))
+            self._retries.found(caller, (parent, name), Found(attr, handle))
             self._enter(parent, name, attr.ino, mark, seen)
             self.given(parent, name, attr.ino, mark)
             return attr

@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import os
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import takewhile
 from typing import Final
@@ -318,6 +318,20 @@ class Names:
         if self._evicted and ino != ROOT and not self._is_directory(ino) and len(self.of(ino)) < links:
             return True  # any of the changed names may be on the way to the one that is not here
         return any(one in self._suspicions or one in settled for one in self._on_ways_to(ino))
+
+    def are_sure(self, ino: InodeId, asked: Mapping[InodeId, Name]) -> bool:
+        """Whether a program cannot have come to this inode by a name that has changed, where the kernel asks for these
+        names each time that it passes them."""
+        self._forget_settled(now_s := self._monotonic())
+        if now_s < self._all_until_s:
+            return False
+        for one in self._on_ways_to(ino):
+            changed = self._suspicions[one].names if one in self._suspicions else set()
+            if one not in asked and (changed or one in self._moving):
+                return False
+            if changed and not self._is_directory(one) and changed != {asked[one]}:  # a directory has one dentry
+                return False
+        return True
 
     def _on_ways_to(self, ino: InodeId) -> Iterator[InodeId]:
         """It, and the directories by which the kernel came to it, without the root."""

@@ -5,6 +5,10 @@ same system call of the same thread. If that fails, too, the program sees ESTALE
 attempt is taken, whatever has changed meanwhile: the names that it came by were looked up after its call began. What it
 finds on its second way is kept open for it, so that it is still there when it arrives.
 
+A name that is missing ends the second way, unless the kernel had it: then it asks once more (fuse_dentry_revalidate),
+and goes on where the name is back. That looks the same as the thread's next system call. So the way is resumed on terms
+that are right for both: the kernel may not keep what is found from there on, and no other name may be suspect.
+
 Threads of which the kernel does not tell the number (0: they are in another PID namespace) cannot be told apart. For
 them each lookup of an inode is good for one attempt.
 """
@@ -12,13 +16,13 @@ them each lookup of an inode is good for one attempt.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from dfslib.model import Attr, InodeId
 from dfslib.mount.filesystem import Caller, Handle
-from dfslib.mount.names import NOW, SETTLING_S
+from dfslib.mount.names import NOW, SETTLING_S, Name
 
 OPEN_S: Final = 60.0
 """By then a refused open has come back, on the most loaded machine."""
@@ -52,14 +56,24 @@ class _Retry:
         self.credits: Counter[InodeId] = Counter()
         self.may_make_in: set[InodeId] | None = None
         """The name is not there: the second attempt comes only if it is to make it, in one of these."""
+        self.missed: Name | None = None
+        """That name, while the kernel may ask for it once more."""
+        self.resumed: dict[InodeId, Name] = {}
+        """What was found since it has, and by which names."""
 
 
 class Retries:
-    """`monotonic`: seconds. `release`: what is kept open is needed no more."""
+    """`monotonic`: seconds. `release`: what is kept open is needed no more. `are_sure`: see Names."""
 
-    def __init__(self, monotonic: Callable[[], float], release: Callable[[Handle], None]) -> None:
+    def __init__(
+        self, monotonic: Callable[[], float], release: Callable[[Handle], None],
+        are_sure: Callable[[InodeId, Mapping[InodeId, Name]], bool],
+    ) -> None:  # fmt: skip
         self._monotonic = monotonic
         self._release = release
+        self._are_sure = are_sure
+        self._resumed: Counter[InodeId] = Counter()
+        """Of all callers."""
         self._retries: dict[Caller, _Retry] = {}
         self._waited: dict[Caller, _Waited] = {}
 
@@ -106,6 +120,8 @@ class Retries:
     def _is_second(self, retry: _Retry, caller: Caller, ino: InodeId, *, is_open: bool, making: bool) -> bool:
         if retry.may_make_in is not None:
             return making and ino in retry.may_make_in
+        if retry.resumed:
+            return ino in retry.resumed and self._are_sure(ino, retry.resumed)
         if caller.pid:
             # Without a name on the way, as from a working directory or an open descriptor, nothing is looked up.
             return ino in retry.found or (ino == retry.refused and not retry.found)
@@ -114,10 +130,14 @@ class Retries:
             return True
         return ino == retry.refused and is_open
 
-    def is_expected(self, caller: Caller) -> bool:
-        """Whether a lookup may be on the second way of a call."""
+    def is_expected(self, caller: Caller, name: Name | None = None) -> bool:
+        """Whether a lookup, of this name, may be on the second way of a call."""
         retry = self._find(caller)
-        return retry is not None and retry.may_make_in is None
+        return retry is not None and (retry.may_make_in is None or (name is not None and name == retry.missed))
+
+    def may_be_kept(self, ino: InodeId) -> bool:
+        """Whether the kernel may keep names that lead there."""
+        return ino not in self._resumed
 
     def begins_again(self, caller: Caller) -> bool:
         """Whether a lookup is the first one on the second way of an open. Then it is in a working directory, or an open
@@ -125,9 +145,15 @@ class Retries:
         retry = self._find(caller) if caller.pid else None
         return retry is not None and retry.opens and not retry.found and retry.may_make_in is None
 
-    def found(self, caller: Caller, found: Found) -> None:
+    def found(self, caller: Caller, name: Name, found: Found) -> None:
         """A lookup led to this."""
         retry = self._find(caller)
+        if retry is not None and retry.missed == name:
+            self.end(caller)
+            retry = self._retries[caller] = _Retry(retry.refused, self._monotonic() + LOOK_S, opens=False)
+            self._resume(retry, name, found.attr.ino)
+        elif retry is not None and retry.resumed and retry.may_make_in is None:
+            self._resume(retry, name, found.attr.ino)
         if retry is None or retry.may_make_in is not None:
             if found.handle is not None:
                 self._release(found.handle)
@@ -139,11 +165,18 @@ class Retries:
         retry.found[found.attr.ino] = found
         retry.credits[found.attr.ino] += 1
 
-    def not_found(self, caller: Caller, parent: InodeId) -> None:
+    def _resume(self, retry: _Retry, name: Name, ino: InodeId) -> None:
+        self._resumed[ino] += ino not in retry.resumed
+        retry.resumed[ino] = name
+
+    def not_found(self, caller: Caller, name: Name) -> None:
         """A name is not there."""
         retry = self._find(caller)
-        if caller.pid and retry is not None and retry.may_make_in is None:
-            retry.may_make_in = {*retry.found, parent}
+        if not caller.pid or retry is None:
+            return
+        retry.missed = name if retry.may_make_in is None else None
+        if retry.may_make_in is None:
+            retry.may_make_in = {*retry.found, name[0]}
             self._give_up(retry)
 
     def attr(self, caller: Caller, ino: InodeId) -> Attr | None:
@@ -161,6 +194,8 @@ class Retries:
     def end(self, caller: Caller) -> None:
         if (retry := self._retries.pop(caller, None)) is not None:
             self._give_up(retry)
+            if retry.resumed:
+                self._resumed -= Counter(retry.resumed.keys())
 
     def expire(self) -> None:
         now_s = self._monotonic()

@@ -137,7 +137,7 @@ class VFS:
             self._session, self._files, self._kernel, parts, self._local, self._tasks, clock.monotonic_s,
             options.unchanging,
         )  # fmt: skip
-        self._retries = Retries(clock.monotonic_s, self._files.release)
+        self._retries = Retries(clock.monotonic_s, self._files.release, self._names.are_sure)
         self._open_directories = OpenDirectories()
         self._forgetting = Forgetting(self._session, self._tree, self._kernel, self._invalidations, self._tasks)
         self._lookups = Lookups(
@@ -296,7 +296,7 @@ class VFS:
         self._tell_refused = tell
 
     def cache_s(self, ino: InodeId) -> float:
-        return CACHE_S if self._session.connected else 0.0
+        return CACHE_S if self._session.connected and self._retries.may_be_kept(ino) else 0.0
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         check_name(name)

@@ -34,6 +34,10 @@ for n in itertools.count():
         script(own); os.rename(own, f"{here}/d/e/f")
     elif what == "link":
         os.symlink("f", own); os.rename(own, f"{here}/d/e/link")
+    elif what == "removed":
+        os.unlink(f"{here}/d/e/f"); os.close(os.open(f"{here}/d/e/f", os.O_CREAT))
+    elif what == "away":
+        os.rename(f"{here}/d", own); os.rename(own, f"{here}/d")
     elif what == "directories":
         if not n:
             os.mkdir(own); os.mkdir(own + "/e"); script(own + "/e/f"); os.symlink("f", own + "/e/link")
@@ -128,6 +132,13 @@ def test_what_is_there_is_written_whatever_others_rename(change: str, places: li
     assert codes == [0] * len(uses), uses
 
 
+@pytest.mark.parametrize("change", ["removed", "away"])
+def test_what_comes_and_goes_is_opened_or_is_missing(change: str, places: list[Path]) -> None:
+    here, there, _ = map(str, places)
+    uses = [f"try: {USES[use]}\nexcept FileNotFoundError: pass" for use in ("open", "write", "create")]
+    assert run_beside([begin(CHANGERS, change, here)], [begin(USER, there, use, "200") for use in uses]) == [0] * 3
+
+
 def test_a_link_that_was_found_is_read_whoever_replaces_it(places: list[Path]) -> None:
     here, there, _ = places
     found = os.open(there / "d/e/link", os.O_PATH | os.O_NOFOLLOW)
@@ -175,6 +186,11 @@ for n in range(60):
     os.rename(here + "/f", here + "/h"); assert is_gone(there + "/f")
     os.stat(there + "/h")
     os.rename(here + "/h", here + "/f"); assert is_gone(there + "/h"); assert read(there + "/f") == str(n)
+    # missing, back and looked at, moved again
+    os.rename(here + "/f", here + "/h"); assert is_gone(there + "/f")
+    os.rename(here + "/h", here + "/f"); os.stat(there + "/f")
+    os.rename(here + "/f", here + "/h"); assert is_gone(there + "/f")
+    os.rename(here + "/h", here + "/f")
     # one of two names
     os.link(here + "/f", here + "/k"); assert read(there + "/k") == str(n)
     os.unlink(here + "/k"); assert is_gone(there + "/k")

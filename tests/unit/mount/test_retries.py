@@ -11,6 +11,7 @@ from dfslib.mount.retries import OPEN_S, Found, Retries
 
 X, Y, D, E = InodeId(5), InodeId(6), InodeId(7), InodeId(8)
 ONE, TWO, UNKNOWN = Caller(0, 0, 10), Caller(0, 0, 11), Caller(0, 0, 0)
+NAME = D, b"name"
 
 
 class Clock:
@@ -39,15 +40,20 @@ def clock() -> Clock:
 
 
 @pytest.fixture
-def retries(released: list[Handle], clock: Clock) -> Retries:
-    return Retries(clock, released.append)
+def names(clock: Clock) -> Names:
+    return Names(clock, is_directory)
+
+
+@pytest.fixture
+def retries(released: list[Handle], clock: Clock, names: Names) -> Retries:
+    return Retries(clock, released.append, names.are_sure)
 
 
 @pytest.mark.parametrize("caller", [ONE, UNKNOWN])
 def test_whoever_was_refused_and_looked_it_up_is_taken_whatever_others_do(retries: Retries, caller: Caller) -> None:
     assert retries.refuse(caller, X, OPEN_S)
     assert retries.refuse(TWO, Y, OPEN_S)
-    retries.found(caller, found(Y))
+    retries.found(caller, NAME, found(Y))
     assert not retries.refuse(caller, Y, OPEN_S)
 
 
@@ -63,30 +69,72 @@ def test_a_lookup_of_callers_without_a_number_is_good_for_one(retries: Retries) 
     assert retries.refuse(UNKNOWN, X, OPEN_S)
     assert retries.refuse(UNKNOWN, X, OPEN_S)
     for _ in range(2):
-        retries.found(UNKNOWN, found(X))
+        retries.found(UNKNOWN, NAME, found(X))
     assert [retries.refuse(UNKNOWN, X, OPEN_S) for _ in range(3)] == [False, False, True]
 
 
 def test_a_name_that_is_not_there_ends_it_but_for_who_makes_it(retries: Retries) -> None:
     assert retries.refuse(ONE, X, OPEN_S)
-    retries.found(ONE, found(D))
-    retries.not_found(ONE, E)
+    retries.found(ONE, NAME, found(D))
+    retries.not_found(ONE, (E, b"new"))
     assert not retries.is_expected(ONE)
     assert not retries.refuse(ONE, E, OPEN_S, making=True)
     assert not retries.refuse(ONE, D, OPEN_S, making=True)
     assert retries.refuse(ONE, D, OPEN_S)
 
 
-def test_what_is_kept_open_is_given_up_once(retries: Retries, released: list[Handle], clock: Clock) -> None:
-    retries.found(ONE, found(X, 1))  # nobody expects it
+def resume(retries: Retries, names: Names) -> None:
+    """ONE is refused for /d/name, which it then finds missing, and then leading to Y. Others change it again."""
+    names.learn(ROOT, b"d", D)
     assert retries.refuse(ONE, X, OPEN_S)
-    retries.found(ONE, found(X, 2))
-    retries.found(ONE, found(Y, 3))
+    retries.found(ONE, (ROOT, b"d"), found(D))
+    retries.not_found(ONE, NAME)
+    assert retries.is_expected(ONE, NAME)
+    retries.found(ONE, NAME, found(Y))
+    names.learn(*NAME, Y)
+    names.changed(*NAME)
+    names.learn(*NAME, Y)
+
+
+def test_a_way_is_resumed_where_the_missing_name_is_back_and_that_name_is_not_kept(
+    retries: Retries, names: Names
+) -> None:
+    resume(retries, names)
+    assert [retries.may_be_kept(ino) for ino in (D, Y)] == [True, False]
+    assert not retries.refuse(ONE, Y, OPEN_S)
+    retries.done(ONE)
+    assert retries.may_be_kept(Y)
+
+
+@pytest.mark.parametrize("changed", [(ROOT, b"d"), (ROOT, b"other name")])
+def test_a_resumed_way_may_be_a_new_call_and_is_refused_for_any_other_name(
+    retries: Retries, names: Names, changed: tuple[InodeId, bytes]
+) -> None:
+    resume(retries, names)
+    names.learn(ROOT, b"other name", Y)
+    names.changed(*changed)
+    assert retries.refuse(ONE, Y, OPEN_S)
+
+
+def test_a_name_that_is_missing_twice_ends_the_way(retries: Retries) -> None:
+    assert retries.refuse(ONE, X, OPEN_S)
+    for _ in range(2):
+        retries.not_found(ONE, NAME)
+    retries.found(ONE, NAME, found(Y))
+    assert retries.may_be_kept(Y)
+    assert retries.refuse(ONE, Y, OPEN_S)
+
+
+def test_what_is_kept_open_is_given_up_once(retries: Retries, released: list[Handle], clock: Clock) -> None:
+    retries.found(ONE, NAME, found(X, 1))  # nobody expects it
+    assert retries.refuse(ONE, X, OPEN_S)
+    retries.found(ONE, NAME, found(X, 2))
+    retries.found(ONE, NAME, found(Y, 3))
     assert released == [1, 2]
     retries.done(ONE)
     assert released == [1, 2, 3]
     assert retries.refuse(TWO, X, OPEN_S)
-    retries.found(TWO, found(X, 4))
+    retries.found(TWO, NAME, found(X, 4))
     clock.now_s += OPEN_S
     retries.expire()
     retries.expire()
