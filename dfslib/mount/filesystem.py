@@ -97,6 +97,10 @@ class Lock(NamedTuple):
     end: int
     pid: int
 
+    def overlaps(self, other: Lock) -> bool:
+        """Whether some byte is in both."""
+        return self.start <= other.end and other.start <= self.end
+
 
 class Backings(Protocol):
     """Files of this host that the kernel reads itself, in place of files of the mount."""

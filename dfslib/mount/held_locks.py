@@ -51,7 +51,7 @@ class HeldLocks:
         namenode told with the grant; 0 of one that tells none."""
         kept: list[Lock] = []
         for old in self._locks.get(holder, []):
-            if old.end < lock.start or lock.end < old.start:
+            if not old.overlaps(lock):
                 kept.append(old)
                 continue
             if old.start < lock.start:
@@ -77,8 +77,7 @@ class HeldLocks:
 
     def writes_within(self, holder: Holder, lock: Lock) -> bool:
         """Whether it holds a write lock on some of the lock's bytes."""
-        held = self._locks.get(holder, ())
-        return any(one.kind is LockKind.WRITE and one.start <= lock.end and lock.start <= one.end for one in held)
+        return any(held.kind is LockKind.WRITE and held.overlaps(lock) for held in self._locks.get(holder, ()))
 
     def gaps(self, holder: Holder, lock: Lock) -> list[Lock]:
         """The parts of the lock of which it holds nothing, of either kind."""

@@ -38,12 +38,12 @@ class LockCall:
 
 class LockCalls:
     def __init__(self) -> None:
-        self._calls: list[LockCall] = []
+        self._calls: dict[Holder, list[LockCall]] = {}
         self._untold = HeldLocks()
 
     def begin(self, holder: Holder, lock: Lock) -> LockCall:
         call = LockCall(holder, lock)
-        self._calls.append(call)
+        self._calls.setdefault(holder, []).append(call)
         return call
 
     def granted(self, call: LockCall, lock: Lock, gained: Iterable[Lock]) -> None:
@@ -53,11 +53,16 @@ class LockCalls:
             self._untold.set(call.holder, part)
 
     def succeeded(self, call: LockCall) -> None:
-        self._calls.remove(call)
+        self._end(call)
         self._untold.set(call.holder, call.lock._replace(kind=LockKind.UNLOCK))
 
     def failed(self, call: LockCall) -> None:
-        self._calls.remove(call)
+        self._end(call)
+
+    def _end(self, call: LockCall) -> None:
+        self._calls[call.holder].remove(call)
+        if not self._calls[call.holder]:
+            del self._calls[call.holder]
 
     def given_up(self, holder: Holder, unlock: Lock) -> None:
         self._untold.set(holder, unlock)
@@ -65,9 +70,9 @@ class LockCalls:
     def left_over(self, holder: Holder) -> list[Lock]:
         """The unlocks of what failed calls have gained, and no call under way has been granted."""
         needed = HeldLocks()
-        for call in self._calls:
+        for call in self._calls.get(holder, ()):
             for lock in call.granted:
-                needed.set(call.holder, lock)
+                needed.set(holder, lock)
         untold = [part for whose, part in self._untold.of(holder.ino) if whose == holder]
         return [gap._replace(kind=LockKind.UNLOCK) for part in untold for gap in needed.gaps(holder, part)]
 
@@ -75,7 +80,7 @@ class LockCalls:
         """The holder's requests without an outcome that are for any bytes of these."""
         return [
             request
-            for call in self._calls
-            if call.holder == holder and (request := call.last_request) is not None and not request.outcome.done()
-            if any(lock.start <= request.lock.end and request.lock.start <= lock.end for lock in locks)
+            for call in self._calls.get(holder, ())
+            if (request := call.last_request) is not None and not request.outcome.done()
+            if any(map(request.lock.overlaps, locks))
         ]
