@@ -73,7 +73,7 @@ class Lookups:
         """As `FileSystem.find_name`. Not for who comes the second time: what he finds is to be new. What is opened is
         looked at once more, when all is heard of that others did before."""
         ino = self._tree.find(parent, name)
-        if ino is None or self._retries.is_expected(caller, (parent, name)) or (attr := self.find_attr(ino)) is None:
+        if ino is None or self._retries.must_ask(caller, (parent, name)) or (attr := self.find_attr(ino)) is None:
             return None
         self._give(attr)
         self._names.learn(parent, name, ino)
@@ -81,8 +81,7 @@ class Lookups:
 
     def is_missing(self, caller: Caller, parent: InodeId, name: bytes) -> bool:
         """As `FileSystem.is_missing`."""
-        is_expected = self._retries.is_expected(caller, (parent, name))
-        if len(name) > NAME_MAX or is_expected or not self._leaves.are_for(parent):
+        if len(name) > NAME_MAX or self._retries.must_ask(caller, (parent, name)) or not self._leaves.are_for(parent):
             return False
         completing = self._session.completing
         return self._tree.is_missing(parent, name) or (completing is not None and completing.is_missing(parent, name))
@@ -106,13 +105,15 @@ class Lookups:
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         """As `FileSystem.lookup`."""
+        self._retries.resumed.looks_into(caller, parent)
         for _ in range(_FINDS_MAX):
             mark = self._invalidations.now()
             try:
                 return await self._find(caller, parent, name)
             except NotFound:
                 # the directory may have been moved away, and another one with the name be in its place
-                is_suspect = self._names.are_suspect(parent) and not self._retries.begins_again(caller)
+                asked = self._retries.resumed.asked(caller)
+                is_suspect = self._names.are_suspect(parent, asked=asked) and not self._retries.begins_again(caller)
                 is_missing = await self._is_missing_by_all_ways(parent, name, mark) if is_suspect else True
                 if is_missing is None:
                     continue
@@ -186,7 +187,7 @@ class Lookups:
             if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
                 self._leaves.looked_up(answer)
             handle: Handle | None = None
-            if attr.type is FileType.FILE and self._retries.is_expected(caller, (parent, name)):
+            if attr.type is FileType.FILE and self._retries.must_ask(caller, (parent, name)):
                 try:
                     _, handle = await self._files.open(attr.ino, os.O_PATH, kill_privileges=False)
                 except NotFound:

@@ -15,6 +15,7 @@ from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import takewhile
+from types import MappingProxyType
 from typing import Final
 
 from dfslib.model import ROOT, InodeId
@@ -35,6 +36,9 @@ Name = tuple[InodeId, bytes]
 Way = list[tuple[Name, InodeId]]
 """The names of a path, upwards, and where each led. It ends at the root, or at a directory to which no name has led
 lately: a program works in that one, or has it open."""
+Asked = Mapping[InodeId, Name]
+"""Inodes that a program cannot have come to by an old name, if by these: see resumed_ways.py."""
+_NONE_ASKED: Final[Asked] = MappingProxyType({})
 
 
 class _Suspicion:
@@ -107,9 +111,7 @@ class Names:
     """`monotonic`: seconds. `is_directory`: one that the kernel may know. `limit`: of names; those of such directories
     are kept beyond it, so that the ways to them are known."""
 
-    def __init__(
-        self, monotonic: Callable[[], float], is_directory: Callable[[InodeId], bool], limit: int = 0
-    ) -> None:
+    def __init__(self, monotonic: Callable[[], float], is_directory: Callable[[InodeId], bool], limit: int = 0) -> None:
         self._limit = max(_KEPT, limit)
         self._monotonic = monotonic
         self._is_directory = is_directory
@@ -266,9 +268,9 @@ class Names:
         finally:
             self._moving -= moved
 
-    def is_moving(self, ino: InodeId) -> bool:
+    def is_moving(self, ino: InodeId, asked: Asked) -> bool:
         """Whether a program may have come to it by such a name."""
-        return bool(self._moving) and any(one in self._moving for one in self._on_ways_to(ino))
+        return bool(self._moving) and any(one in self._moving and one not in asked for one in self._on_ways_to(ino))
 
     # What others have changed.
 
@@ -303,7 +305,7 @@ class Names:
         """Whether that is so for as long as nobody says otherwise."""
         return self._all_until_s == float("inf")
 
-    def are_suspect(self, ino: InodeId, links: int = 1, *, since_s: float = NOW) -> bool:
+    def are_suspect(self, ino: InodeId, links: int = 1, *, since_s: float = NOW, asked: Asked = _NONE_ASKED) -> bool:
         """Whether a program may have come to this inode, which has so many links, by a name that others have changed:
         its own, or one of a directory on the way."""
         now_s = self._monotonic()
@@ -317,21 +319,12 @@ class Names:
             return True  # its way is not known any more
         if self._evicted and ino != ROOT and not self._is_directory(ino) and len(self.of(ino)) < links:
             return True  # any of the changed names may be on the way to the one that is not here
-        return any(one in self._suspicions or one in settled for one in self._on_ways_to(ino))
+        suspects = (one for one in self._on_ways_to(ino) if one in self._suspicions or one in settled)
+        return any(one not in asked or not self._is_reached_only_by(one, asked[one], settled) for one in suspects)
 
-    def are_sure(self, ino: InodeId, asked: Mapping[InodeId, Name]) -> bool:
-        """Whether a program cannot have come to this inode by a name that has changed, where the kernel asks for these
-        names each time that it passes them."""
-        self._forget_settled(now_s := self._monotonic())
-        if now_s < self._all_until_s:
-            return False
-        for one in self._on_ways_to(ino):
-            changed = self._suspicions[one].names if one in self._suspicions else set()
-            if one not in asked and (changed or one in self._moving):
-                return False
-            if changed and not self._is_directory(one) and changed != {asked[one]}:  # a directory has one dentry
-                return False
-        return True
+    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: set[InodeId | None]) -> bool:
+        """Of the names that have changed. The kernel has one dentry for a directory, and any number for a file."""
+        return self._is_directory(suspect) or (suspect not in settled and self._suspicions[suspect].names == {name})
 
     def _on_ways_to(self, ino: InodeId) -> Iterator[InodeId]:
         """It, and the directories by which the kernel came to it, without the root."""

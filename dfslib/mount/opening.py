@@ -84,7 +84,8 @@ class Opening:
 
     async def open_if_current(self, caller: Caller, ino: InodeId, flags: int, *, kill_privileges: bool) -> Handle:
         """Raises Stale where the caller's path may lead elsewhere by now: the kernel walks it once more."""
-        is_moving = self._kernel.names.is_moving(ino)  # that may have ended when the answer comes
+        asked = self._retries.resumed.asked(caller)
+        is_moving = self._kernel.names.is_moving(ino, asked)  # that may have ended when the answer comes
         refuse = partial(self._refuse, caller, is_moving, self._retries.since_s(caller, ino))
         try:
             _, number = await self._files.open(ino, flags, kill_privileges=kill_privileges, refuse=refuse)
@@ -96,7 +97,8 @@ class Opening:
 
     def _refuse(self, caller: Caller, was_moving: bool, since_s: float, attr: Attr) -> bool:
         links = 1 if attr.is_dir else attr.nlink
-        if not was_moving and not self._kernel.names.are_suspect(attr.ino, links, since_s=since_s):
+        asked = self._retries.resumed.asked(caller)
+        if not was_moving and not self._kernel.names.are_suspect(attr.ino, links, since_s=since_s, asked=asked):
             return False
         return self._retries.refuse(caller, attr.ino, OPEN_S, is_open=self._files.is_open(attr.ino))
 

@@ -30,7 +30,8 @@ class ReadingDirectories:
         directory = OpenDirectory(ino, self._lookups.entries, self._changes)
         since_s = self._retries.since_s(caller, ino)
         await directory.begin()  # when that is answered, all is heard of that others did before
-        if self._names.are_suspect(ino, since_s=since_s) and self._retries.refuse(caller, ino, OPEN_S):
+        asked = self._retries.resumed.asked(caller)
+        if self._names.are_suspect(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
             raise Stale
         self._retries.done(caller)
         return Opened(self._directories.add(directory))

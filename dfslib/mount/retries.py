@@ -5,10 +5,6 @@ same system call of the same thread. If that fails, too, the program sees ESTALE
 attempt is taken, whatever has changed meanwhile: the names that it came by were looked up after its call began. What it
 finds on its second way is kept open for it, so that it is still there when it arrives.
 
-A name that is missing ends the second way, unless the kernel had it: then it asks once more (fuse_dentry_revalidate),
-and goes on where the name is back. That looks the same as the thread's next system call. So the way is resumed on terms
-that are right for both: the kernel may not keep what is found from there on, and no other name may be suspect.
-
 Threads of which the kernel does not tell the number (0: they are in another PID namespace) cannot be told apart. For
 them each lookup of an inode is good for one attempt.
 """
@@ -16,13 +12,14 @@ them each lookup of an inode is good for one attempt.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from dfslib.model import Attr, InodeId
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.names import NOW, SETTLING_S, Name
+from dfslib.mount.resumed_ways import ResumedWays
 
 OPEN_S: Final = 60.0
 """By then a refused open has come back, on the most loaded machine."""
@@ -57,25 +54,18 @@ class _Retry:
         self.may_make_in: set[InodeId] | None = None
         """The name is not there: the second attempt comes only if it is to make it, in one of these."""
         self.missed: Name | None = None
-        """That name, while the kernel may ask for it once more."""
-        self.resumed: dict[InodeId, Name] = {}
-        """What was found since it has, and by which names."""
+        """That name, while the kernel may ask for it once more (resumed_ways.py)."""
 
 
 class Retries:
-    """`monotonic`: seconds. `release`: what is kept open is needed no more. `are_sure`: see Names."""
+    """`monotonic`: seconds. `release`: what is kept open is needed no more."""
 
-    def __init__(
-        self, monotonic: Callable[[], float], release: Callable[[Handle], None],
-        are_sure: Callable[[InodeId, Mapping[InodeId, Name]], bool],
-    ) -> None:  # fmt: skip
+    def __init__(self, monotonic: Callable[[], float], release: Callable[[Handle], None]) -> None:
         self._monotonic = monotonic
         self._release = release
-        self._are_sure = are_sure
-        self._resumed: Counter[InodeId] = Counter()
-        """Of all callers."""
         self._retries: dict[Caller, _Retry] = {}
         self._waited: dict[Caller, _Waited] = {}
+        self.resumed = ResumedWays(monotonic, release)
 
     @contextmanager
     def waiting(self, caller: Caller) -> Iterator[None]:
@@ -120,8 +110,6 @@ class Retries:
     def _is_second(self, retry: _Retry, caller: Caller, ino: InodeId, *, is_open: bool, making: bool) -> bool:
         if retry.may_make_in is not None:
             return making and ino in retry.may_make_in
-        if retry.resumed:
-            return ino in retry.resumed and self._are_sure(ino, retry.resumed)
         if caller.pid:
             # Without a name on the way, as from a working directory or an open descriptor, nothing is looked up.
             return ino in retry.found or (ino == retry.refused and not retry.found)
@@ -130,14 +118,16 @@ class Retries:
             return True
         return ino == retry.refused and is_open
 
-    def is_expected(self, caller: Caller, name: Name | None = None) -> bool:
-        """Whether a lookup, of this name, may be on the second way of a call."""
+    def is_expected(self, caller: Caller) -> bool:
+        """Whether a lookup may be on the second way of a call."""
         retry = self._find(caller)
-        return retry is not None and (retry.may_make_in is None or (name is not None and name == retry.missed))
+        return retry is not None and retry.may_make_in is None
 
-    def may_be_kept(self, ino: InodeId) -> bool:
-        """Whether the kernel may keep names that lead there."""
-        return ino not in self._resumed
+    def must_ask(self, caller: Caller, name: Name) -> bool:
+        """Whether a lookup is for the namenode to answer, and the file that it finds is to be kept."""
+        if (retry := self._find(caller)) is not None and (retry.may_make_in is None or name == retry.missed):
+            return True
+        return bool(self.resumed.asked(caller))
 
     def begins_again(self, caller: Caller) -> bool:
         """Whether a lookup is the first one on the second way of an open. Then it is in a working directory, or an open
@@ -148,12 +138,11 @@ class Retries:
     def found(self, caller: Caller, name: Name, found: Found) -> None:
         """A lookup led to this."""
         retry = self._find(caller)
-        if retry is not None and retry.missed == name:
+        if is_back := retry is not None and name == retry.missed:
             self.end(caller)
-            retry = self._retries[caller] = _Retry(retry.refused, self._monotonic() + LOOK_S, opens=False)
-            self._resume(retry, name, found.attr.ino)
-        elif retry is not None and retry.resumed and retry.may_make_in is None:
-            self._resume(retry, name, found.attr.ino)
+        if is_back or self.resumed.asked(caller):
+            self.resumed.step(caller, name, found.attr.ino, found.handle)
+            return
         if retry is None or retry.may_make_in is not None:
             if found.handle is not None:
                 self._release(found.handle)
@@ -164,10 +153,6 @@ class Retries:
             self._release(before.handle)
         retry.found[found.attr.ino] = found
         retry.credits[found.attr.ino] += 1
-
-    def _resume(self, retry: _Retry, name: Name, ino: InodeId) -> None:
-        self._resumed[ino] += ino not in retry.resumed
-        retry.resumed[ino] = name
 
     def not_found(self, caller: Caller, name: Name) -> None:
         """A name is not there."""
@@ -192,12 +177,12 @@ class Retries:
             self.end(caller)
 
     def end(self, caller: Caller) -> None:
+        self.resumed.end(caller)
         if (retry := self._retries.pop(caller, None)) is not None:
             self._give_up(retry)
-            if retry.resumed:
-                self._resumed -= Counter(retry.resumed.keys())
 
     def expire(self) -> None:
+        self.resumed.expire()
         now_s = self._monotonic()
         self._waited = {caller: waited for caller, waited in self._waited.items() if now_s < waited.until_s}
         for caller in [caller for caller, retry in self._retries.items() if retry.until_s <= now_s]:

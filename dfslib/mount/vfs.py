@@ -137,7 +137,7 @@ class VFS:
             self._session, self._files, self._kernel, parts, self._local, self._tasks, clock.monotonic_s,
             options.unchanging,
         )  # fmt: skip
-        self._retries = Retries(clock.monotonic_s, self._files.release, self._names.are_sure)
+        self._retries = Retries(clock.monotonic_s, self._files.release)
         self._open_directories = OpenDirectories()
         self._forgetting = Forgetting(self._session, self._tree, self._kernel, self._invalidations, self._tasks)
         self._lookups = Lookups(
@@ -296,7 +296,7 @@ class VFS:
         self._tell_refused = tell
 
     def cache_s(self, ino: InodeId) -> float:
-        return CACHE_S if self._session.connected and self._retries.may_be_kept(ino) else 0.0
+        return CACHE_S if self._session.connected and not self._retries.resumed.lead_to(ino) else 0.0
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         check_name(name)
@@ -363,7 +363,8 @@ class VFS:
     ) -> tuple[Attr, Opened]:
         check_name(name)
         self._passthrough.check(None, writes=writes(flags))
-        is_suspect = self._names.are_suspect(parent, since_s=self._retries.since_s(caller, parent))
+        since_s, asked = self._retries.since_s(caller, parent), self._retries.resumed.asked(caller)
+        is_suspect = self._names.are_suspect(parent, since_s=since_s, asked=asked)
         if is_suspect and self._retries.refuse(caller, parent, OPEN_S, making=True):
             raise Stale
         operation = wire.Create(

@@ -6,7 +6,7 @@ import pytest
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.mount.filesystem import Caller, Handle
-from dfslib.mount.names import Names
+from dfslib.mount.names import Name, Names
 from dfslib.mount.retries import OPEN_S, Found, Retries
 
 X, Y, D, E = InodeId(5), InodeId(6), InodeId(7), InodeId(8)
@@ -40,13 +40,8 @@ def clock() -> Clock:
 
 
 @pytest.fixture
-def names(clock: Clock) -> Names:
-    return Names(clock, is_directory)
-
-
-@pytest.fixture
-def retries(released: list[Handle], clock: Clock, names: Names) -> Retries:
-    return Retries(clock, released.append, names.are_sure)
+def retries(released: list[Handle], clock: Clock) -> Retries:
+    return Retries(clock, released.append)
 
 
 @pytest.mark.parametrize("caller", [ONE, UNKNOWN])
@@ -83,37 +78,19 @@ def test_a_name_that_is_not_there_ends_it_but_for_who_makes_it(retries: Retries)
     assert retries.refuse(ONE, D, OPEN_S)
 
 
-def resume(retries: Retries, names: Names) -> None:
-    """ONE is refused for /d/name, which it then finds missing, and then leading to Y. Others change it again."""
-    names.learn(ROOT, b"d", D)
+def test_a_way_is_resumed_down_from_a_name_that_is_back(retries: Retries, released: list[Handle]) -> None:
     assert retries.refuse(ONE, X, OPEN_S)
-    retries.found(ONE, (ROOT, b"d"), found(D))
     retries.not_found(ONE, NAME)
-    assert retries.is_expected(ONE, NAME)
-    retries.found(ONE, NAME, found(Y))
-    names.learn(*NAME, Y)
-    names.changed(*NAME)
-    names.learn(*NAME, Y)
-
-
-def test_a_way_is_resumed_where_the_missing_name_is_back_and_that_name_is_not_kept(
-    retries: Retries, names: Names
-) -> None:
-    resume(retries, names)
-    assert [retries.may_be_kept(ino) for ino in (D, Y)] == [True, False]
-    assert not retries.refuse(ONE, Y, OPEN_S)
-    retries.done(ONE)
-    assert retries.may_be_kept(Y)
-
-
-@pytest.mark.parametrize("changed", [(ROOT, b"d"), (ROOT, b"other name")])
-def test_a_resumed_way_may_be_a_new_call_and_is_refused_for_any_other_name(
-    retries: Retries, names: Names, changed: tuple[InodeId, bytes]
-) -> None:
-    resume(retries, names)
-    names.learn(ROOT, b"other name", Y)
-    names.changed(*changed)
-    assert retries.refuse(ONE, Y, OPEN_S)
+    assert retries.must_ask(ONE, NAME)
+    retries.found(ONE, NAME, found(E))
+    retries.resumed.looks_into(ONE, E)
+    retries.found(ONE, (E, b"y"), found(Y, 1))
+    assert retries.resumed.asked(ONE) == {E: NAME, Y: (E, b"y")}
+    assert [retries.resumed.lead_to(ino) for ino in (D, E, Y)] == [False, True, True]
+    retries.resumed.looks_into(ONE, ROOT)
+    assert released == [1]
+    assert not retries.resumed.lead_to(E)
+    assert not retries.must_ask(ONE, NAME)
 
 
 def test_a_name_that_is_missing_twice_ends_the_way(retries: Retries) -> None:
@@ -121,8 +98,18 @@ def test_a_name_that_is_missing_twice_ends_the_way(retries: Retries) -> None:
     for _ in range(2):
         retries.not_found(ONE, NAME)
     retries.found(ONE, NAME, found(Y))
-    assert retries.may_be_kept(Y)
-    assert retries.refuse(ONE, Y, OPEN_S)
+    assert not retries.resumed.asked(ONE)
+
+
+@pytest.mark.parametrize("changed", [NAME, (ROOT, b"d"), (ROOT, b"link")])
+def test_a_name_that_was_asked_for_is_not_suspect_and_any_other_is(clock: Clock, changed: Name) -> None:
+    names = Names(clock, is_directory)
+    names.learn(ROOT, b"d", D)
+    names.learn(ROOT, b"link", Y)
+    names.learn(*NAME, Y)
+    names.changed(*changed)
+    assert names.are_suspect(Y)
+    assert names.are_suspect(Y, asked={Y: NAME}) == (changed != NAME)
 
 
 def test_what_is_kept_open_is_given_up_once(retries: Retries, released: list[Handle], clock: Clock) -> None:
