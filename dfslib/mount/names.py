@@ -206,8 +206,8 @@ class Names:
 
     def ways_to(self, directory: InodeId) -> list[Way]:
         """By which the kernel may have come to it, also by names that others have changed, or made. Empty where they
-        are too many, or form a ring."""
-        self._forget_settled(self._monotonic())
+        are not known, too many, or form a ring."""
+        self._forget_settled(now_s := self._monotonic())
         ways: list[Way] = []
         pending: list[tuple[InodeId, dict[InodeId, Name]]] = [(directory, {})]
         while pending:
@@ -216,6 +216,8 @@ class Names:
             if (suspicion := self._suspicions.get(ino)) is not None:
                 names |= suspicion.names
             if not names:
+                if ino != ROOT and now_s < self._all_until_s:
+                    return []  # its name may have been given to another one while nobody told of that
                 ways.append([(name, led_to) for led_to, name in below.items()])
             pending += [(name[0], below | {ino: name}) for name in sorted(names)]
             if ino in below or len(ways) + len(pending) > _WAYS_MAX:
@@ -270,7 +272,9 @@ class Names:
 
     def is_moving(self, ino: InodeId, asked: Asked) -> bool:
         """Whether a program may have come to it by such a name."""
-        return bool(self._moving) and any(one in self._moving and one not in asked for one in self._on_ways_to(ino))
+        return bool(self._moving) and any(
+            one in self._moving and (one not in asked or len(self.of(one)) > 1) for one in self._on_ways_to(ino, asked)
+        )
 
     # What others have changed.
 
@@ -319,14 +323,15 @@ class Names:
             return True  # its way is not known any more
         if self._evicted and ino != ROOT and not self._is_directory(ino) and len(self.of(ino)) < links:
             return True  # any of the changed names may be on the way to the one that is not here
-        suspects = (one for one in self._on_ways_to(ino) if one in self._suspicions or one in settled)
+        suspects = (one for one in self._on_ways_to(ino, asked) if one in self._suspicions or one in settled)
         return any(one not in asked or not self._is_reached_only_by(one, asked[one], settled) for one in suspects)
 
     def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: set[InodeId | None]) -> bool:
-        """Of the names that have changed. The kernel has one dentry for a directory, and any number for a file."""
+        """Whether the kernel can have no other changed name of it. It has one dentry for a directory, and any number
+        for a file; of a suspicion that has settled the names are not known."""
         return self._is_directory(suspect) or (suspect not in settled and self._suspicions[suspect].names == {name})
 
-    def _on_ways_to(self, ino: InodeId) -> Iterator[InodeId]:
+    def _on_ways_to(self, ino: InodeId, asked: Asked) -> Iterator[InodeId]:
         """It, and the directories by which the kernel came to it, without the root."""
         seen = {ROOT}
         pending = [ino]
@@ -335,6 +340,8 @@ class Names:
                 seen.add(one)
                 yield one
                 pending += [parent for parent, _ in (*self.of(one), *self._forgotten.of(one))]
+                if one in asked:  # that name is not here where it has changed
+                    pending.append(asked[one][0])
 
     def _forget_settled(self, now_s: float) -> None:
         for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:

@@ -44,8 +44,8 @@ class ResumedWays:
         way = self._ways.get(caller)
         return {} if way is None else way.asked
 
-    def lead_to(self, ino: InodeId) -> bool:
-        """Whether some way does."""
+    def include(self, ino: InodeId) -> bool:
+        """Whether it lies on one: then the kernel may not keep a name of it."""
         return ino in self._passing
 
     def step(self, caller: Caller, name: Name, ino: InodeId, handle: Handle | None) -> None:

@@ -159,10 +159,11 @@ class Retries:
         retry = self._find(caller)
         if not caller.pid or retry is None:
             return
-        retry.missed = name if retry.may_make_in is None else None
         if retry.may_make_in is None:
-            retry.may_make_in = {*retry.found, name[0]}
+            retry.may_make_in, retry.missed = {*retry.found, name[0]}, name
             self._give_up(retry)
+        else:
+            retry.missed = None  # the kernel asks for none more than twice
 
     def attr(self, caller: Caller, ino: InodeId) -> Attr | None:
         """What the caller's second way has found of an inode."""

@@ -296,7 +296,7 @@ class VFS:
         self._tell_refused = tell
 
     def cache_s(self, ino: InodeId) -> float:
-        return CACHE_S if self._session.connected and not self._retries.resumed.lead_to(ino) else 0.0
+        return CACHE_S if self._session.connected and not self._retries.resumed.include(ino) else 0.0
 
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         check_name(name)

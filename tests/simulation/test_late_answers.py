@@ -130,3 +130,17 @@ async def test_what_the_old_path_has_is_not_missing_where_the_new_one_is_known(s
     assert not await refused(scene, mount, 0, new=lookup(caller(), ROOT, b"e"))
     calls = {name: lookup(caller(uid), directory, name.encode()) for uid, name in enumerate(("there", "nowhere"))}
     assert await refused(scene, mount, 0.1, **calls) == {"there"}
+
+
+@scenario(1)
+async def test_what_the_old_path_has_is_not_missing_where_the_news_was_lost(scene: Scene) -> None:
+    mount, directory, _ = await unheard(scene, "POST", "/fs/d?op=rename&to=/e")
+    await scene.write("/d/there", b"")
+    scene.world.network.reset_between(mount.process, scene.namenode.process)
+    new = scene.world.start(mount.process, mount.vfs.lookup(caller(1), ROOT, b"d"))
+    there = scene.world.start(mount.process, mount.vfs.lookup(caller(2), directory, b"there"))
+    await sleep(0.01)
+    scene.world.network.mend()
+    await asyncio.wait([new, there])
+    assert new.result().ino != directory
+    assert isinstance(there.exception(), Stale)

@@ -86,10 +86,10 @@ def test_a_way_is_resumed_down_from_a_name_that_is_back(retries: Retries, releas
     retries.resumed.looks_into(ONE, E)
     retries.found(ONE, (E, b"y"), found(Y, 1))
     assert retries.resumed.asked(ONE) == {E: NAME, Y: (E, b"y")}
-    assert [retries.resumed.lead_to(ino) for ino in (D, E, Y)] == [False, True, True]
+    assert [retries.resumed.include(ino) for ino in (D, E, Y)] == [False, True, True]
     retries.resumed.looks_into(ONE, ROOT)
     assert released == [1]
-    assert not retries.resumed.lead_to(E)
+    assert not retries.resumed.include(E)
     assert not retries.must_ask(ONE, NAME)
 
 
@@ -110,6 +110,24 @@ def test_a_name_that_was_asked_for_is_not_suspect_and_any_other_is(clock: Clock,
     names.changed(*changed)
     assert names.are_suspect(Y)
     assert names.are_suspect(Y, asked={Y: NAME}) == (changed != NAME)
+
+
+def test_a_directory_above_a_name_that_was_asked_for_is_suspect_when_both_have_changed(clock: Clock) -> None:
+    names = Names(clock, is_directory)
+    names.learn(ROOT, b"d", D)
+    names.learn(*NAME, Y)
+    names.changed(*NAME)
+    names.changed(ROOT, b"d")
+    assert names.are_suspect(Y, asked={Y: NAME})
+
+
+def test_a_file_that_was_asked_for_may_be_moving_by_another_name(clock: Clock) -> None:
+    names = Names(clock, is_directory)
+    names.learn(*NAME, Y)
+    with names.moving([Y]):
+        assert not names.is_moving(Y, {Y: NAME})
+        names.learn(ROOT, b"link", Y)
+        assert names.is_moving(Y, {Y: NAME})
 
 
 def test_what_is_kept_open_is_given_up_once(retries: Retries, released: list[Handle], clock: Clock) -> None:
