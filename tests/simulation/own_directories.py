@@ -68,6 +68,7 @@ async def part(world: World, cluster: Cluster) -> bool:
         for number in range(_FILES):
             await first.make(b"%d" % number, 1)
             await asyncio.sleep(_BETWEEN_S)
+        await world.run(own.process, own.vfs.syncfs())  # else the last name may be on its way, and be cut off too
         cluster.cut_off(own)
         removing = asyncio.create_task(first.remove(b"0"))
         await asyncio.sleep(_AT_ONCE_S)
