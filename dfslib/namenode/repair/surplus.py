@@ -114,8 +114,9 @@ class Surplus:
         for finding, given in zip(findings, proofs, strict=True):
             verdict = judge(given, finding.dropped, finding.wanted)
             if verdict.dropped:
-                kept = (*finding.nodes, *(node for node in finding.dropped if node not in verdict.dropped))
-                nodes = tuple(node for node in finding.record.nodes if node in kept)
+                # Holders that were dead stay for the next round: one may have come back and reported meanwhile, and
+                # nothing would tell of its copy again.
+                nodes = tuple(node for node in finding.record.nodes if node not in verdict.dropped)
                 is_settled = finding.is_settled and nodes == finding.nodes
                 proved.append(
                     finding._replace(nodes=nodes, dropped=verdict.dropped, shown=verdict.shown, is_settled=is_settled)
