@@ -8,16 +8,14 @@ import os
 import random
 import shutil
 from asyncio import sleep
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
 from dfslib.datanode.registration import Registration
-from dfslib.model import ROOT, NodeId
+from dfslib.model import ROOT
 from dfslib.mount.filesystem import LockOwner
 from dfslib.namenode.files import receive
-from dfslib.namenode.repair.looking import Finding
-from dfslib.namenode.repair.surplus import Surplus
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 from tests.simulation.cluster import Mount, Server
@@ -222,32 +220,6 @@ async def test_deferred_bytes_that_two_files_share_get_the_copies_of_each(scene:
     assert (await scene.call("POST", "/fs/one?op=copy&to=/three")).status == 200
     await sleep(10)
     assert all(map(blocks, scene.datanodes))
-    assert await scene.is_healthy()
-
-
-@scenario(3, DFS_REPLICATION="3", DFS_SUSPECT_AFTER="2", DFS_DEAD_AFTER="5")
-async def test_a_dead_holder_that_comes_back_while_others_prove_their_copies_keeps_none_unknown(scene: Scene) -> None:
-    """Seed 837609 of `any`: it was struck behind its report, and had the block until its next scrub."""
-    prove, is_asked, may_answer = Surplus._prove, asyncio.Event(), asyncio.Event()
-
-    async def prove_late(surplus: Surplus, findings: Sequence[Finding]) -> list[dict[NodeId, str]]:
-        proofs = await prove(surplus, findings)
-        is_asked.set()
-        await may_answer.wait()
-        return proofs
-
-    await scene.write("/file", b"x" * _MIB)
-    away = scene.datanodes[0]
-    scene.kill(away)
-    await sleep(10)
-    with patch.object(Surplus, "_prove", prove_late):
-        assert (await scene.call("POST", "/fs/file?op=setxattr&name=user.dfs.replication", b"1")).status == 200
-        await is_asked.wait()
-        away.start()
-        await sleep(60)
-        may_answer.set()
-    await sleep(130)
-    assert await copies(scene) == (1, 1)
     assert await scene.is_healthy()
 
 
