@@ -10,12 +10,14 @@ import shutil
 from asyncio import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractContextManager
+from typing import Any
 from unittest.mock import patch
 
 from dfslib.datanode.registration import Registration
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import LockOwner
 from dfslib.namenode.files import receive
+from dfslib.namenode.repair.looking import Looking
 from dfslib.transfer.block_file import BadBlock
 from dfslib.transfer.open_block import OpenBlock
 from tests.simulation.cluster import Mount, Server
@@ -221,6 +223,28 @@ async def test_deferred_bytes_that_two_files_share_get_the_copies_of_each(scene:
     await sleep(10)
     assert all(map(blocks, scene.datanodes))
     assert await scene.is_healthy()
+
+
+@scenario(3, DFS_REPLICATION="2", DFS_SUSPECT_AFTER="2", DFS_DEAD_AFTER="5")
+async def test_a_forgotten_datanode_that_joins_during_a_look_keeps_no_copy_that_nobody_knows_of(scene: Scene) -> None:
+    look, may_look = Looking.look, asyncio.Event()
+
+    async def look_late(*arguments: Any) -> object:
+        await may_look.wait()
+        return await look(*arguments)
+
+    await scene.write("/file", b"x" * _MIB)
+    away = next(filter(blocks, scene.datanodes))
+    scene.kill(away)
+    await sleep(30)
+    assert (await scene.call("POST", f"/cluster/forget?node=http://{away.process.ip}:8180")).status == 200
+    with patch.object(Looking, "look", look_late):
+        await sleep(5)
+        away.start()
+        await sleep(30)
+        may_look.set()
+    await sleep(130)
+    assert await copies(scene) == (2, 1)
 
 
 @scenario(DFS_REPLICATION="2")

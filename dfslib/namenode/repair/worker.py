@@ -170,8 +170,9 @@ class Repair:
             self.changed()  # whether these were all
         for drop in await self._looking.look(present, queued, self._order_and_dispatch):
             self._orders.delete([drop.block], [drop.node])
-        for dead in set(present.known) - present.members.keys():
-            self._registry.gave_up(dead)  # its copies may be struck, and it may go on without joining anew
+        for node in self._registry.all():
+            if node.id not in present.members:  # it was dead or unknown: its copies may be struck behind its report
+                self._registry.gave_up(node.id)
         self._dispatch(self._monotonic())
 
     async def outcome(self, node: NodeId, copied: Sequence[int], failed: Sequence[int], bad: Sequence[int]) -> None:
