@@ -94,6 +94,10 @@ class Scene:
     async def is_healthy(self) -> bool:
         return (await self.check()).healthy
 
+    async def copies(self) -> tuple[int, int]:
+        """So many are on the datanodes' disks, of so many blocks."""
+        return sum(len(blocks(one)) for one in self.datanodes), (await self.check()).blocks
+
     async def node(self, datanode: Server) -> NodeBody:
         """As the namenode has it."""
         nodes = (await self.status()).nodes

@@ -44,7 +44,7 @@ async def test_a_dead_holder_that_comes_back_keeps_no_copy_that_nobody_knows_of(
         away.start()
         await sleep(60)
     await sleep(130)
-    assert sum(len(blocks(one)) for one in scene.datanodes) == 1
+    assert await scene.copies() == (1, 1)
     assert await scene.is_healthy()
 
 

@@ -42,11 +42,6 @@ async def check_files(scene: Scene, files: dict[str, bytes]) -> None:
     assert await scene.is_healthy()
 
 
-async def copies(scene: Scene) -> tuple[int, int]:
-    """So many are there, of so many blocks."""
-    return sum(len(blocks(one)) for one in scene.datanodes), (await scene.check()).blocks
-
-
 @scenario(4, DFS_REPLICATION="2", DFS_SUSPECT_AFTER="5", DFS_DEAD_AFTER="20", DFS_GARBAGE_DELAY="1")
 async def test_copies_of_a_dead_datanode_are_made_elsewhere(scene: Scene) -> None:
     files = await write_files(scene, 20)
@@ -67,7 +62,7 @@ async def test_copies_of_a_dead_datanode_are_made_elsewhere(scene: Scene) -> Non
     lost.start()
     await scene.until(scene.all_alive, "it is back")
     await sleep(10)
-    found, wanted = await copies(scene)
+    found, wanted = await scene.copies()
     assert found == 2 * wanted, "surplus copies are gone"
     await check_files(scene, files)
 
@@ -209,7 +204,7 @@ async def test_compaction_leaves_a_file_its_copies_whose_neighbour_wants_fewer(s
     for path in list(files)[2:]:
         await scene.call("DELETE", f"/fs{path}")
     await sleep(25)
-    assert await copies(scene) > (3, 1), "the pack is compacted"
+    assert await scene.copies() > (3, 1), "the pack is compacted"
     assert await scene.is_healthy()
 
 
@@ -244,7 +239,7 @@ async def test_a_forgotten_datanode_that_joins_during_a_look_keeps_no_copy_that_
         await sleep(30)
         may_look.set()
     await sleep(130)
-    assert await copies(scene) == (2, 1)
+    assert await scene.copies() == (2, 1)
 
 
 @scenario(DFS_REPLICATION="2")
@@ -283,7 +278,7 @@ async def test_a_copy_that_is_lost_before_its_upload_ends_is_made_again(scene: S
     with patch.object(receive, "BLOCK_SIZE", _MIB):
         assert (await scene.call("PUT", "/fs/long", body())).status == 201
     await sleep(60)
-    assert await copies(scene) == (12, 4)
+    assert await scene.copies() == (12, 4)
 
 
 async def drain(scene: Scene, datanode: Server) -> Callable[[], Awaitable[int | None]]:
