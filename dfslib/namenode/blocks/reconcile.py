@@ -55,4 +55,4 @@ def _noted(txn: ReadTxn, node: NodeId, after: int, last: BlockId) -> Iterator[Bl
 def deletable(txn: ReadTxn, node: NodeId, blocks: Iterable[BlockId]) -> list[BlockId]:
     """Those of the blocks that nobody counts on `node` to have. To be asked in the step in which it is told to delete
     them: since the order was given, it may have been entered as a holder again."""
-    return [block for block in blocks if (record := records.find_block(txn, block)) is None or node not in record.nodes]
+    return [block for block in blocks if not holders.is_holder(txn, node, block)]

@@ -81,6 +81,12 @@ def _drop(txn: Txn, key: bytes) -> None:
         txn.delete(key)
 
 
+def is_holder(txn: ReadTxn, node: NodeId, block: BlockId) -> bool:
+    """Whether the block's record counts on the datanode to have a copy."""
+    record = records.find_block(txn, block)
+    return record is not None and node in record.nodes
+
+
 def scan_held(txn: ReadTxn, node: NodeId, after: int = -1, last: int = keys.MAX_ID) -> Iterator[BlockId]:
     """The blocks in (after, last] that a datanode holds, in order, where the index is complete."""
     if after >= last:

@@ -19,7 +19,7 @@ from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.blocks.confirming import Ask
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import holders
 from dfslib.namenode.repair.looking import Finding, settle
 from dfslib.runtime.logs import event
 from dfslib.security.proofs import NONCE_BYTES
@@ -178,12 +178,8 @@ class Surplus:
             if url is None:
                 continue
             is_there = await self._has_block(url, finding.block, record.size, record.crc32c)
-            if is_there is False and self._is_holder(node, finding.block):
+            # Since the block was looked at, the datanode may have been told to delete it.
+            if is_there is False and self._engine.read(partial(holders.is_holder, node=node, block=finding.block)):
                 log.warning(event("datanode lacks what it has told of", node=node, block=format_block(finding.block)))
                 await self._on_bad(node, finding.block)
                 self._rests_until_s.pop(finding.block, None)  # the others' copies may be looked at anew
-
-    def _is_holder(self, node: NodeId, block: BlockId) -> bool:
-        """As the metadata says now: since the block was looked at, the datanode may have been told to delete it."""
-        record = self._engine.read(lambda txn: records.find_block(txn, block))
-        return record is not None and node in record.nodes
