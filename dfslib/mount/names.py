@@ -121,7 +121,7 @@ class Names:
         self._evicted = False
         """The kernel may know names that are not here."""
         self._suspicions: dict[InodeId | None, _Suspicion] = {}
-        """Under None: of what a name led to that is not here."""
+        """Under None: others have changed a name that is not here, and that may be one of the evicted ones."""
         self._settled = _Settled()
         self._moving: Counter[InodeId] = Counter()
         self._all_until_s = 0.0

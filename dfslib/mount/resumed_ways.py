@@ -11,14 +11,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
 
 from dfslib.model import InodeId
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.names import Asked, Name
-
-_LIFE_S: Final = 5.0
-"""Behind the last lookup. Nothing tells that a stat(2) has ended."""
 
 
 @dataclass
@@ -31,9 +27,11 @@ class _Way:
 
 
 class ResumedWays:
-    """`monotonic`: seconds. `release`: what is kept open is needed no more."""
+    """`monotonic`: seconds. `release`: what is kept open is needed no more. `life_s`: of a way, behind its last
+    lookup; nothing tells that a stat(2) has ended."""
 
-    def __init__(self, monotonic: Callable[[], float], release: Callable[[Handle], None]) -> None:
+    def __init__(self, monotonic: Callable[[], float], release: Callable[[Handle], None], life_s: float) -> None:
+        self._life_s = life_s
         self._monotonic = monotonic
         self._release = release
         self._ways: dict[Caller, _Way] = {}
@@ -55,7 +53,7 @@ class ResumedWays:
             self._release(way.handle)
         if ino not in way.asked:
             self._passing[ino] += 1
-        way.asked[ino], way.handle, way.until_s = name, handle, self._monotonic() + _LIFE_S
+        way.asked[ino], way.handle, way.until_s = name, handle, self._monotonic() + self._life_s
 
     def looks_into(self, caller: Caller, directory: InodeId) -> None:
         """A lookup comes. The caller's way ends, unless it has led there last."""

@@ -56,6 +56,11 @@ class _Retry:
         self.missed: Name | None = None
         """That name, while the kernel may ask for it once more (resumed_ways.py)."""
 
+    @property
+    def is_expected(self) -> bool:
+        """Whether the second attempt may be on its way still: no name of it was missing."""
+        return self.may_make_in is None
+
 
 class Retries:
     """`monotonic`: seconds. `release`: what is kept open is needed no more."""
@@ -65,7 +70,7 @@ class Retries:
         self._release = release
         self._retries: dict[Caller, _Retry] = {}
         self._waited: dict[Caller, _Waited] = {}
-        self.resumed = ResumedWays(monotonic, release)
+        self.resumed = ResumedWays(monotonic, release, LOOK_S)
 
     @contextmanager
     def waiting(self, caller: Caller) -> Iterator[None]:
@@ -121,11 +126,11 @@ class Retries:
     def is_expected(self, caller: Caller) -> bool:
         """Whether a lookup may be on the second way of a call."""
         retry = self._find(caller)
-        return retry is not None and retry.may_make_in is None
+        return retry is not None and retry.is_expected
 
     def must_ask(self, caller: Caller, name: Name) -> bool:
         """Whether a lookup is for the namenode to answer, and the file that it finds is to be kept."""
-        if (retry := self._find(caller)) is not None and (retry.may_make_in is None or name == retry.missed):
+        if (retry := self._find(caller)) is not None and (retry.is_expected or name == retry.missed):
             return True
         return bool(self.resumed.asked(caller))
 
@@ -133,7 +138,7 @@ class Retries:
         """Whether a lookup is the first one on the second way of an open. Then it is in a working directory, or an open
         one, to which no name has led."""
         retry = self._find(caller) if caller.pid else None
-        return retry is not None and retry.opens and not retry.found and retry.may_make_in is None
+        return retry is not None and retry.opens and not retry.found and retry.is_expected
 
     def found(self, caller: Caller, name: Name, found: Found) -> None:
         """A lookup led to this."""
@@ -143,7 +148,7 @@ class Retries:
         if is_back or self.resumed.asked(caller):
             self.resumed.step(caller, name, found.attr.ino, found.handle)
             return
-        if retry is None or retry.may_make_in is not None:
+        if retry is None or not retry.is_expected:
             if found.handle is not None:
                 self._release(found.handle)
             return
@@ -159,7 +164,7 @@ class Retries:
         retry = self._find(caller)
         if not caller.pid or retry is None:
             return
-        if retry.may_make_in is None:
+        if retry.is_expected:
             retry.may_make_in, retry.missed = {*retry.found, name[0]}, name
             self._give_up(retry)
         else:
