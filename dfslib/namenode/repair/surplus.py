@@ -3,7 +3,8 @@
 All who are said to have a block prove a range of it that nobody could foresee. A copy goes only where its own datanode
 gives the same proof as enough others: so no good copy goes for one that is not there, however many datanodes say that
 they have it. Whoever gives none, or another one, has his whole copy read and compared with the block's checksum; what
-is not there, or not right, is struck as any damaged copy is.
+is not there, or not right, is struck as any damaged copy is. A wrong copy that passes its datanode's checks would be
+reported again, and be in the way of a right one: it is deleted where another one was just read and is right.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from dfslib.namenode.blocks.confirming import Ask
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import holders
+from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.looking import Finding, settle
 from dfslib.runtime.logs import event
 from dfslib.security.proofs import NONCE_BYTES
@@ -36,7 +38,7 @@ _REST_OF_SILENT_S: Final = 30.0
 _AGAIN_S: Final = 60.0
 """Until a block is asked for again of which nothing could go."""
 _EXAMINED_MAX: Final = 100
-"""Copies that are read in one round, one after the other."""
+"""Copies that are read in one round, one after the other. Those of one block are not parted."""
 _EXAMINED_BYTES: Final = 256 << 20
 
 HasBlock = Callable[[str, BlockId, int, int], Awaitable[bool | None]]
@@ -111,7 +113,7 @@ class Surplus:
     async def _decide(self, findings: Sequence[Finding]) -> None:
         proofs = await self._prove(findings)
         proved: list[Finding] = []
-        doubted: list[tuple[NodeId, Finding]] = []
+        doubted: list[tuple[Finding, Sequence[NodeId]]] = []
         for finding, given in zip(findings, proofs, strict=True):
             verdict = judge(given, finding.dropped, finding.wanted)
             if verdict.dropped:
@@ -124,12 +126,13 @@ class Surplus:
                 )
             else:
                 self._rests_until_s[finding.block] = self._monotonic() + _AGAIN_S
-            doubted += [(node, finding) for node in verdict.doubted]
+            if verdict.doubted:
+                doubted.append((finding, verdict.doubted))
         if proved:
             alive = frozenset(self._urls())
             for drop in await self._engine.transact(partial(settle, proved, alive)):
                 self._orders.delete([drop.block], [drop.node])
-        await self._examine(doubted)
+        await self._examine_some(doubted)
 
     async def _prove(self, findings: Sequence[Finding]) -> list[dict[NodeId, str]]:
         """What each of those that are said to have a block, and are there, proves of it."""
@@ -166,20 +169,26 @@ class Surplus:
             return [""] * len(ranges)
         return answer
 
-    async def _examine(self, doubted: Sequence[tuple[NodeId, Finding]]) -> None:
-        """Read whole copies: who gave no proof, or another one than others, may have none."""
-        left_bytes = _EXAMINED_BYTES
-        for count, (node, finding) in enumerate(doubted):
-            record, url = finding.record, self._urls().get(node)
-            left_bytes -= record.size
-            if count >= _EXAMINED_MAX or left_bytes < 0:
+    async def _examine_some(self, doubted: Sequence[tuple[Finding, Sequence[NodeId]]]) -> None:
+        left, left_bytes = _EXAMINED_MAX, _EXAMINED_BYTES
+        for finding, nodes in doubted:
+            if left > 0 and left_bytes > 0:
+                await self._examine(finding.block, finding.record, nodes)
+            else:
                 self._rests_until_s.pop(finding.block, None)  # its turn comes with the next round
-                continue
-            if url is None:
-                continue
-            is_there = await self._has_block(url, finding.block, record.size, record.crc32c)
+            left, left_bytes = left - len(nodes), left_bytes - len(nodes) * finding.record.size
+
+    async def _examine(self, block: BlockId, record: BlockRecord, nodes: Sequence[NodeId]) -> None:
+        """Read whole copies: who gave no proof, or another one than others, may have none."""
+        is_right: dict[NodeId, bool | None] = {}
+        for node in nodes:
+            if (url := self._urls().get(node)) is not None:
+                is_right[node] = await self._has_block(url, block, record.size, record.crc32c)
+        for node in is_right:
             # Since the block was looked at, the datanode may have been told to delete it.
-            if is_there is False and self._engine.read(partial(holders.is_holder, node=node, block=finding.block)):
-                log.warning(event("datanode lacks what it has told of", node=node, block=format_block(finding.block)))
-                await self._on_bad(node, finding.block)
-                self._rests_until_s.pop(finding.block, None)  # the others' copies may be looked at anew
+            if is_right[node] is False and self._engine.read(partial(holders.is_holder, node=node, block=block)):
+                log.warning(event("datanode lacks what it has told of", node=node, block=format_block(block)))
+                await self._on_bad(node, block)
+                if any(is_right.values()):  # else it may be the best copy that there is
+                    self._orders.delete([block], [node])
+                self._rests_until_s.pop(block, None)  # the others' copies may be looked at anew
