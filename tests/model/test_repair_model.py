@@ -7,10 +7,13 @@ import asyncio
 import itertools
 from collections.abc import Iterator
 from random import Random
+from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
+from dfslib.errors import NoSpace
 from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
@@ -22,6 +25,7 @@ from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair import looking
+from dfslib.namenode.repair.planner import Drop
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.system import EXECUTOR
@@ -49,11 +53,11 @@ class Cluster:
         )  # fmt: skip
         self.survey = Survey(self.engine, replication, lambda: self.now_s, self.repair.changed)
 
-    async def begin(self) -> None:
+    async def begin(self, files: int = 12) -> None:
         await self.engine.transact(lambda txn: make_root(txn, 1))
         for node in NODES[:4]:
             await self.start(node)
-        for _ in range(12):
+        for _ in range(files):
             await self.write()
 
     async def start(self, node: NodeId) -> None:
@@ -79,10 +83,14 @@ class Cluster:
         alive = [node.id for node in self.registry.alive(self.now_s)]
         if not alive:
             return
-        block, name = BlockId(next(self.ids)), b"%d" % next(self.ids)
         asked = self.random.choice([None, None, 1, 3])
         wanted = asked or (len(alive) if self.replication == REPLICATION_ALL else self.replication)
         nodes = self.random.sample(alive, max(1, min(len(alive), wanted) - self.random.choice([0, 0, 0, 1])))
+        await self.write_to(nodes, asked)
+
+    async def write_to(self, nodes: list[NodeId], asked: int | None = None) -> BlockId:
+        """A file of one block. `asked`: so many copies, whatever the cluster's number is."""
+        block, name = BlockId(next(self.ids)), b"%d" % next(self.ids)
 
         def enter(txn: Txn) -> None:
             ino = create(txn, ROOT, name, NewInode(type=FileType.FILE, mode=0o644, replication=asked), 1).ino
@@ -92,9 +100,18 @@ class Cluster:
         await self.engine.transact(enter)
         for node in nodes:
             self.disks[node].add(block)
+        return block
+
+    def lose(self, node: NodeId) -> None:
+        """It is suspect at once."""
+        self.up.discard(node)
+        self.registry.joined(node, "").lost = True
 
     async def drain(self) -> None:
-        node = self.registry.drain(self.random.choice(self.registry.all()).id, self.random.random() < 0.6)
+        await self.set_drained(self.random.choice(self.registry.all()).id, is_drained=self.random.random() < 0.6)
+
+    async def set_drained(self, node_id: NodeId, *, is_drained: bool) -> None:
+        node = self.registry.drain(node_id, is_drained)
         await self.engine.transact(lambda txn: holders.drain_node(txn, node.record()))
         self.repair.changed()
 
@@ -214,4 +231,76 @@ def test_what_a_dead_datanode_held_is_not_looked_at_again() -> None:
     def scan(txn: ReadTxn) -> Iterator[tuple[bytes, bytes]]:
         return iter(txn.scan(keys.UNSETTLED, prefix_end(keys.UNSETTLED)))
 
+    asyncio.run(run())
+
+
+def test_a_forgotten_holder_is_struck_when_a_suspect_one_is_back() -> None:
+    async def run() -> None:
+        cluster = Cluster(chance(), 2)
+        await cluster.begin(0)
+        await cluster.settle()
+        staying, suspect, forgotten = NODES[0], NODES[1], NODES[-1]
+        block = await cluster.write_to([staying, suspect, forgotten])
+        cluster.lose(suspect)
+        for _ in range(5):
+            await cluster.pass_on(1)
+        await cluster.start(suspect)
+        await cluster.settle()
+        assert cluster.engine.read(lambda txn: records.used_block(txn, block)).nodes == (staying, suspect)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("steps", range(4))
+def test_a_drained_datanode_is_needed_whose_successor_goes_during_a_round(
+    steps: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run() -> None:
+        cluster = Cluster(chance(), 1)
+        await cluster.begin(0)
+        drained, successor, other, bystander = NODES[:4]
+        await cluster.set_drained(drained, is_drained=True)
+        for node in (successor, other, other, other):
+            await cluster.write_to([drained, node])
+        await cluster.settle()
+        assert cluster.repair.held_back(drained) == 0
+        cluster.lose(bystander)  # that begins a round
+        for _ in range(steps):
+            await cluster.pass_on(0.1)
+        cluster.lose(successor)
+        for _ in range(20):
+            await cluster.pass_on(0.1)
+        assert cluster.repair.held_back(drained) == 1
+
+    monkeypatch.setattr(looking, "_LOOK_S", 0)
+    monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
+    asyncio.run(run())
+
+
+def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A copy too many is deleted, and a dead holder reports when it is back."""
+
+    async def run() -> None:
+        cluster = Cluster(chance(), 1)
+        await cluster.begin(0)
+        dead = NODES[3]
+        cluster.up.discard(dead)
+        await cluster.settle()
+        first, _ = [await cluster.write_to([*NODES[:2], dead]) for _ in range(2)]
+        datanode = cluster.registry.joined(dead, "")
+        datanode.unsure = False
+        cluster.repair.changed()
+        with patch.object(looking, "settle", fail_second), pytest.raises(NoSpace):
+            await cluster.repair.run_once()
+        assert [block for node in NODES[:2] for block in (await cluster.orders.wait(node, 0)).delete] == [first]
+        assert datanode.unsure
+
+    def fail_second(*arguments: Any) -> list[Drop]:
+        if next(calls):
+            raise NoSpace
+        return settle(*arguments)
+
+    calls, settle = itertools.count(), looking.settle
+    monkeypatch.setattr(looking, "_FINDINGS_MAX", 1)
+    monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
     asyncio.run(run())

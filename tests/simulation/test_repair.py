@@ -224,9 +224,9 @@ async def test_deferred_bytes_that_two_files_share_get_the_copies_of_each(scene:
 async def test_a_forgotten_datanode_that_joins_during_a_look_keeps_no_copy_that_nobody_knows_of(scene: Scene) -> None:
     look, may_look = Looking.look, asyncio.Event()
 
-    async def look_late(*arguments: Any) -> object:
+    async def look_late(*arguments: Any) -> None:
         await may_look.wait()
-        return await look(*arguments)
+        await look(*arguments)
 
     await scene.write("/file", b"x" * _MIB)
     away = next(filter(blocks, scene.datanodes))

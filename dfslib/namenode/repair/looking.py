@@ -97,7 +97,9 @@ class Looking:
         """The datanodes whose blocks are gone through, by their numbers in the index."""
         self._whole: set[int] = set()
         """Those that do not count, and of whose blocks none lacked copies: only what marks a block, has another
-        datanode's blocks gone through, or makes one suspect, changes that."""
+        datanode's blocks gone through, or changes who is suspect, changes that."""
+        self._may_be_whole: set[int] = set()
+        """Those of the round that is under way, unless others are suspect than when it began."""
         self._suspect: set[NodeId] = set()
         self._findings: list[Finding] = []
 
@@ -121,15 +123,18 @@ class Looking:
         return [max(one.tally, one.found, key=lambda tally: tally.short) for one in self._rounds]
 
     async def look(
-        self, present: Present, queued: set[BlockId], order: Callable[[list[Copy], bool], None]
-    ) -> list[Drop]:
-        """Go on for a while, or until there is enough to do. Returns the copies that datanodes are to delete.
+        self,
+        present: Present,
+        queued: set[BlockId],
+        order: Callable[[list[Copy], bool], None],
+        delete: Callable[[Drop], None],
+    ) -> None:
+        """Go on for a while, or until there is enough to do.
 
         `queued`: blocks whose copies are ordered, or wait. `order` is given the copies that others lack, and whether
-        these go first.
+        these go first. `delete` is given each copy that was struck as one too many.
         """
         self._begin(present.members, len(queued))
-        drops: list[Drop] = []
         until_s = self._monotonic() + _LOOK_S
         while rounds := self._to_go_on(len(queued)):
             for one in rounds:
@@ -147,11 +152,11 @@ class Looking:
                 if one.is_through:
                     self._end(one)
                 if len(self._findings) >= _FINDINGS_MAX:
-                    drops += await self._settle(present)
+                    await self._settle(present, delete)
                 await asyncio.sleep(_REST * took_s)
             if self._monotonic() >= until_s:
                 break
-        return drops + await self._settle(present)
+        await self._settle(present, delete)
 
     def plan(self, blocks: Iterable[BlockId], present: Present) -> list[Copy]:
         """The copies that these blocks lack."""
@@ -173,13 +178,15 @@ class Looking:
             self._marked.begin([keys.UNSETTLED], now)
         counting = {keys.node_number(node) for node, member in members.items() if member.counts}
         suspect = {node for node, member in members.items() if member.counts and not member.readable}
-        self._whole = set() if suspect - self._suspect else self._whole - counting
-        self._suspect = suspect
-        self._away -= counting
+        if suspect != self._suspect:
+            self._suspect, self._whole, self._may_be_whole = suspect, set(), set()
+        for numbers in (self._away, self._whole, self._may_be_whole):
+            numbers.difference_update(counting)
         for one in (self._held, self._urgent):
             one.leave_out(map(keys.holdings, counting))
         if self._held.is_due(now):
             self._away = self._engine.read(lambda txn: set(holders.scan_numbers(txn))) - counting - self._whole
+            self._may_be_whole = set(self._away)
             for one in (self._held, self._urgent):
                 one.begin(map(keys.holdings, sorted(self._away)), now)
 
@@ -197,7 +204,7 @@ class Looking:
         if one is self._urgent:
             return
         if one is self._held and not one.tally.held_back:
-            self._whole |= self._away
+            self._whole |= self._may_be_whole
         for block in one.tally.examples:
             log.error(event("block has no copy on any datanode that is there", block=format_block(block)))
         if one.tally.copies:
@@ -247,12 +254,12 @@ class Looking:
                 found.append(Finding(state.block, record, mark, state.wanted, nodes, tuple(dropped), is_settled))
         return found
 
-    async def _settle(self, present: Present) -> list[Drop]:
+    async def _settle(self, present: Present, delete: Callable[[Drop], None]) -> None:
         findings = [one for one in self._findings if not (one.dropped and self._prove(one))]
         self._findings.clear()
-        if not findings:
-            return []
-        return await self._engine.transact(partial(settle, findings, present.alive))
+        if findings:
+            for drop in await self._engine.transact(partial(settle, findings, present.alive)):
+                delete(drop)
 
 
 def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> list[Drop]:

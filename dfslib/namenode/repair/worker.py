@@ -19,7 +19,7 @@ from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.repair.looking import Finding, Looking, Present
-from dfslib.namenode.repair.planner import BlockState, Copy, Member, make_plan
+from dfslib.namenode.repair.planner import BlockState, Copy, Drop, Member, make_plan
 from dfslib.runtime.logs import event
 from dfslib.wire.messages import CopyOrder
 
@@ -168,11 +168,12 @@ class Repair:
         if self._has_ordered and not queued:
             self._has_ordered = False
             self.changed()  # whether these were all
-        for drop in await self._looking.look(present, queued, self._order_and_dispatch):
-            self._orders.delete([drop.block], [drop.node])
-        for node in self._registry.all():
-            if node.id not in present.members:  # it was dead or unknown: its copies may be struck behind its report
-                self._registry.gave_up(node.id)
+        try:
+            await self._looking.look(present, queued, self._order_and_dispatch, self._delete)
+        finally:
+            for node in self._registry.all():
+                if node.id not in present.members:  # it was dead or unknown: its copies may be struck behind its report
+                    self._registry.gave_up(node.id)
         self._dispatch(self._monotonic())
 
     async def outcome(self, node: NodeId, copied: Sequence[int], failed: Sequence[int], bad: Sequence[int]) -> None:
@@ -222,6 +223,9 @@ class Repair:
     def _order_and_dispatch(self, copies: Sequence[Copy], first: bool) -> None:
         self._order(copies, first=first)
         self._dispatch(self._monotonic())
+
+    def _delete(self, drop: Drop) -> None:
+        self._orders.delete([drop.block], [drop.node])
 
     def _dispatch(self, now: float) -> None:
         """Give each datanode as many orders as it has room for."""
