@@ -106,15 +106,13 @@ class Lookups:
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         """As `FileSystem.lookup`."""
         self._retries.resumed.looks_into(caller, parent)
+        since_s = self._retries.since_s(caller, parent)
         for _ in range(_FINDS_MAX):
             mark = self._invalidations.now()
             try:
                 return await self._find(caller, parent, name)
             except NotFound:
-                # the directory may have been moved away, and another one with the name be in its place
-                asked = self._retries.resumed.asked(caller)
-                is_suspect = self._names.are_suspect(parent, asked=asked) and not self._retries.begins_again(caller)
-                is_missing = await self._is_missing_by_all_ways(parent, name, mark) if is_suspect else True
+                is_missing = await self._is_missing_for(caller, (parent, name), mark, since_s)
                 if is_missing is None:
                     continue
                 if not is_missing and self._retries.refuse(caller, parent, LOOK_S):
@@ -122,6 +120,21 @@ class Lookups:
                 self._retries.not_found(caller, (parent, name))
                 raise
         raise Unavailable("the names above this one change each time that it is looked up")
+
+    async def _is_missing_for(self, caller: Caller, name: Name, mark: int, since_s: float) -> bool | None:
+        """As `_is_missing_by_all_ways`, of any directory: it may have been moved away, and another one with the name be
+        in its place."""
+        parent, asked = name[0], self._retries.resumed.asked(caller)
+        if self._retries.begins_again(caller) or not self._names.are_suspect(parent, since_s=since_s, asked=asked):
+            return True
+        if self._names.are_suspect(parent, asked=asked):
+            return await self._is_missing_by_all_ways(*name, mark)
+        # The suspicion has ended while the caller waited. Only a name that is there is worth a mkdir(2) that fails.
+        for way in filter(None, self._names.ways_to(parent, since_s)):
+            last, is_missing = await self._walk(way, name[1])
+            if not is_missing and last != name:
+                return False
+        return True
 
     async def _is_missing_by_all_ways(self, parent: InodeId, name: bytes, mark: int) -> bool | None:
         """Of a name that was not in a suspect directory behind the mark: whether ENOENT is right, whichever way the

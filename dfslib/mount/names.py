@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import os
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import takewhile
 from types import MappingProxyType
@@ -56,19 +56,22 @@ class _Settled:
     """The last suspicions that have ended. `lost_until_s`: those that are not here any more had ended by then."""
 
     def __init__(self) -> None:
-        self._last: deque[tuple[float, float, InodeId | None]] = deque()
-        """When each was added, until when it held, and of what."""
+        self._last: deque[tuple[float, float, InodeId | None, set[Name]]] = deque()
+        """When each was added, until when it held, of what, and by which names."""
         self.lost_until_s = 0.0
 
-    def add(self, ino: InodeId | None, until_s: float, now_s: float) -> None:
-        self._last.append((now_s, until_s, ino))
+    def add(self, ino: InodeId | None, suspicion: _Suspicion, now_s: float) -> None:
+        self._last.append((now_s, suspicion.until_s, ino, suspicion.names))
         if len(self._last) > _SETTLED_MAX:
             self.lost_until_s = max(self.lost_until_s, self._last.popleft()[1])
 
-    def since(self, since_s: float) -> set[InodeId | None]:
-        """What was suspect behind that time."""
-        added = takewhile(lambda one: one[0] > since_s, reversed(self._last))
-        return {ino for _, until_s, ino in added if until_s > since_s}
+    def since(self, since_s: float) -> dict[InodeId | None, set[Name]]:
+        """What was suspect behind that time, and by which names."""
+        found: dict[InodeId | None, set[Name]] = {}
+        for _, until_s, ino, names in takewhile(lambda one: one[0] > since_s, reversed(self._last)):
+            if until_s > since_s:
+                found[ino] = found[ino] | names if ino in found else names
+        return found
 
 
 class _Forgotten:
@@ -127,6 +130,8 @@ class Names:
         self._all_until_s = 0.0
         self._forgot_until_s = 0.0
         self._forgotten = _Forgotten(monotonic)
+        self.forgettings = 0
+        """Of directories so far. A name that was fetched before one has to be learnt anew when the kernel gets it."""
 
     # What the kernel knows.
 
@@ -180,6 +185,7 @@ class Names:
             self._forgotten.add(one, self._leads_to[one])
             self.remove(*one)
         self._forgot_until_s = self._monotonic() + _FORGOTTEN_S
+        self.forgettings += 1
         return names
 
     def may_have_forgotten(self, ino: InodeId, since_s: float) -> bool:
@@ -204,15 +210,16 @@ class Names:
             ino = parent
         return True
 
-    def ways_to(self, directory: InodeId) -> list[Way]:
+    def ways_to(self, directory: InodeId, since_s: float = NOW) -> list[Way]:
         """By which the kernel may have come to it, also by names that others have changed, or made. Empty where they
         are not known, too many, or form a ring."""
         self._forget_settled(now_s := self._monotonic())
+        settled = self._settled.since(since_s)
         ways: list[Way] = []
         pending: list[tuple[InodeId, dict[InodeId, Name]]] = [(directory, {})]
         while pending:
             ino, below = pending.pop()
-            names = set(self.of(ino) or self._forgotten.of(ino))
+            names = {*(self.of(ino) or self._forgotten.of(ino)), *settled.get(ino, ())}
             if (suspicion := self._suspicions.get(ino)) is not None:
                 names |= suspicion.names
             if not names:
@@ -326,9 +333,9 @@ class Names:
         suspects = (one for one in self._on_ways_to(ino, asked) if one in self._suspicions or one in settled)
         return any(one not in asked or not self._is_reached_only_by(one, asked[one], settled) for one in suspects)
 
-    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: set[InodeId | None]) -> bool:
+    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: Container[object]) -> bool:
         """Whether the kernel can have no other changed name of it. It has one dentry for a directory, and any number
-        for a file; of a suspicion that has settled the names are not known."""
+        for a file; one whose suspicion has settled meanwhile stays suspect."""
         return self._is_directory(suspect) or (suspect not in settled and self._suspicions[suspect].names == {name})
 
     def _on_ways_to(self, ino: InodeId, asked: Asked) -> Iterator[InodeId]:
@@ -345,4 +352,4 @@ class Names:
 
     def _forget_settled(self, now_s: float) -> None:
         for old in [one for one, why in self._suspicions.items() if not why.dropping and why.until_s <= now_s]:
-            self._settled.add(old, self._suspicions.pop(old).until_s, now_s)
+            self._settled.add(old, self._suspicions.pop(old), now_s)

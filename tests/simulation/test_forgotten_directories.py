@@ -16,6 +16,8 @@ from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.simulation.test_killed_programs import mount_with_files
+from tests.simulation.test_late_answers import refused
 
 
 async def open_behind_a_rename(scene: Scene, path: str, renamed: str, *, has_leave: bool) -> None:
@@ -75,3 +77,17 @@ async def test_a_name_above_the_directory(scene: Scene) -> None:
 @scenario(1)
 async def test_a_name_on_the_way_to_a_file_that_is_opened_without_asking(scene: Scene) -> None:
     await open_behind_a_rename(scene, "top/given/below/file", "top/given/below", has_leave=True)
+
+
+@scenario(1)
+async def test_a_name_that_an_open_directory_gives_again(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "f")
+    world, vfs = scene.world, mount.vfs
+    opened = await world.run(mount.process, vfs.opendir(caller(), directory))
+    assert await world.run(mount.process, vfs._kernel.forget_directory(directory))
+    await sleep(10)
+    entry = (await world.run(mount.process, vfs.readdir(caller(), opened.handle, 0)))[-1]
+    await sleep(5)  # its leave ends, so the change does not wait for it
+    world.network.cut(scene.namenode.process, mount.process)
+    assert (await scene.call("POST", "/fs/d/f?op=rename&to=/moved")).status < 300
+    assert await refused(scene, mount, 0.1, open=vfs.open(caller(), entry.attr.ino, os.O_RDONLY))

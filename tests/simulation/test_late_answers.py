@@ -71,7 +71,7 @@ async def refused_behind(scene: Scene, method: str, path: str, *, loses_connecti
         chmod=vfs.setattr(caller(3), ino, AttrUpdate(mode=0o600), None),
         listxattr=vfs.listxattr(caller(4), ino),
         opendir=vfs.opendir(caller(5), directory),
-        lookup=vfs.lookup(caller(6), directory, b"missing"),  # never: mkdir(2) would not come again
+        lookup=vfs.lookup(caller(6), directory, b"missing"),  # mkdir(2) would not come again, and no old path has it
     )
 
 
@@ -144,3 +144,12 @@ async def test_what_the_old_path_has_is_not_missing_where_the_news_was_lost(scen
     await asyncio.wait([new, there])
     assert new.result().ino != directory
     assert isinstance(there.exception(), Stale)
+
+
+@scenario(1)
+async def test_what_the_old_path_has_is_not_missing_however_late_the_answer(scene: Scene) -> None:
+    mount, directory, _ = await unheard(scene, "POST", "/fs/d?op=rename&to=/e")
+    await scene.write("/d/there", b"")
+    lookup = mount.vfs.lookup
+    calls = {name: lookup(caller(uid), directory, name.encode()) for uid, name in enumerate(("there", "nowhere"))}
+    assert await refused(scene, mount, 4, **calls) == {"there"}
