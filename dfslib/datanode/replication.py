@@ -1,6 +1,6 @@
 """Copies of blocks that the namenode orders: fetched from peers, checked, kept; few at a time.
 
-An order may come twice, and for a block that is here already: then the block is checked and that is all.
+An order may come twice, and for a block that is here already: then the block is checked, and fetched if it is wrong.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dfslib.datanode.pacing import Pace
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
 from dfslib.datanode.store.volume_sync import VolumeSync
-from dfslib.errors import ChecksumMismatch, DfsError, NotFound
+from dfslib.errors import ChecksumMismatch, DfsError, Exists, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.tasks import staying_cancelled
@@ -92,9 +92,9 @@ class Replication:
             order = await self._orders.get()
             block = BlockId(order.block)
             try:
-                if not await self._in_thread(self._is_here, block):
+                if not await self._in_thread(self._is_here, order):
                     with staying_cancelled():
-                        await self._copy(order)
+                        await self._replace(order)
             except DfsError as error:
                 self._note(self._failed, block)
                 log.warning(event("copy failed", block=format_block(block), error=error))
@@ -111,17 +111,31 @@ class Replication:
         self._count += 1
         untold[block] = self._count
 
-    def _is_here(self, block: BlockId) -> bool:
+    def _is_here(self, order: CopyOrder) -> bool:
         """Whether the block is here, durably, and good in every byte; a bad one is put into quarantine on the way."""
+        block = BlockId(order.block)
         self._store.keep(block)  # a deletion that waits for readers is older than this order
         try:
             with self._store.opened(block) as opened:
+                if order.crc32c not in (None, opened.footer.crc32c):
+                    return False
                 opened.check(0, opened.size)
             if not self._store.unsynced.is_synced(block):
                 self._sync.sync()
         except (NotFound, BadBlock):
             return False
         return True
+
+    async def _replace(self, order: CopyOrder) -> None:
+        """Other bytes under the block's name go only once a peer has given all of the right ones."""
+        try:
+            await self._copy(order)
+        except Exists as error:
+            if order.crc32c is None:
+                raise
+            log.warning(event("wrong copy is replaced", block=format_block(BlockId(order.block)), reason=error))
+            await self._in_thread(self._store.delete, BlockId(order.block))
+            await self._copy(order)
 
     async def _copy(self, order: CopyOrder) -> None:
         """From whichever peer has the bytes that were written: one may have others, and say that it has not."""

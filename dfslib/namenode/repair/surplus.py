@@ -4,7 +4,7 @@ All who are said to have a block prove a range of it that nobody could foresee. 
 gives the same proof as enough others: so no good copy goes for one that is not there, however many datanodes say that
 they have it. Whoever gives none, or another one, has his whole copy read and compared with the block's checksum; what
 is not there, or not right, is struck as any damaged copy is. A wrong copy that passes its datanode's checks would be
-reported again, and be in the way of a right one: it is deleted where another one was just read and is right.
+reported again, and be in the way of a right one: it is deleted where another one was just read, is right and stays.
 """
 
 from __future__ import annotations
@@ -185,10 +185,13 @@ class Surplus:
             if (url := self._urls().get(node)) is not None:
                 is_right[node] = await self._has_block(url, block, record.size, record.crc32c)
         for node in is_right:
-            # Since the block was looked at, the datanode may have been told to delete it.
-            if is_right[node] is False and self._engine.read(partial(holders.is_holder, node=node, block=block)):
+            if is_right[node] is False and self._is_holder(node, block):
                 log.warning(event("datanode lacks what it has told of", node=node, block=format_block(block)))
                 await self._on_bad(node, block)
-                if any(is_right.values()):  # else it may be the best copy that there is
-                    self._orders.delete([block], [node])
+                if any(is_right[other] and self._is_holder(other, block) for other in is_right):
+                    self._orders.delete([block], [node])  # else it may be the best copy that there is
                 self._rests_until_s.pop(block, None)  # the others' copies may be looked at anew
+
+    def _is_holder(self, node: NodeId, block: BlockId) -> bool:
+        """As the metadata says now: since the block was looked at, the datanode may have been told to delete it."""
+        return self._engine.read(lambda txn: holders.is_holder(txn, node, block))
