@@ -277,6 +277,24 @@ def test_a_drained_datanode_is_needed_whose_successor_goes_during_a_round(
     asyncio.run(run())
 
 
+def test_a_drained_datanode_is_needed_whose_successor_goes_behind_its_copy() -> None:
+    async def run() -> None:
+        cluster = Cluster(chance(), 1)
+        await cluster.begin(0)
+        await cluster.settle()
+        drained, successor = NODES[:2]
+        block = await cluster.write_to([drained])
+        await cluster.set_drained(drained, is_drained=True)
+        await cluster.repair.outcome(successor, [block], [], [])
+        cluster.lose(successor)
+        for _ in range(3):
+            cluster.repair.changed()
+            await cluster.pass_on(1)
+            assert cluster.repair.held_back(drained) == 1
+
+    asyncio.run(run())
+
+
 def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """A copy too many is deleted, and a dead holder reports when it is back."""
 

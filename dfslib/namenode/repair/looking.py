@@ -24,7 +24,17 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.copies import lacking
 from dfslib.namenode.namespace.records import BlockRecord
-from dfslib.namenode.repair.planner import BlockState, Copy, Drop, Member, Plan, gone, is_short, make_plan
+from dfslib.namenode.repair.planner import (
+    BlockState,
+    Copy,
+    Drop,
+    Member,
+    Plan,
+    gone,
+    has_safe_copy,
+    is_short,
+    make_plan,
+)
 from dfslib.namenode.repair.rounds import Round, Tally
 from dfslib.runtime.logs import event
 
@@ -249,7 +259,9 @@ class Looking:
             dropped = surplus.get(state.block, set())
             given_up = dropped.union(gone(state, present.members, present.known))
             nodes = tuple(node for node in record.nodes if node not in given_up)
-            is_settled = index is not None and lacking(nodes, state.wanted, index.nodes) == 0
+            # One that holds a datanode back keeps its mark: the round of that datanode's blocks has passed it over.
+            is_safe = has_safe_copy(state, present.members)
+            is_settled = is_safe and index is not None and lacking(nodes, state.wanted, index.nodes) == 0
             if given_up or (is_settled and mark is not None):
                 found.append(Finding(state.block, record, mark, state.wanted, nodes, tuple(dropped), is_settled))
         return found

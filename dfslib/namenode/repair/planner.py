@@ -85,7 +85,7 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
         missing = _missing(state, counted, members)
         if missing < 0:
             drops += _surplus(state, -missing, members)
-        if missing > 0 or not any(members[node].readable for node in counted):
+        if missing > 0 or not has_safe_copy(state, members):
             for node in state.holders:
                 held_back[node] = held_back.get(node, 0) + 1
         if missing <= 0:
@@ -107,6 +107,11 @@ def is_short(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
     """Whether the block lacks copies."""
     counted = [node for node in state.holders if node in members and members[node].counts]
     return _missing(state, counted, members) > 0
+
+
+def has_safe_copy(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
+    """Whether the block has one that counts and can be read."""
+    return any(node in members and members[node].counts and members[node].readable for node in state.holders)
 
 
 def gone(state: BlockState, members: Mapping[NodeId, Member], known: Container[NodeId]) -> list[NodeId]:
