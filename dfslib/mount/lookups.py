@@ -112,7 +112,7 @@ class Lookups:
             try:
                 return await self._find(caller, parent, name)
             except NotFound:
-                is_missing = await self._is_missing_for(caller, (parent, name), mark, since_s)
+                is_missing = await self._is_missing_for(caller, parent, name, mark, since_s)
                 if is_missing is None:
                     continue
                 if not is_missing and self._retries.refuse(caller, parent, LOOK_S):
@@ -121,18 +121,20 @@ class Lookups:
                 raise
         raise Unavailable("the names above this one change each time that it is looked up")
 
-    async def _is_missing_for(self, caller: Caller, name: Name, mark: int, since_s: float) -> bool | None:
+    async def _is_missing_for(
+        self, caller: Caller, parent: InodeId, name: bytes, mark: int, since_s: float
+    ) -> bool | None:
         """As `_is_missing_by_all_ways`, of any directory: it may have been moved away, and another one with the name be
         in its place."""
-        parent, asked = name[0], self._retries.resumed.asked(caller)
+        asked = self._retries.resumed.asked(caller)
         if self._retries.begins_again(caller) or not self._names.are_suspect(parent, since_s=since_s, asked=asked):
             return True
         if self._names.are_suspect(parent, asked=asked):
-            return await self._is_missing_by_all_ways(*name, mark)
+            return await self._is_missing_by_all_ways(parent, name, mark)
         # The suspicion has ended while the caller waited. Only a name that is there is worth a mkdir(2) that fails.
         for way in filter(None, self._names.ways_to(parent, since_s)):
-            last, is_missing = await self._walk(way, name[1])
-            if not is_missing and last != name:
+            last, is_missing = await self._walk(way, name)
+            if is_missing is False and last != (parent, name):
                 return False
         return True
 
@@ -154,19 +156,19 @@ class Lookups:
             is_reached |= last == (parent, name)
         return is_reached  # else the name would be made where no path of the program leads
 
-    async def _walk(self, way: Way, name: bytes) -> tuple[Name, bool]:
+    async def _walk(self, way: Way, name: bytes) -> tuple[Name, bool | None]:
         """Down the way and on to the name, as far as there are directories: the last name asked for, and whether it is
-        missing."""
+        missing. None: the way is barred there, or leads to no directory."""
         (directory, _), _ = way[-1]
-        for step in (*(one for (_, one), _ in reversed(way)), name):
+        for depth, step in enumerate((*(one for (_, one), _ in reversed(way)), name)):
             last = directory, step
             try:
                 answer = await self._session.call(wire.Lookup(*last))
             except (AccessDenied, NotFound) as error:
-                return last, isinstance(error, NotFound)
+                return last, True if isinstance(error, NotFound) else None
             assert isinstance(answer, wire.Attributes)
-            if not answer.attr.is_dir:
-                break
+            if depth < len(way) and not answer.attr.is_dir:
+                return last, None
             directory = answer.attr.ino
         return last, False
 

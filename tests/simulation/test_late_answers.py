@@ -153,3 +153,10 @@ async def test_what_the_old_path_has_is_not_missing_however_late_the_answer(scen
     lookup = mount.vfs.lookup
     calls = {name: lookup(caller(uid), directory, name.encode()) for uid, name in enumerate(("there", "nowhere"))}
     assert await refused(scene, mount, 4, **calls) == {"there"}
+
+
+@scenario(1)
+async def test_a_late_answer_is_no_reason_to_refuse_where_a_file_has_the_old_path(scene: Scene) -> None:
+    mount, directory, _ = await unheard(scene, "POST", "/fs/d?op=rename&to=/e")
+    await scene.write("/d", b"")
+    assert not await refused(scene, mount, 4, lookup=mount.vfs.lookup(caller(), directory, b"nowhere"))
