@@ -84,6 +84,11 @@ class OpenDirectory:
         entries = None if self._turn.locked() else self._known(self._place(cookie))
         return None if entries is None else self._given(cookie, own, entries)
 
+    def forget(self, name: bytes) -> None:
+        """It is fetched before it is given again."""
+        if self._page and self._page[0].name <= name <= self._page[-1].name:
+            self._fetched_at = -1
+
     def _place(self, cookie: int) -> int:
         """Of the first name to be given, with the names that were given before."""
         if not 0 <= cookie <= len(self._names) + _DOTS:
@@ -123,12 +128,14 @@ class OpenDirectories:
 
     def __init__(self) -> None:
         self._by_handle: dict[Handle, OpenDirectory] = {}
+        self._by_inode: dict[InodeId, set[Handle]] = {}
         self._next = 1
 
     def add(self, directory: OpenDirectory) -> Handle:
         number = Handle(self._next)
         self._next += 1
         self._by_handle[number] = directory
+        self._by_inode.setdefault(directory.ino, set()).add(number)
         return number
 
     def get(self, handle: Handle) -> OpenDirectory:
@@ -139,11 +146,19 @@ class OpenDirectories:
 
     def remove(self, handle: Handle) -> None:
         """Raises BadHandle."""
-        self.get(handle)
+        ino = self.get(handle).ino
         del self._by_handle[handle]
+        self._by_inode[ino].remove(handle)
+        if not self._by_inode[ino]:
+            del self._by_inode[ino]
 
     def have(self, ino: InodeId) -> bool:
-        return any(directory.ino == ino for directory in self._by_handle.values())
+        return ino in self._by_inode
+
+    def forget(self, parent: InodeId, name: bytes) -> None:
+        """As `OpenDirectory.forget`, of all that may have it."""
+        for handle in self._by_inode.get(parent, ()):
+            self._by_handle[handle].forget(name)
 
 
 def _dots(own: Attr) -> list[tuple[bytes, Attr, int]]:

@@ -24,11 +24,17 @@ _TAKEN_S: Final = (0.05, 1.0)
 
 
 class KernelCache:
-    """`monotonic`: seconds. `names`: see Names."""
+    """`monotonic`: seconds. `names`, `on_forgotten`: see Names."""
 
-    def __init__(self, tasks: Tasks, monotonic: Callable[[], float], names: int = 0) -> None:
+    def __init__(
+        self,
+        tasks: Tasks,
+        monotonic: Callable[[], float],
+        names: int = 0,
+        on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
+    ) -> None:
         self.directories = GivenDirectories(self.knows)
-        self.names = Names(monotonic, self.directories.has, names)
+        self.names = Names(monotonic, self.directories.has, names, on_forgotten)
         self._tasks = tasks
         self._monotonic = monotonic
         self._notifier: Notifier | None = None

@@ -112,9 +112,17 @@ class _Forgotten:
 
 class Names:
     """`monotonic`: seconds. `is_directory`: one that the kernel may know. `limit`: of names; those of such directories
-    are kept beyond it, so that the ways to them are known."""
+    are kept beyond it, so that the ways to them are known. `on_forgotten` is told of each name that goes though it has
+    not changed: the kernel must not be given it again unless it is learnt anew."""
 
-    def __init__(self, monotonic: Callable[[], float], is_directory: Callable[[InodeId], bool], limit: int = 0) -> None:
+    def __init__(
+        self,
+        monotonic: Callable[[], float],
+        is_directory: Callable[[InodeId], bool],
+        limit: int = 0,
+        on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
+    ) -> None:
+        self._on_forgotten = on_forgotten
         self._limit = max(_KEPT, limit)
         self._monotonic = monotonic
         self._is_directory = is_directory
@@ -130,8 +138,6 @@ class Names:
         self._all_until_s = 0.0
         self._forgot_until_s = 0.0
         self._forgotten = _Forgotten(monotonic)
-        self.forgettings = 0
-        """Of directories so far. A name that was fetched before one has to be learnt anew when the kernel gets it."""
 
     # What the kernel knows.
 
@@ -184,8 +190,8 @@ class Names:
         for one in names:
             self._forgotten.add(one, self._leads_to[one])
             self.remove(*one)
+            self._on_forgotten(*one)
         self._forgot_until_s = self._monotonic() + _FORGOTTEN_S
-        self.forgettings += 1
         return names
 
     def may_have_forgotten(self, ino: InodeId, since_s: float) -> bool:
@@ -253,6 +259,7 @@ class Names:
         for key in self._names.pop(ino, ()):
             del self._leads_to[key]
             self._left(*key)
+            self._on_forgotten(*key)
 
     def _left(self, parent: InodeId, name: bytes) -> None:
         names = self._below[parent]

@@ -26,11 +26,8 @@ class ReadingDirectories:
         self._retries = retries
         self._changes = changes
 
-    def _count_changes(self) -> int:
-        return self._changes() + self._names.forgettings
-
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
-        directory = OpenDirectory(ino, self._lookups.entries, self._count_changes)
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes)
         since_s = self._retries.since_s(caller, ino)
         await directory.begin()  # when that is answered, all is heard of that others did before
         asked = self._retries.resumed.asked(caller)
@@ -44,7 +41,7 @@ class ReadingDirectories:
         since_s = self._retries.since_s(caller, ino)
         if self._names.are_suspect(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
             return None
-        directory = OpenDirectory(ino, self._lookups.entries, self._count_changes)
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes)
         directory.begin_with(entries)
         self._retries.done(caller)
         return Opened(self._directories.add(directory))

@@ -99,7 +99,8 @@ class VFS:
         )  # fmt: skip
         self._tree = KnownTree(options.names, lambda ino: self._forgetting.remembers_no_more(ino))
         self._invalidations = Invalidations(lambda ino: self._leaves.changed(ino))
-        self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names)
+        self._open_directories = OpenDirectories()
+        self._kernel = KernelCache(self._tasks, clock.monotonic_s, options.names, self._open_directories.forget)
         self._names = self._kernel.names
         self._leaves = Leaves(self._session, self._tree, self._names)
         self._client = BlockClient(tls)
@@ -138,7 +139,6 @@ class VFS:
             options.unchanging,
         )  # fmt: skip
         self._retries = Retries(clock.monotonic_s, self._files.release)
-        self._open_directories = OpenDirectories()
         self._forgetting = Forgetting(self._session, self._tree, self._kernel, self._invalidations, self._tasks)
         self._lookups = Lookups(
             self._session, self._files, self._open_directories, self._tree, self._leaves, self._invalidations,

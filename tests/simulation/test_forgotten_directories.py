@@ -79,15 +79,33 @@ async def test_a_name_on_the_way_to_a_file_that_is_opened_without_asking(scene: 
     await open_behind_a_rename(scene, "top/given/below/file", "top/given/below", has_leave=True)
 
 
-@scenario(1)
-async def test_a_name_that_an_open_directory_gives_again(scene: Scene) -> None:
+async def open_by_a_kept_page(scene: Scene, *, by_kernel: bool) -> None:
+    """A name is forgotten between opendir(3) and readdir(3), and others change it then."""
+
+    async def forget() -> None:
+        if by_kernel:
+            vfs.forget(ino)
+        else:
+            assert await vfs._kernel.forget_directory(directory)
+
     mount, directory = await mount_with_files(scene, "f")
     world, vfs = scene.world, mount.vfs
+    ino = (await world.run(mount.process, vfs.lookup(caller(), directory, b"f"))).ino
     opened = await world.run(mount.process, vfs.opendir(caller(), directory))
-    assert await world.run(mount.process, vfs._kernel.forget_directory(directory))
+    await world.run(mount.process, forget())
     await sleep(10)
-    entry = (await world.run(mount.process, vfs.readdir(caller(), opened.handle, 0)))[-1]
+    await world.run(mount.process, vfs.readdir(caller(), opened.handle, 0))
     await sleep(5)  # its leave ends, so the change does not wait for it
     world.network.cut(scene.namenode.process, mount.process)
     assert (await scene.call("POST", "/fs/d/f?op=rename&to=/moved")).status < 300
-    assert await refused(scene, mount, 0.1, open=vfs.open(caller(), entry.attr.ino, os.O_RDONLY))
+    assert await refused(scene, mount, 0.1, open=vfs.open(caller(), ino, os.O_RDONLY))
+
+
+@scenario(1)
+async def test_a_name_that_an_open_directory_gives_again(scene: Scene) -> None:
+    await open_by_a_kept_page(scene, by_kernel=False)
+
+
+@scenario(1)
+async def test_a_name_that_the_kernel_has_forgotten_by_itself(scene: Scene) -> None:
+    await open_by_a_kept_page(scene, by_kernel=True)
