@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Iterator
+from functools import partial
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -290,8 +291,44 @@ def test_a_drained_datanode_is_needed_whose_successor_goes_behind_its_copy() -> 
         for _ in range(3):
             cluster.repair.changed()
             await cluster.pass_on(1)
+            assert cluster.repair.held_back(drained) != 0
+            await cluster.pass_on(1)
             assert cluster.repair.held_back(drained) == 1
 
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("steps", range(1, 5))
+def test_a_drained_datanode_is_needed_where_one_of_two_copies_comes_during_a_round(
+    steps: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def unmark(block: BlockId, txn: Txn) -> None:
+        holders.settled(txn, block, records.used_block(txn, block))
+
+    async def look(cluster: Cluster, times: int) -> None:
+        """Datanodes do nothing of what they are told."""
+        for _ in range(times):
+            cluster.now_s += 0.05
+            await cluster.repair.run_once()
+
+    async def run() -> None:
+        cluster = Cluster(chance(), 2)
+        await cluster.begin(0)
+        drained, also_drained, quick, slow = NODES[:4]
+        await cluster.settle()
+        others = [await cluster.write_to([drained, quick, slow]) for _ in range(6)]
+        block = await cluster.write_to([drained, also_drained])
+        for one in (*others, block):
+            await cluster.engine.transact(partial(unmark, one))
+        for node in (drained, also_drained):
+            cluster.registry.drain(node, True)
+        await look(cluster, steps)
+        await cluster.repair.outcome(quick, [block], [], [])
+        await look(cluster, 40)
+        assert cluster.repair.held_back(drained) == 1
+
+    monkeypatch.setattr(looking, "_LOOK_S", 0)
+    monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
     asyncio.run(run())
 
 

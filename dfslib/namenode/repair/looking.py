@@ -231,9 +231,11 @@ class Looking:
                 mark = holders.find_mark(txn, block, record)
                 if one is self._urgent:
                     skipped = len(present.alive.intersection(record.nodes)) > 1
+                elif one is self._held and mark is not None:
+                    # It counts in a round of those that are marked, and the last one may be older than the mark.
+                    skipped = self._marked.is_stale = True
                 else:
-                    # One that is marked is met in the other round.
-                    skipped = one is self._held and (mark is not None or self._is_elsewhere(record, keys.owner(key)))
+                    skipped = one is self._held and self._is_elsewhere(record, keys.owner(key))
                 if not skipped:
                     seen.append(_Seen(record, mark, self._state(txn, block, record)))
             if len(seen) >= _STEP_BLOCKS or self._monotonic() >= until_s:
