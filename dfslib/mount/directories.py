@@ -58,6 +58,8 @@ class OpenDirectory:
         self._page: list[Entry] = []
         self._page_at = 0
         """The place of the page's first entry."""
+        self._forgotten = b""
+        """The last of the page's names that the mount has forgotten."""
         self._more = True
         self._fetched_at = -1
         self._limit = _PAGE_FIRST
@@ -86,8 +88,8 @@ class OpenDirectory:
 
     def forget(self, name: bytes) -> None:
         """It is fetched before it is given again."""
-        if self._page and self._page[0].name <= name <= self._page[-1].name:
-            self._fetched_at = -1
+        if self._page and name <= self._page[-1].name:
+            self._forgotten = max(self._forgotten, name)
 
     def _place(self, cookie: int) -> int:
         """Of the first name to be given, with the names that were given before."""
@@ -110,6 +112,8 @@ class OpenDirectory:
     def _known(self, place: int) -> list[Entry] | None:
         """Those from `place` on, where they are here, and as fresh as the last change."""
         offset = place - self._page_at
+        if 0 <= offset < len(self._page) and self._page[offset].name <= self._forgotten:
+            self._fetched_at = -1
         if self._fetched_at == self._changes() and offset >= 0 and (offset < len(self._page) or not self._more):
             return self._page[offset:]
         return None
@@ -120,6 +124,7 @@ class OpenDirectory:
         after = self._names.last_before(place)
         entries, more = await self._fetch(self.ino, after, self._limit)
         self._page, self._page_at, self._more, self._fetched_at = entries, place, more, changes
+        self._forgotten = b""
         return entries
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.mount.directories import OpenDirectory
 
@@ -34,5 +36,20 @@ def test_two_that_read_the_same_open_directory_each_see_every_name_once() -> Non
         whole = [b".", b"..", *NAMES]
         assert await listed(directory) == whole
         assert await asyncio.gather(*(listed(directory) for _ in range(3))) == [whole] * 3
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("forgotten", "cookie", "is_kept"), [(b"005", 12, True), (b"020", 12, False), (b"005", 0, False)]
+)
+def test_a_page_is_kept_unless_a_forgotten_name_would_be_given(forgotten: bytes, cookie: int, is_kept: bool) -> None:
+    async def run() -> None:
+        directory = OpenDirectory(INO, fetch, lambda: 0)
+        await directory.read(0, OWN)
+        directory.forget(forgotten)
+        assert (directory.find(cookie, OWN) is not None) == is_kept
+        await directory.read(cookie, OWN)
+        assert directory.find(cookie, OWN) is not None
 
     asyncio.run(run())
