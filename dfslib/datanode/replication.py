@@ -94,7 +94,7 @@ class Replication:
             try:
                 if not await self._in_thread(self._is_here, order):
                     with staying_cancelled():
-                        await self._replace(order)
+                        await self._copy(order)
             except DfsError as error:
                 self._note(self._failed, block)
                 log.warning(event("copy failed", block=format_block(block), error=error))
@@ -126,30 +126,30 @@ class Replication:
             return False
         return True
 
-    async def _replace(self, order: CopyOrder) -> None:
+    async def _copy(self, order: CopyOrder) -> None:
         """Other bytes under the block's name go only once a peer has given all of the right ones."""
         try:
-            await self._copy(order)
+            await self._fetch(order)
         except Exists as error:
             if order.crc32c is None:
                 raise
             log.warning(event("wrong copy is replaced", block=format_block(BlockId(order.block)), reason=error))
             await self._in_thread(self._store.delete, BlockId(order.block))
-            await self._copy(order)
+            await self._fetch(order)
 
-    async def _copy(self, order: CopyOrder) -> None:
+    async def _fetch(self, order: CopyOrder) -> None:
         """From whichever peer has the bytes that were written: one may have others, and say that it has not."""
         for turn in range(1, len(order.urls)):
             try:
-                return await self._copy_from([*order.urls[turn - 1 :], *order.urls[: turn - 1]], order)
+                return await self._fetch_from([*order.urls[turn - 1 :], *order.urls[: turn - 1]], order)
             except ChecksumMismatch as error:
                 url = order.urls[turn - 1]
                 log.warning(
                     event("a peer has other bytes", block=format_block(BlockId(order.block)), peer=url, reason=error)
                 )
-        return await self._copy_from([*order.urls[-1:], *order.urls[:-1]], order)
+        return await self._fetch_from([*order.urls[-1:], *order.urls[:-1]], order)
 
-    async def _copy_from(self, urls: Sequence[str], order: CopyOrder) -> None:
+    async def _fetch_from(self, urls: Sequence[str], order: CopyOrder) -> None:
         block = BlockId(order.block)
         described = await describe_block(self._peers, urls, block, order.crc32c)
         with self._store.writing(block) as intent:

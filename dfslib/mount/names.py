@@ -16,7 +16,7 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import takewhile
 from types import MappingProxyType
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.model import ROOT, InodeId
 
@@ -52,23 +52,31 @@ class _Suspicion:
         self.names: set[Name] = set()
 
 
+class _Ended(NamedTuple):
+    """A suspicion that held until `until_s`."""
+
+    added_s: float
+    until_s: float
+    ino: InodeId | None
+    names: set[Name]
+
+
 class _Settled:
     """The last suspicions that have ended. `lost_until_s`: those that are not here any more had ended by then."""
 
     def __init__(self) -> None:
-        self._last: deque[tuple[float, float, InodeId | None, set[Name]]] = deque()
-        """When each was added, until when it held, of what, and by which names."""
+        self._last: deque[_Ended] = deque()
         self.lost_until_s = 0.0
 
     def add(self, ino: InodeId | None, suspicion: _Suspicion, now_s: float) -> None:
-        self._last.append((now_s, suspicion.until_s, ino, suspicion.names))
+        self._last.append(_Ended(now_s, suspicion.until_s, ino, suspicion.names))
         if len(self._last) > _SETTLED_MAX:
-            self.lost_until_s = max(self.lost_until_s, self._last.popleft()[1])
+            self.lost_until_s = max(self.lost_until_s, self._last.popleft().until_s)
 
     def since(self, since_s: float) -> dict[InodeId | None, set[Name]]:
         """What was suspect behind that time, and by which names."""
         found: dict[InodeId | None, set[Name]] = {}
-        for _, until_s, ino, names in takewhile(lambda one: one[0] > since_s, reversed(self._last)):
+        for _, until_s, ino, names in takewhile(lambda one: one.added_s > since_s, reversed(self._last)):
             if until_s > since_s:
                 found[ino] = found[ino] | names if ino in found else names
         return found
