@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import os
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import takewhile
 from types import MappingProxyType
@@ -348,10 +348,11 @@ class Names:
         suspects = (one for one in self._on_ways_to(ino, asked) if one in self._suspicions or one in settled)
         return any(one not in asked or not self._is_reached_only_by(one, asked[one], settled) for one in suspects)
 
-    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: Container[object]) -> bool:
+    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: Mapping[InodeId | None, set[Name]]) -> bool:
         """Whether the kernel can have no other changed name of it. It has one dentry for a directory, and any number
-        for a file; one whose suspicion has settled meanwhile stays suspect."""
-        return self._is_directory(suspect) or (suspect not in settled and self._suspicions[suspect].names == {name})
+        for a file."""
+        pending = self._suspicions[suspect].names if suspect in self._suspicions else ()
+        return self._is_directory(suspect) or {*pending, *settled.get(suspect, ())} == {name}
 
     def _on_ways_to(self, ino: InodeId, asked: Asked) -> Iterator[InodeId]:
         """It, and the directories by which the kernel came to it, without the root."""
