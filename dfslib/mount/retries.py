@@ -25,6 +25,9 @@ OPEN_S: Final = 60.0
 """By then a refused open has come back, on the most loaded machine."""
 LOOK_S: Final = 5.0
 """After a refused stat(2) the second way ends with a lookup, of which nothing tells what it was for."""
+_MISSES_MAX: Final = 16
+"""Of one name on one way. The kernel asks again each time that it meets a dentry which another thread has made
+meanwhile (__lookup_slow in fs/namei.c); a program that polls for the name is not to ask the namenode for ever."""
 _LONG_S: Final = SETTLING_S / 10
 """Of a wait on a thread's way along a path: for shorter ones, suspicions last long enough."""
 
@@ -55,6 +58,7 @@ class _Retry:
         """The name is not there: the second attempt comes only if it is to make it, in one of these."""
         self.missed: Name | None = None
         """That name, while the kernel may ask for it once more (resumed_ways.py)."""
+        self.misses = 0
 
     @property
     def is_expected(self) -> bool:
@@ -164,11 +168,12 @@ class Retries:
         retry = self._find(caller)
         if not caller.pid or retry is None:
             return
+        retry.misses += 1
         if retry.is_expected:
             retry.may_make_in, retry.missed = {*retry.found, name[0]}, name
             self._give_up(retry)
-        else:
-            retry.missed = None  # the kernel asks for none more than twice
+        elif name != retry.missed or retry.misses >= _MISSES_MAX:
+            retry.missed = None
 
     def attr(self, caller: Caller, ino: InodeId) -> Attr | None:
         """What the caller's second way has found of an inode."""

@@ -17,8 +17,8 @@ from tests.simulation.test_killed_programs import mount_with_files
 from tests.simulation.test_late_answers import refused
 
 
-async def found_again(scene: Scene) -> tuple[Mount, InodeId, InodeId]:
-    """The mount, /d, and the new /d/f that the caller has found."""
+async def found_again(scene: Scene, misses: int = 1) -> tuple[Mount, InodeId, InodeId]:
+    """The mount, /d, and the new /d/f that the caller has found, having missed it so many times."""
     mount, directory = await mount_with_files(scene, "f")
     vfs, run = mount.vfs, scene.world.run
     old = (await run(mount.process, vfs.lookup(caller(), directory, b"f"))).ino
@@ -26,8 +26,9 @@ async def found_again(scene: Scene) -> tuple[Mount, InodeId, InodeId]:
     assert (await scene.call("DELETE", "/fs/d/f")).status < 300
     with pytest.raises(Stale):
         await run(mount.process, vfs.open(caller(), old, os.O_RDWR))
-    with pytest.raises(NotFound):
-        await run(mount.process, vfs.lookup(caller(), directory, b"f"))
+    for _ in range(misses):
+        with pytest.raises(NotFound):
+            await run(mount.process, vfs.lookup(caller(), directory, b"f"))
     await scene.write("/d/f", b"back")
     return mount, directory, (await run(mount.process, vfs.lookup(caller(), directory, b"f"))).ino
 
@@ -39,6 +40,20 @@ async def test_it_is_opened_though_it_goes_again_and_the_kernel_does_not_keep_it
     assert (await scene.call("DELETE", "/fs/d/f")).status < 300
     assert not await refused(scene, mount, 0.1, open=mount.vfs.open(caller(), ino, os.O_RDWR))
     assert mount.vfs.cache_s(ino) > 0
+
+
+@scenario(1)
+async def test_it_is_opened_though_it_goes_again_however_late_the_answer(scene: Scene) -> None:
+    mount, _, ino = await found_again(scene)
+    assert (await scene.call("DELETE", "/fs/d/f")).status < 300
+    assert not await refused(scene, mount, 3, open=mount.vfs.open(caller(), ino, os.O_RDWR))
+
+
+@scenario(1)
+async def test_it_is_opened_where_the_kernel_has_asked_again_for_what_other_threads_had_found(scene: Scene) -> None:
+    mount, _, ino = await found_again(scene, misses=3)
+    assert (await scene.call("DELETE", "/fs/d/f")).status < 300
+    assert not await refused(scene, mount, 0.1, open=mount.vfs.open(caller(), ino, os.O_RDWR))
 
 
 @scenario(1)

@@ -93,12 +93,23 @@ def test_a_way_is_resumed_down_from_a_name_that_is_back(retries: Retries, releas
     assert not retries.must_ask(ONE, NAME)
 
 
-def test_a_name_that_is_missing_twice_ends_the_way(retries: Retries) -> None:
+def test_a_name_that_is_missing_again_and_again_ends_the_way(retries: Retries) -> None:
     assert retries.refuse(ONE, X, OPEN_S)
-    for _ in range(2):
+    for _ in range(100):
         retries.not_found(ONE, NAME)
     retries.found(ONE, NAME, found(Y))
     assert not retries.resumed.asked(ONE)
+
+
+@pytest.mark.parametrize("changed", [NAME, (ROOT, b"link")])
+def test_a_name_that_was_asked_for_is_not_suspect_however_late_the_answer(changed: Name) -> None:
+    now_s = 0.0
+    names = Names(lambda: now_s, is_directory)
+    for name in (NAME, (ROOT, b"link")):
+        names.learn(*name, Y)
+    names.dropped(names.changed(*changed))
+    now_s = 10.0
+    assert names.are_suspect(Y, since_s=0, asked={Y: NAME}) == (changed != NAME)
 
 
 @pytest.mark.parametrize("changed", [NAME, (ROOT, b"d"), (ROOT, b"link")])
