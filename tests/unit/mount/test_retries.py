@@ -93,12 +93,13 @@ def test_a_way_is_resumed_down_from_a_name_that_is_back(retries: Retries, releas
     assert not retries.must_ask(ONE, NAME)
 
 
-def test_a_name_that_is_missing_again_and_again_ends_the_way(retries: Retries) -> None:
+@pytest.mark.parametrize(("misses", "is_resumed"), [(15, True), (16, False)])
+def test_a_name_that_is_missing_again_and_again_ends_the_way(retries: Retries, misses: int, is_resumed: bool) -> None:
     assert retries.refuse(ONE, X, OPEN_S)
-    for _ in range(100):
+    for _ in range(misses):
         retries.not_found(ONE, NAME)
     retries.found(ONE, NAME, found(Y))
-    assert not retries.resumed.asked(ONE)
+    assert bool(retries.resumed.asked(ONE)) == is_resumed
 
 
 @pytest.mark.parametrize("changed", [NAME, (ROOT, b"link")])
