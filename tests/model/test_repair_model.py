@@ -106,7 +106,7 @@ class Cluster:
     def lose(self, node: NodeId) -> None:
         """It is suspect at once."""
         self.up.discard(node)
-        self.registry.joined(node, "").lost = True
+        assert self.registry.lost(node, self.registry.joined(node, "").beat)
 
     async def drain(self) -> None:
         await self.set_drained(self.random.choice(self.registry.all()).id, is_drained=self.random.random() < 0.6)
