@@ -189,7 +189,9 @@ class Repair:
         self._again.update(map(BlockId, failed))
         for block in bad:
             log.warning(event("damaged copy", node=node, block=format_block(BlockId(block))))
-        if failed or bad:
+        # A copy that was ordered before a drain may come behind the round that has counted the datanode's blocks.
+        is_drained = (datanode := self._registry.get(node)) is not None and datanode.drained
+        if failed or bad or is_drained:
             self.changed()
         self._dispatch(self._monotonic())
 
