@@ -16,6 +16,7 @@ from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.leaves import Leaves
+from dfslib.mount.names import Asked
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.passthrough import Passthrough
 from dfslib.mount.retries import OPEN_S, Retries
@@ -86,7 +87,7 @@ class Opening:
         """Raises Stale where the caller's path may lead elsewhere by now: the kernel walks it once more."""
         asked = self._retries.resumed.asked(caller)
         is_moving = self._kernel.names.is_moving(ino, asked)  # that may have ended when the answer comes
-        refuse = partial(self._refuse, caller, is_moving, self._retries.since_s(caller, ino))
+        refuse = partial(self._refuse, caller, asked, is_moving, self._retries.since_s(caller, ino))
         try:
             _, number = await self._files.open(ino, flags, kill_privileges=kill_privileges, refuse=refuse)
         except NotFound:
@@ -95,9 +96,8 @@ class Opening:
         self._retries.done(caller)
         return number
 
-    def _refuse(self, caller: Caller, was_moving: bool, since_s: float, attr: Attr) -> bool:
+    def _refuse(self, caller: Caller, asked: Asked, was_moving: bool, since_s: float, attr: Attr) -> bool:
         links = 1 if attr.is_dir else attr.nlink
-        asked = self._retries.resumed.asked(caller)
         if not was_moving and not self._kernel.names.are_suspect(attr.ino, links, since_s=since_s, asked=asked):
             return False
         return self._retries.refuse(caller, attr.ino, OPEN_S, is_open=self._files.is_open(attr.ino))

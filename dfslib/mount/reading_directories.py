@@ -28,9 +28,8 @@ class ReadingDirectories:
 
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
         directory = OpenDirectory(ino, self._lookups.entries, self._changes)
-        since_s = self._retries.since_s(caller, ino)
+        since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
         await directory.begin()  # when that is answered, all is heard of that others did before
-        asked = self._retries.resumed.asked(caller)
         if self._names.are_suspect(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
             raise Stale
         self._retries.done(caller)

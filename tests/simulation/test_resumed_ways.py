@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import os
 from asyncio import sleep
+from unittest.mock import patch
 
 import pytest
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import ROOT, InodeId
+from dfslib.mount.retries import LOOK_S
+from dfslib.mount.session import SessionClient
+from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
@@ -47,6 +51,23 @@ async def test_it_is_opened_though_it_goes_again_however_late_the_answer(scene: 
     mount, _, ino = await found_again(scene)
     assert (await scene.call("DELETE", "/fs/d/f")).status < 300
     assert not await refused(scene, mount, 3, open=mount.vfs.open(caller(), ino, os.O_RDWR))
+
+
+@scenario(1)
+async def test_it_is_opened_where_the_way_ends_before_the_answer_is_there(scene: Scene) -> None:
+    mount, _, ino = await found_again(scene)
+    assert (await scene.call("DELETE", "/fs/d/f")).status < 300
+    call = SessionClient.call
+
+    async def late(session: SessionClient, operation: wire.Operation, *, patient: bool = False) -> wire.Result:
+        answer = await call(session, operation, patient=patient)
+        if isinstance(operation, wire.Open):
+            await sleep(2 * LOOK_S)
+            assert mount.vfs.cache_s(ino) > 0, "the way has not ended"
+        return answer
+
+    with patch.object(SessionClient, "call", late):
+        await scene.world.run(mount.process, mount.vfs.open(caller(), ino, os.O_RDWR))
 
 
 @scenario(1)
