@@ -29,6 +29,11 @@ class Member(NamedTuple):
     counts: bool
     """Its copies count."""
 
+    @property
+    def is_safe(self) -> bool:
+        """Its copies count, and can be read now."""
+        return self.counts and self.readable
+
 
 class BlockState(NamedTuple):
     """A block in use. `wanted` is a number of copies or REPLICATION_ALL. `crc32c`: of its bytes."""
@@ -111,13 +116,13 @@ def is_short(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
 
 def has_safe_copy(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
     """Whether the block has one that counts and can be read."""
-    return any(node in members and members[node].counts and members[node].readable for node in state.holders)
+    return any(node in members and members[node].is_safe for node in state.holders)
 
 
 def gone(state: BlockState, members: Mapping[NodeId, Member], known: Container[NodeId]) -> list[NodeId]:
     """The holders that a block can do without: there are copies enough where they can be read, and these are dead, or
     none of the `known` datanodes. One that comes back tells what it has."""
-    live = sum(1 for node in state.holders if node in members and members[node].counts and members[node].readable)
+    live = sum(1 for node in state.holders if node in members and members[node].is_safe)
     if state.wanted == REPLICATION_ALL:
         return [node for node in state.holders if node not in known] if live and not is_short(state, members) else []
     return [node for node in state.holders if node not in members] if live >= state.wanted else []
@@ -154,7 +159,7 @@ def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -
     live = [
         Candidate(member.node, member.host, member.free)
         for node in state.holders
-        if (member := members.get(node)) and member.counts and member.readable
+        if (member := members.get(node)) and member.is_safe
     ]
     spare = min(excess, len(live) - state.wanted)
     if spare <= 0:
