@@ -233,9 +233,7 @@ class Names:
         pending: list[tuple[InodeId, dict[InodeId, Name]]] = [(directory, {})]
         while pending:
             ino, below = pending.pop()
-            names = {*(self.of(ino) or self._forgotten.of(ino)), *settled.get(ino, ())}
-            if (suspicion := self._suspicions.get(ino)) is not None:
-                names |= suspicion.names
+            names = {*(self.of(ino) or self._forgotten.of(ino)), *self._changed_names(ino, settled)}
             if not names:
                 if ino != ROOT and now_s < self._all_until_s:
                     return []  # its name may have been given to another one while nobody told of that
@@ -351,8 +349,12 @@ class Names:
     def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: Mapping[InodeId | None, set[Name]]) -> bool:
         """Whether the kernel can have no other changed name of it. It has one dentry for a directory, and any number
         for a file."""
-        pending = self._suspicions[suspect].names if suspect in self._suspicions else ()
-        return self._is_directory(suspect) or {*pending, *settled.get(suspect, ())} == {name}
+        return self._is_directory(suspect) or self._changed_names(suspect, settled) == {name}
+
+    def _changed_names(self, ino: InodeId, settled: Mapping[InodeId | None, set[Name]]) -> set[Name]:
+        """Those for which it is suspect, or was."""
+        pending = self._suspicions[ino].names if ino in self._suspicions else ()
+        return {*pending, *settled.get(ino, ())}
 
     def _on_ways_to(self, ino: InodeId, asked: Asked) -> Iterator[InodeId]:
         """It, and the directories by which the kernel came to it, without the root."""
