@@ -8,6 +8,7 @@ services:
   name:
     environment:
       DFS_STALL_TIMEOUT: "300"
+      DFS_BODY_TIMEOUT: "600"
       DFS_SUSPECT_AFTER: "300"
       DFS_DEAD_AFTER: "1500"
     healthcheck: *patient
