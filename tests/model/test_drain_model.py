@@ -17,7 +17,6 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.repair import looking
-from dfslib.wire.messages import HeartbeatRequest
 from tests.interleaving import chance
 from tests.model.test_repair_model import NODES, Cluster
 
@@ -40,11 +39,7 @@ class Stepping:
             await self._random.choice([*happen, cluster.forget])()
         if self._ordered and self._random.random() < 0.4:
             await self._copy(*self._ordered.pop(self._random.randrange(len(self._ordered))))
-        cluster.now_s += 61 if self._random.random() < 0.01 else 0.1
-        for node in sorted(cluster.up):
-            cluster.registry.heartbeat(HeartbeatRequest(node, 1 << 30, 0, 1 << 30, 0), cluster.now_s, 0)
-        await cluster.survey.run_once()
-        await cluster.repair.run_once()
+        await cluster.tick(61 if self._random.random() < 0.01 else 0.1)
         for node in sorted(cluster.up):
             batch = await cluster.orders.wait(node, 0)
             cluster.disks[node] -= set(batch.delete)

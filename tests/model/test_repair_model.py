@@ -146,13 +146,17 @@ class Cluster:
         else:
             await self.random.choice([self.write, self.drain, self.forget, self.ask_for_copies, self.damage])()
 
-    async def pass_on(self, seconds: float) -> None:
-        """Datanodes are heard of, and have done what they were told."""
+    async def tick(self, seconds: float) -> None:
+        """Datanodes are heard of, and repair goes on."""
         self.now_s += seconds
         for node in sorted(self.up):
             self.registry.heartbeat(HeartbeatRequest(node, 1 << 30, 0, 1 << 30, 0), self.now_s, 0)
         await self.survey.run_once()
         await self.repair.run_once()
+
+    async def pass_on(self, seconds: float) -> None:
+        """As `tick`, and datanodes have done what they were told."""
+        await self.tick(seconds)
         for node in sorted(self.up):
             batch = await self.orders.wait(node, 0)
             self.disks[node] -= set(batch.delete)
