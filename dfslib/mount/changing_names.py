@@ -142,7 +142,7 @@ class ChangingNames:
         for one in names:  # nothing is known of them until that is done
             self._tree.name_changed(*one)
         try:
-            with self._tree.changing, self._names.moving(led_to):
+            with self._tree.changing, self._names.moving(names, led_to):
                 await self._files.untold.tell(led_to)  # what loses its name is kept for who is known to have it open
                 answer = await self._session.call(operation)
         finally:

@@ -142,7 +142,7 @@ class Names:
         self._suspicions: dict[InodeId | None, _Suspicion] = {}
         """Under None: others have changed a name that is not here, and that may be one of the evicted ones."""
         self._settled = _Settled()
-        self._moving: Counter[InodeId] = Counter()
+        self._moving: Counter[Name | InodeId] = Counter()
         self._all_until_s = 0.0
         self._forgot_until_s = 0.0
         self._forgotten = _Forgotten(monotonic)
@@ -281,9 +281,10 @@ class Names:
     # What this mount changes.
 
     @contextmanager
-    def moving(self, inodes: Sequence[InodeId | None]) -> Iterator[None]:
-        """Inside, the namenode is asked to take names from these. Others may see that before the kernel does."""
-        moved = Counter(filter(None, inodes))
+    def moving(self, names: Sequence[Name], led_to: Sequence[InodeId | None]) -> Iterator[None]:
+        """Inside, the namenode is asked to change these names. Others may see that before the kernel does. `led_to`:
+        their inodes, where they are known."""
+        moved = Counter[Name | InodeId]((*names, *filter(None, led_to)))
         self._moving += moved
         try:
             yield
@@ -293,8 +294,17 @@ class Names:
     def is_moving(self, ino: InodeId, asked: Asked) -> bool:
         """Whether a program may have come to it by such a name."""
         return bool(self._moving) and any(
-            one in self._moving and (one not in asked or len(self.of(one)) > 1) for one in self._on_ways_to(ino, asked)
+            self._loses_name(one) and (one not in asked or len(self.of(one)) > 1)
+            for one in self._on_ways_to(ino, asked)
         )
+
+    def _loses_name(self, ino: InodeId) -> bool:
+        """The kernel may have a name that was not here when its change began: one just forgotten, or learnt since."""
+        return any(one in self._moving for one in (ino, *self._lately(ino)))
+
+    def _lately(self, ino: InodeId) -> Sequence[Name]:
+        """As `of`, with the one that was forgotten a moment ago."""
+        return (*self.of(ino), *self._forgotten.of(ino))
 
     # What others have changed.
 
@@ -364,7 +374,7 @@ class Names:
             if (one := pending.pop()) not in seen:
                 seen.add(one)
                 yield one
-                pending += [parent for parent, _ in (*self.of(one), *self._forgotten.of(one))]
+                pending += [parent for parent, _ in self._lately(one)]
                 if one in asked:  # that name is not here where it has changed
                     pending.append(asked[one][0])
 

@@ -1,4 +1,4 @@
-"""A name is looked up while the same mount renames it: Linux checks one that it has without the directory's lock."""
+"""A name is used while the same mount renames it: Linux checks one that it has without the directory's lock."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from asyncio import sleep
 from typing import Any
 from unittest.mock import patch
 
+import pytest
+
+from dfslib.errors import NotFound
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 from tests.simulation.clients import EXCHANGE
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_killed_programs import mount_with_files
+from tests.simulation.test_killed_programs import answered_late, done_late, mount_with_files
 
 
 async def exchange_twice(scene: Scene, slow: type[wire.Lookup | wire.Rename]) -> None:
@@ -58,3 +61,38 @@ async def test_a_name_that_is_found_exchanged_already_is_not_moved_again(scene: 
 @scenario(1)
 async def test_a_name_from_before_an_exchange_is_not_believed_behind_it(scene: Scene) -> None:
     await exchange_twice(scene, wire.Lookup)
+
+
+async def open_behind_others(scene: Scene, *, is_forgotten: bool) -> None:
+    """The mount renames /d/a without knowing where that leads. Others have seen the new name when it is opened."""
+    mount, directory = await mount_with_files(scene, "a")
+    world, vfs = scene.world, mount.vfs
+
+    async def read() -> bytes:
+        return await world.run(mount.process, mount.kernel.read(vfs, (directory, b"a")))
+
+    if is_forgotten:  # as `StrangeDirectories.forget`; Linux keeps the name until the rename lets go of the directory
+        await read()
+        vfs._tree.forget_names(directory)
+        vfs._names.forget_below(directory)
+    with done_late(lambda operation: isinstance(operation, wire.Rename)), answered_late():
+        renaming = world.start(mount.process, vfs.rename(caller(), directory, b"a", directory, b"b", 0))
+        await sleep(0.1)
+        assert await read() == b"a"
+        await sleep(0.8)
+        assert await scene.read("/d/b") == b"a"
+        with pytest.raises(NotFound):
+            await read()
+        assert not renaming.done()
+        await renaming
+
+
+@scenario(1)
+async def test_a_name_that_is_learnt_during_its_rename_is_not_opened_once_it_has_gone(scene: Scene) -> None:
+    """Seed 845114 of `any`."""
+    await open_behind_others(scene, is_forgotten=False)
+
+
+@scenario(1)
+async def test_a_name_that_is_forgotten_before_its_rename_is_not_opened_once_it_has_gone(scene: Scene) -> None:
+    await open_behind_others(scene, is_forgotten=True)

@@ -136,7 +136,7 @@ def test_a_directory_above_a_name_that_was_asked_for_is_suspect_when_both_have_c
 def test_a_file_that_was_asked_for_may_be_moving_by_another_name(clock: Clock) -> None:
     names = Names(clock, is_directory)
     names.learn(*NAME, Y)
-    with names.moving([Y]):
+    with names.moving([NAME], [Y]):
         assert not names.is_moving(Y, {Y: NAME})
         names.learn(ROOT, b"link", Y)
         assert names.is_moving(Y, {Y: NAME})
