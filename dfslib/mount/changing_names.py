@@ -111,16 +111,20 @@ class ChangingNames:
         self, old: Name, new: Name, found: dict[Name, InodeId | None], began: int, *, exchange: bool
     ) -> None:
         """The kernel moves what it had found by a name, even where it has been told otherwise since: of changes of
-        others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate).
+        others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate). And others
+        may have changed the new name before the answer was here.
 
         `found`: where each name that is moved led for the kernel at the mark `began`; both, in an exchange."""
         unsure = []
         for source, ino in found.items():
+            target = new if source == old else old
             is_kept = self._names.find(*source) is not None
-            if ino is not None and is_kept and not self._invalidations.name_has_changed(*source, began):
-                self._names.learn(*source, ino)
-            else:
-                unsure.append(new if source == old else old)
+            if ino is None or not is_kept or self._invalidations.name_has_changed(*source, began):
+                unsure.append(target)
+                continue
+            self._names.learn(*source, ino)
+            if self._invalidations.name_has_changed(*target, began):
+                unsure.append(target)
         for one in old, new:
             self._invalidations.renamed(*one)
         self._names.move(old, new, exchange=exchange)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from asyncio import sleep
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 
-from dfslib.errors import NotFound
+from dfslib.errors import NotFound, Stale
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 from tests.simulation.clients import EXCHANGE
@@ -96,3 +97,32 @@ async def test_a_name_that_is_learnt_during_its_rename_is_not_opened_once_it_has
 @scenario(1)
 async def test_a_name_that_is_forgotten_before_its_rename_is_not_opened_once_it_has_gone(scene: Scene) -> None:
     await open_behind_others(scene, is_forgotten=True)
+
+
+async def open_target_that_has_gone_on(scene: Scene, flags: int) -> None:
+    """The mount renames /d/a to /d/b, and others rename that before it has the answer. Linux drops the name only when
+    the rename has let go of the directory, and a program may be quicker."""
+    mount, directory = await mount_with_files(scene, "ab")
+    world, vfs = scene.world, mount.vfs
+    moved, _ = [await world.run(mount.process, vfs.lookup(caller(), directory, name)) for name in (b"a", b"b")]
+    await sleep(10)  # its leave is over, so nothing is recalled
+    with answered_late():
+        renaming = world.start(mount.process, vfs.rename(caller(), directory, b"a", directory, b"b", flags))
+        await sleep(0.3)
+        assert (await scene.call("POST", "/fs/d/b?op=rename&to=/d/c")).status < 300
+        assert not renaming.done()
+        await renaming
+    with pytest.raises(Stale):
+        await world.run(mount.process, vfs.open(caller(), moved.ino, os.O_WRONLY | os.O_TRUNC))
+    assert await scene.read("/d/c") == b"a"
+
+
+@scenario(1)
+async def test_a_file_is_not_opened_by_a_new_name_that_others_have_changed_already(scene: Scene) -> None:
+    """Seed 15 of `late_changes`."""
+    await open_target_that_has_gone_on(scene, 0)
+
+
+@scenario(1)
+async def test_a_file_is_not_opened_by_an_exchanged_name_that_others_have_changed_already(scene: Scene) -> None:
+    await open_target_that_has_gone_on(scene, EXCHANGE)
