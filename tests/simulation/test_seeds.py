@@ -47,7 +47,9 @@ def test_new_seeds_find_nothing() -> None:
     assert done.returncode == 0, done.stdout[-10_000:] + done.stderr
 
 
-@pytest.mark.parametrize(("trial", "seeds"), [("opens", 25), ("locks", 15), ("views", 15), ("contents", 5)])
+@pytest.mark.parametrize(
+    ("trial", "seeds"), [("opens", 25), ("locks", 15), ("views", 15), ("contents", 5), ("late_changes", 15)]
+)
 def test_new_seeds_of_a_narrow_trial_find_nothing(trial: str, seeds: int) -> None:
     command = [*command_of("tests.simulation"), "--trial", trial, "--seeds", str(seeds), "--jobs", "1"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=10 * DEADLINE_S)

@@ -12,6 +12,7 @@ from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.contents import change_contents
 from tests.simulation.copies import Copies
 from tests.simulation.faults import Faults
+from tests.simulation.late_changes import change_late
 from tests.simulation.locks import contend
 from tests.simulation.marks import leave_marks
 from tests.simulation.opens import count_opens
@@ -137,6 +138,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "locks": contend,
     "contents": change_contents,
     "views": compare_views,
+    "late_changes": change_late,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
