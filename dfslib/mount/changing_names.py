@@ -92,7 +92,7 @@ class ChangingNames:
         exchange = bool(flags & _RENAME_EXCHANGE)
         old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
-        found = {source: self._names.find(*source) for source in moves}
+        found = {source: self._names.find_recent(*source) for source in moves}
         began = self._invalidations.now()
         for source in moves:
             await self._files.before_renaming(*source)
@@ -115,16 +115,13 @@ class ChangingNames:
         may have changed the new name before the answer was here.
 
         `found`: where each name that is moved led for the kernel at the mark `began`; both, in an exchange."""
+        is_overtaken = any(self._invalidations.name_has_changed(*one, began) for one in (old, new))
         unsure = []
         for source, ino in found.items():
-            target = new if source == old else old
-            is_kept = self._names.find(*source) is not None
-            if ino is None or not is_kept or self._invalidations.name_has_changed(*source, began):
-                unsure.append(target)
-                continue
-            self._names.learn(*source, ino)
-            if self._invalidations.name_has_changed(*target, began):
-                unsure.append(target)
+            if is_overtaken or ino is None or self._names.find(*source) is None:
+                unsure.append(new if source == old else old)
+            if ino is not None:  # else no inode would be suspect for the new name
+                self._names.learn(*source, ino)
         for one in old, new:
             self._invalidations.renamed(*one)
         self._names.move(old, new, exchange=exchange)

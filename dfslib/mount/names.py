@@ -107,6 +107,11 @@ class _Forgotten:
         self._expire()
         return (self._names[ino],) if ino in self._names else ()
 
+    def find(self, name: Name) -> InodeId | None:
+        """Where it led."""
+        self._expire()
+        return self._led_to[name][0] if name in self._led_to else None
+
     def _take(self, name: Name) -> InodeId | None:
         ino, _ = self._led_to.pop(name, (None, 0.0))
         if ino is not None and self._names.get(ino) == name:
@@ -143,6 +148,7 @@ class Names:
         """Under None: others have changed a name that is not here, and that may be one of the evicted ones."""
         self._settled = _Settled()
         self._moving: Counter[Name | InodeId] = Counter()
+        """Names that this mount is changing, and the inodes that they led to when it began."""
         self._all_until_s = 0.0
         self._forgot_until_s = 0.0
         self._forgotten = _Forgotten(monotonic)
@@ -179,9 +185,17 @@ class Names:
         """Where the kernel has been told that it leads."""
         return self._leads_to.get((parent, name))
 
+    def find_recent(self, parent: InodeId, name: bytes) -> InodeId | None:
+        """As `find`, also of a name that was forgotten a moment ago: the kernel may have it still."""
+        return self.find(parent, name) or self._forgotten.find((parent, name))
+
     def of(self, ino: InodeId) -> Sequence[Name]:
         """By which the kernel came to it."""
         return self._names.get(ino, ())
+
+    def _recent_names(self, ino: InodeId) -> Sequence[Name]:
+        """As `of`, with the one that was forgotten a moment ago."""
+        return (*self.of(ino), *self._forgotten.of(ino))
 
     def path_to(self, ino: InodeId) -> str:
         """For people: one by which the kernel came to it. It begins with an inode's number where no more is known."""
@@ -283,8 +297,9 @@ class Names:
     @contextmanager
     def moving(self, names: Sequence[Name], led_to: Sequence[InodeId | None]) -> Iterator[None]:
         """Inside, the namenode is asked to change these names. Others may see that before the kernel does. `led_to`:
-        their inodes, where they are known."""
-        moved = Counter[Name | InodeId]((*names, *filter(None, led_to)))
+        their inodes, where the caller knows them."""
+        inodes = filter(None, (*led_to, *(self.find_recent(*one) for one in names)))
+        moved = Counter[Name | InodeId]((*names, *inodes))
         self._moving += moved
         try:
             yield
@@ -299,12 +314,8 @@ class Names:
         )
 
     def _loses_name(self, ino: InodeId) -> bool:
-        """The kernel may have a name that was not here when its change began: one just forgotten, or learnt since."""
-        return any(one in self._moving for one in (ino, *self._lately(ino)))
-
-    def _lately(self, ino: InodeId) -> Sequence[Name]:
-        """As `of`, with the one that was forgotten a moment ago."""
-        return (*self.of(ino), *self._forgotten.of(ino))
+        """Whether one of its names is being changed, also one that was learnt after the change began."""
+        return any(one in self._moving for one in (ino, *self._recent_names(ino)))
 
     # What others have changed.
 
@@ -374,7 +385,7 @@ class Names:
             if (one := pending.pop()) not in seen:
                 seen.add(one)
                 yield one
-                pending += [parent for parent, _ in self._lately(one)]
+                pending += [parent for parent, _ in self._recent_names(one)]
                 if one in asked:  # that name is not here where it has changed
                     pending.append(asked[one][0])
 

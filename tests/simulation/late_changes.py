@@ -24,11 +24,11 @@ from tests.simulation.workload import Registers
 
 _WORK_S: Final = 30.0
 _LATE_S: Final = (0.0, 0.0, 0.3, 2.0)
-"""At most. The last one is longer than a suspicion lasts (dfslib/mount/names.py)."""
+"""The longest that a change, or its answer, is held up. The last one outlasts SETTLING_S (dfslib/mount/names.py)."""
 _AWAITED: Final = (wire.Create, wire.Write, wire.Link, wire.Rename, wire.Unlink, wire.Rmdir)
-"""By a program. What a mount has completed itself is not held up: behind its lease others go on without it."""
+"""Changes that a program waits for. Others are not held up: a mount would lose its lease on its own directories."""
 _READERS: Final = 2
-"""Of each mount and client."""
+"""So many programs only read, on each mount and as the HTTP client."""
 
 
 def _late(chance: Random) -> AbstractContextManager[object]:

@@ -11,9 +11,12 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import NotFound, Stale
+from dfslib.model import InodeId
+from dfslib.mount.names import _FORGOTTEN_S
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 from tests.simulation.clients import EXCHANGE
+from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -64,22 +67,24 @@ async def test_a_name_from_before_an_exchange_is_not_believed_behind_it(scene: S
     await exchange_twice(scene, wire.Lookup)
 
 
-async def open_behind_others(scene: Scene, *, is_forgotten: bool) -> None:
-    """The mount renames /d/a without knowing where that leads. Others have seen the new name when it is opened."""
-    mount, directory = await mount_with_files(scene, "a")
+def forget(mount: Mount, directory: InodeId) -> None:
+    """Another mount is given the directory. Linux keeps its names until a rename there lets go of its lock."""
+    mount.vfs._tree.forget_names(directory)
+    mount.vfs._names.forget_below(directory)
+
+
+async def open_behind_others(scene: Scene, mount: Mount, directory: InodeId, *, reads_first: bool) -> None:
+    """The mount renames /d/a, and reads it when others have seen the new name. `reads_first`: before that, too."""
     world, vfs = scene.world, mount.vfs
 
     async def read() -> bytes:
         return await world.run(mount.process, mount.kernel.read(vfs, (directory, b"a")))
 
-    if is_forgotten:  # as `StrangeDirectories.forget`; Linux keeps the name until the rename lets go of the directory
-        await read()
-        vfs._tree.forget_names(directory)
-        vfs._names.forget_below(directory)
     with done_late(lambda operation: isinstance(operation, wire.Rename)), answered_late():
         renaming = world.start(mount.process, vfs.rename(caller(), directory, b"a", directory, b"b", 0))
         await sleep(0.1)
-        assert await read() == b"a"
+        if reads_first:
+            assert await read() == b"a"
         await sleep(0.8)
         assert await scene.read("/d/b") == b"a"
         with pytest.raises(NotFound):
@@ -91,21 +96,28 @@ async def open_behind_others(scene: Scene, *, is_forgotten: bool) -> None:
 @scenario(1)
 async def test_a_name_that_is_learnt_during_its_rename_is_not_opened_once_it_has_gone(scene: Scene) -> None:
     """Seed 845114 of `any`."""
-    await open_behind_others(scene, is_forgotten=False)
+    await open_behind_others(scene, *await mount_with_files(scene, "a"), reads_first=True)
 
 
 @scenario(1)
 async def test_a_name_that_is_forgotten_before_its_rename_is_not_opened_once_it_has_gone(scene: Scene) -> None:
-    await open_behind_others(scene, is_forgotten=True)
+    """The last moment for which the mount remembers it passes during the rename."""
+    mount, directory = await mount_with_files(scene, "a")
+    await scene.world.run(mount.process, mount.kernel.lookup(mount.vfs, (directory, b"a")))
+    forget(mount, directory)
+    await sleep(_FORGOTTEN_S - 0.5)
+    await open_behind_others(scene, mount, directory, reads_first=False)
 
 
-async def open_target_that_has_gone_on(scene: Scene, flags: int) -> None:
+async def open_target_that_has_gone_on(scene: Scene, flags: int = 0, *, is_forgotten: bool = False) -> None:
     """The mount renames /d/a to /d/b, and others rename that before it has the answer. Linux drops the name only when
     the rename has let go of the directory, and a program may be quicker."""
     mount, directory = await mount_with_files(scene, "ab")
     world, vfs = scene.world, mount.vfs
     moved, _ = [await world.run(mount.process, vfs.lookup(caller(), directory, name)) for name in (b"a", b"b")]
     await sleep(10)  # its leave is over, so nothing is recalled
+    if is_forgotten:
+        forget(mount, directory)
     with answered_late():
         renaming = world.start(mount.process, vfs.rename(caller(), directory, b"a", directory, b"b", flags))
         await sleep(0.3)
@@ -120,9 +132,14 @@ async def open_target_that_has_gone_on(scene: Scene, flags: int) -> None:
 @scenario(1)
 async def test_a_file_is_not_opened_by_a_new_name_that_others_have_changed_already(scene: Scene) -> None:
     """Seed 15 of `late_changes`."""
-    await open_target_that_has_gone_on(scene, 0)
+    await open_target_that_has_gone_on(scene)
 
 
 @scenario(1)
 async def test_a_file_is_not_opened_by_an_exchanged_name_that_others_have_changed_already(scene: Scene) -> None:
     await open_target_that_has_gone_on(scene, EXCHANGE)
+
+
+@scenario(1)
+async def test_nor_is_it_opened_by_that_name_where_the_old_one_was_forgotten(scene: Scene) -> None:
+    await open_target_that_has_gone_on(scene, is_forgotten=True)
