@@ -131,7 +131,7 @@ async def open_target_that_has_gone_on(scene: Scene, flags: int = 0, *, is_forgo
 
 @scenario(1)
 async def test_a_file_is_not_opened_by_a_new_name_that_others_have_changed_already(scene: Scene) -> None:
-    """Seed 15 of `late_changes`."""
+    """`late_changes` has found it."""
     await open_target_that_has_gone_on(scene)
 
 
