@@ -18,7 +18,7 @@ from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from tests.simulation.cluster import Died, Mount, World
-from tests.simulation.kernel import caller
+from tests.simulation.kernel import EXCHANGE, caller
 from tests.simulation.processes import Process
 from tests.stale import again_where_stale
 
@@ -32,8 +32,6 @@ _HASTY: Final = 0.1
 """So many of those requests are broken off before long, in the middle of whatever they do."""
 _HASTE_S: Final = 0.03
 _OWNER: Final = LockOwner(1)
-EXCHANGE: Final = 2
-"""RENAME_EXCHANGE of rename(2)."""
 
 
 Missing = NotFound
@@ -154,8 +152,7 @@ class MountFiles:
                 await vfs.fsync(opened.handle, data_only=False)
             finally:
                 await close(vfs, opened.handle)
-            await vfs.rename(caller(), folder, name, folder, _name(path), 0)
-            self._mount.kernel.renamed((folder, name), (folder, _name(path)))
+            await self._mount.kernel.rename(vfs, (folder, name), (folder, _name(path)))
             self.begun.remove(path.rpartition("/")[0] + f"/{new}")
 
         await self.do(put)
@@ -177,8 +174,7 @@ class MountFiles:
     async def rename(self, path: str, to: str) -> None:
         async def rename(vfs: VFS) -> None:
             folder = await self._folder(vfs, path)
-            await vfs.rename(caller(), folder, _name(path), folder, _name(to), 0)
-            self._mount.kernel.renamed((folder, _name(path)), (folder, _name(to)))
+            await self._mount.kernel.rename(vfs, (folder, _name(path)), (folder, _name(to)))
 
         await self.do(rename)
 
@@ -187,9 +183,7 @@ class MountFiles:
 
         async def exchange(vfs: VFS) -> None:
             folder = await self._folder(vfs, path)
-            await vfs.rename(caller(), folder, _name(path), folder, _name(other), EXCHANGE)
-            for name in (path, other):
-                self._mount.kernel.unlinked((folder, _name(name)))
+            await self._mount.kernel.rename(vfs, (folder, _name(path)), (folder, _name(other)), EXCHANGE)
 
         await self.do(exchange)
 

@@ -21,6 +21,8 @@ from dfslib.mount.filesystem import Caller
 from dfslib.mount.vfs import VFS
 
 Name = tuple[InodeId, bytes]
+EXCHANGE: Final = 2
+"""RENAME_EXCHANGE of rename(2)."""
 _thread_ids: Final[WeakKeyDictionary[object, int]] = WeakKeyDictionary()
 _unused_ids: Final = itertools.count(1)
 
@@ -94,13 +96,15 @@ class Kernel:
         self._dropped["pages", ino] += 1
         self._pages.pop(ino, None)
 
-    def renamed(self, old: Name, new: Name) -> None:
-        """By a program here: the name goes along."""
-        found = self._names.get(old)
+    async def rename(self, vfs: VFS, old: Name, new: Name, flags: int = 0) -> None:
+        """renameat2(2). Linux moves the dentries that it had before it asked (vfs_rename in fs/namei.c), whatever
+        others have done to these names since, and whatever a lookup has found by them."""
+        moves = {old: new, new: old} if flags & EXCHANGE else {old: new}
+        moved = {target: self._names[source] for source, target in moves.items() if source in self._names}
+        await vfs.rename(caller(), *old, *new, flags)
         self.unlinked(old)
         self.unlinked(new)
-        if found is not None:
-            self._names[new] = found
+        self._names |= moved
 
     def unlinked(self, name: Name) -> None:
         """By a program here. A lookup that is under way does not bring it back: Linux has the two wait for each other,

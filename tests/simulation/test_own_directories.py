@@ -15,9 +15,8 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.sessions.session import Session
 from tests.simulation import threads
-from tests.simulation.clients import EXCHANGE
 from tests.simulation.cluster import Mount
-from tests.simulation.kernel import caller
+from tests.simulation.kernel import EXCHANGE, caller
 from tests.simulation.orders import Orders
 from tests.simulation.own_directories import Program, part
 from tests.simulation.scenario import scenario

@@ -15,9 +15,8 @@ from dfslib.model import InodeId
 from dfslib.mount.names import _FORGOTTEN_S
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
-from tests.simulation.clients import EXCHANGE
 from tests.simulation.cluster import Mount
-from tests.simulation.kernel import caller
+from tests.simulation.kernel import EXCHANGE, Name, caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_killed_programs import answered_late, done_late, mount_with_files
@@ -143,3 +142,24 @@ async def test_a_file_is_not_opened_by_an_exchanged_name_that_others_have_change
 @scenario(1)
 async def test_nor_is_it_opened_by_that_name_where_the_old_one_was_forgotten(scene: Scene) -> None:
     await open_target_that_has_gone_on(scene, is_forgotten=True)
+
+
+@scenario(1)
+async def test_a_file_that_is_found_by_the_old_name_during_a_rename_does_not_get_the_new_one(scene: Scene) -> None:
+    """Seed 1346574775 of `late_changes`, in which the model of the kernel moved it."""
+    mount, directory = await mount_with_files(scene, "a")
+    world, old, new = scene.world, (directory, b"a"), (directory, b"b")
+
+    async def read(name: Name) -> bytes:
+        return await world.run(mount.process, mount.kernel.read(mount.vfs, name))
+
+    assert await read(old) == b"a"
+    await sleep(10)  # its leave is over, so nothing is recalled
+    with answered_late():
+        renaming = world.start(mount.process, mount.kernel.rename(mount.vfs, old, new))
+        await sleep(0.3)
+        assert (await scene.call("PUT", "/fs/d/a", b"other")).status < 300
+        assert await read(old) == b"other"
+        assert not renaming.done()
+        await renaming
+    assert [await read(new), await read(old)] == [b"a", b"other"]

@@ -18,10 +18,10 @@ from dfslib.errors import Exists, NotFound, Stale, Unavailable
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.mount.names import Name
-from tests.simulation.clients import EXCHANGE, Broken
+from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount
 from tests.simulation.disturbances import GRACE_S, disturb
-from tests.simulation.kernel import caller
+from tests.simulation.kernel import EXCHANGE, caller
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
 
