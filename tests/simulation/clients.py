@@ -152,7 +152,7 @@ class MountFiles:
                 await vfs.fsync(opened.handle, data_only=False)
             finally:
                 await close(vfs, opened.handle)
-            await self._mount.kernel.rename(vfs, (folder, name), (folder, _name(path)))
+            await self._mount.kernel.rename(vfs, folder, name, _name(path))
             self.begun.remove(path.rpartition("/")[0] + f"/{new}")
 
         await self.do(put)
@@ -174,7 +174,7 @@ class MountFiles:
     async def rename(self, path: str, to: str) -> None:
         async def rename(vfs: VFS) -> None:
             folder = await self._folder(vfs, path)
-            await self._mount.kernel.rename(vfs, (folder, _name(path)), (folder, _name(to)))
+            await self._mount.kernel.rename(vfs, folder, _name(path), _name(to))
 
         await self.do(rename)
 
@@ -183,7 +183,7 @@ class MountFiles:
 
         async def exchange(vfs: VFS) -> None:
             folder = await self._folder(vfs, path)
-            await self._mount.kernel.rename(vfs, (folder, _name(path)), (folder, _name(other)), EXCHANGE)
+            await self._mount.kernel.rename(vfs, folder, _name(path), _name(other), EXCHANGE)
 
         await self.do(exchange)
 

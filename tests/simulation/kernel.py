@@ -9,7 +9,7 @@ import asyncio
 import itertools
 import os
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from typing import Final
 from weakref import WeakKeyDictionary
@@ -49,6 +49,9 @@ class Kernel:
         self._pages: dict[InodeId, bytes] = {}
         self._dropped: Counter[object] = Counter()
         """How often something was invalidated."""
+        self._directory_locks: defaultdict[InodeId, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """A rename holds one, and notifications of names wait for it. Lookups do not: Linux checks a name that it has
+        without (fuse_dentry_revalidate)."""
 
     def attach(self, vfs: VFS) -> None:
         """It heeds `keep_cache` in the answer to each open, also of programs that ask the mount without it."""
@@ -70,8 +73,8 @@ class Kernel:
         """It asks for the size at each read."""
 
     async def invalidate_entry(self, parent: InodeId, name: bytes) -> None:
-        self._dropped[parent, name] += 1
-        self._names.pop((parent, name), None)
+        async with self._directory_locks[parent]:
+            self.unlinked((parent, name))
 
     async def expire(self, names: Sequence[Name], inodes: Sequence[InodeId]) -> None:
         for parent, name in names:
@@ -96,15 +99,17 @@ class Kernel:
         self._dropped["pages", ino] += 1
         self._pages.pop(ino, None)
 
-    async def rename(self, vfs: VFS, old: Name, new: Name, flags: int = 0) -> None:
+    async def rename(self, vfs: VFS, directory: InodeId, name: bytes, new_name: bytes, flags: int = 0) -> None:
         """renameat2(2). Linux moves the dentries that it had before it asked (vfs_rename in fs/namei.c), whatever
         others have done to these names since, and whatever a lookup has found by them."""
+        old, new = (directory, name), (directory, new_name)
         moves = {old: new, new: old} if flags & EXCHANGE else {old: new}
-        moved = {target: self._names[source] for source, target in moves.items() if source in self._names}
-        await vfs.rename(caller(), *old, *new, flags)
-        self.unlinked(old)
-        self.unlinked(new)
-        self._names |= moved
+        async with self._directory_locks[directory]:
+            moved = {target: self._names[source] for source, target in moves.items() if source in self._names}
+            await vfs.rename(caller(), *old, *new, flags)
+            self.unlinked(old)
+            self.unlinked(new)
+            self._names |= moved
 
     def unlinked(self, name: Name) -> None:
         """By a program here. A lookup that is under way does not bring it back: Linux has the two wait for each other,

@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, Final
 from unittest.mock import patch
 
+from dfslib.mount.vfs import VFS
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.wire import session as wire
 from tests.simulation import registers
@@ -46,6 +47,17 @@ def _late(chance: Random) -> AbstractContextManager[object]:
     return patch.object(Requests, "change", late)
 
 
+def _held_up(chance: Random) -> AbstractContextManager[object]:
+    """Linux has the dentries of a rename, and waits for the lookup of its target or for the lock of an inode."""
+    rename = VFS.rename
+
+    async def held_up(*arguments: Any) -> None:
+        await sleep(chance.uniform(0, chance.choice(_LATE_S)))
+        await rename(*arguments)
+
+    return patch.object(VFS, "rename", held_up)
+
+
 async def change_late(simulation: Simulation) -> None:
     """One seed. Raises Broken."""
     world, chance = simulation.world, simulation.chance("late changes")
@@ -60,7 +72,7 @@ async def change_late(simulation: Simulation) -> None:
         mounts.append(MountFiles(world, mount))
     everybody: list[Files] = [client, *mounts]
     end_s = world.loop.time() + _WORK_S
-    with _late(chance):
+    with _late(chance), _held_up(chance):
         async with asyncio.TaskGroup() as group:
             for files in everybody:
                 for work in (names.work, *[names.look] * _READERS):

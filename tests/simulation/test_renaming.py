@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import sleep
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -16,7 +17,7 @@ from dfslib.mount.names import _FORGOTTEN_S
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
-from tests.simulation.kernel import EXCHANGE, Name, caller
+from tests.simulation.kernel import EXCHANGE, caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_killed_programs import answered_late, done_late, mount_with_files
@@ -72,13 +73,13 @@ def forget(mount: Mount, directory: InodeId) -> None:
     mount.vfs._names.forget_below(directory)
 
 
+async def read_on(scene: Scene, mount: Mount, directory: InodeId, name: bytes) -> bytes:
+    return await scene.world.run(mount.process, mount.kernel.read(mount.vfs, (directory, name)))
+
+
 async def open_behind_others(scene: Scene, mount: Mount, directory: InodeId, *, reads_first: bool) -> None:
     """The mount renames /d/a, and reads it when others have seen the new name. `reads_first`: before that, too."""
-    world, vfs = scene.world, mount.vfs
-
-    async def read() -> bytes:
-        return await world.run(mount.process, mount.kernel.read(vfs, (directory, b"a")))
-
+    world, vfs, read = scene.world, mount.vfs, partial(read_on, scene, mount, directory, b"a")
     with done_late(lambda operation: isinstance(operation, wire.Rename)), answered_late():
         renaming = world.start(mount.process, vfs.rename(caller(), directory, b"a", directory, b"b", 0))
         await sleep(0.1)
@@ -148,18 +149,14 @@ async def test_nor_is_it_opened_by_that_name_where_the_old_one_was_forgotten(sce
 async def test_a_file_that_is_found_by_the_old_name_during_a_rename_does_not_get_the_new_one(scene: Scene) -> None:
     """Seed 1346574775 of `late_changes`, in which the model of the kernel moved it."""
     mount, directory = await mount_with_files(scene, "a")
-    world, old, new = scene.world, (directory, b"a"), (directory, b"b")
-
-    async def read(name: Name) -> bytes:
-        return await world.run(mount.process, mount.kernel.read(mount.vfs, name))
-
-    assert await read(old) == b"a"
+    world, read = scene.world, partial(read_on, scene, mount, directory)
+    assert await read(b"a") == b"a"
     await sleep(10)  # its leave is over, so nothing is recalled
     with answered_late():
-        renaming = world.start(mount.process, mount.kernel.rename(mount.vfs, old, new))
+        renaming = world.start(mount.process, mount.kernel.rename(mount.vfs, directory, b"a", b"b"))
         await sleep(0.3)
         assert (await scene.call("PUT", "/fs/d/a", b"other")).status < 300
-        assert await read(old) == b"other"
+        assert await read(b"a") == b"other"
         assert not renaming.done()
         await renaming
-    assert [await read(new), await read(old)] == [b"a", b"other"]
+    assert [await read(b"b"), await read(b"a")] == [b"a", b"other"]
