@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from dfslib.errors import InvalidArgument, NameTooLong
@@ -92,7 +92,7 @@ class ChangingNames:
         exchange = bool(flags & _RENAME_EXCHANGE)
         old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
-        found = {source: self._names.find_recent(*source) for source in moves}
+        dentries = {source: self._names.dentries(source) for source in moves}
         began = self._invalidations.now()
         for source in moves:
             await self._files.before_renaming(*source)
@@ -105,28 +105,30 @@ class ChangingNames:
                 self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
             else:
                 self._lookups.made(target, ino, mark)
-        self._move_as_the_kernel(old, new, found, began, exchange=exchange)
+        self._move_as_the_kernel(moves, dentries, began)
 
     def _move_as_the_kernel(
-        self, old: Name, new: Name, found: dict[Name, InodeId | None], began: int, *, exchange: bool
+        self, moves: Mapping[Name, Name], dentries: Mapping[Name, Sequence[InodeId | None]], began: int
     ) -> None:
-        """The kernel moves what it had found by a name, even where it has been told otherwise since: of changes of
-        others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate). And others
-        may have changed the new name before the answer was here.
+        """The kernel moves the dentries that it had before it asked, even where it has been told otherwise since: of
+        changes of others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate).
+        And others may have changed the new name before the answer was here. Where it is not sure that a new name leads
+        to the right inode, all to which it may lead are suspect.
 
-        `found`: where each name that is moved led for the kernel at the mark `began`; both, in an exchange."""
-        is_overtaken = any(self._invalidations.name_has_changed(*one, began) for one in (old, new))
-        unsure = []
-        for source, ino in found.items():
-            if is_overtaken or ino is None or self._names.find(*source) is None:
-                unsure.append(new if source == old else old)
-            if ino is not None:  # else no inode would be suspect for the new name
-                self._names.learn(*source, ino)
-        for one in old, new:
+        `moves`: old names to new ones. `dentries`: of the old ones, at the mark `began`."""
+        names = dict.fromkeys((*moves, *moves.values()))
+        is_overtaken = any(self._invalidations.name_has_changed(*one, began) for one in names)
+        led_to = {one: self._names.remove(*one) for one in names}
+        for one in names:
             self._invalidations.renamed(*one)
-        self._names.move(old, new, exchange=exchange)
-        for target in unsure:
-            self._kernel.name_is_old(*target)
+        for source, target in moves.items():
+            last, *earlier = dentries[source]
+            for ino in filter(None, earlier):
+                self._kernel.name_may_lead_to(*target, ino)
+            if (moved := last or led_to[source]) is not None:
+                self._names.learn(*target, moved)
+            if is_overtaken or earlier or last is None or led_to[source] is None:
+                self._kernel.name_is_old(*target)
 
     def where(self, names: Iterable[Name]) -> list[InodeId | None]:
         """Where each has led last; None where that is not known."""

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from dfslib.model import InodeId
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Notifier
 from dfslib.mount.given_directories import GivenDirectories
-from dfslib.mount.names import Names
+from dfslib.mount.names import Change, Names
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire.session import Invalidate
 
@@ -75,11 +75,11 @@ class KernelCache:
                 self._unwatched.add(ino)
             self.drop_attributes(ino)
         for parent, name in push.names:
-            led_to = self.names.changed(parent, name)
+            change = self.names.changed(parent, name)
             if self._notifier is None:
-                self.names.dropped(led_to)
+                self.names.dropped(change)
             else:
-                self._tasks.spawn(self._drop_name(self._notifier.invalidate_entry(parent, name), led_to), "drop name")
+                self._tasks.spawn(self._drop_name(self._notifier.invalidate_entry(parent, name), change), "drop name")
 
     async def forget_directory(self, directory: InodeId) -> bool:
         """Return when the kernel asks for its attributes, and each name there, before it uses them again, also those
@@ -137,26 +137,32 @@ class KernelCache:
         if await notifier.drop_names() and breaks == self._breaks:
             self.names.everything_dropped()
 
-    async def _drop_name(self, dropping: Awaitable[None], led_to: InodeId | None) -> None:
+    async def _drop_name(self, dropping: Awaitable[None], change: Change | None) -> None:
         try:
             await dropping
         finally:
-            self.names.dropped(led_to)
+            self.names.dropped(change)
 
     def name_is_old(self, parent: InodeId, name: bytes) -> None:
         """An answer that the kernel is being given now has a name from before a change: as `attributes_are_old`."""
-        self._tasks.spawn(self._drop_name_soon(parent, name, self.names.changed(parent, name)), "drop old name")
+        self._tasks.spawn(self._expire(parent, name, self.names.changed(parent, name), _TAKEN_S), "drop old name")
 
-    async def _drop_name_soon(self, parent: InodeId, name: bytes, led_to: InodeId | None) -> None:
+    def name_may_lead_to(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
+        """A rename that is being answered may move a dentry of this inode there, which is the wrong one. The kernel is
+        told without delay, or renames that follow each other would hand the doubt on for ever."""
+        self.names.learn(parent, name, ino)
+        self._tasks.spawn(self._expire(parent, name, self.names.changed(parent, name), [0.0]), "drop old name")
+
+    async def _expire(self, parent: InodeId, name: bytes, change: Change | None, delays_s: Sequence[float]) -> None:
         try:
-            for delay_s in _TAKEN_S:
+            for delay_s in delays_s:
                 await asyncio.sleep(delay_s)
                 if self._notifier is not None and self._notifier.can_expire:  # it may be right, and be worked in
                     await self._notifier.expire([(parent, name)], [])
                 elif self._notifier is not None:
                     await self._notifier.invalidate_entry(parent, name)
         finally:
-            self.names.dropped(led_to)
+            self.names.dropped(change)
 
     def _tell(self, ino: InodeId, telling: Awaitable[None]) -> None:
         task = self._tasks.spawn(_until_done(telling, self._telling.get(ino)), "notify kernel")

@@ -41,6 +41,13 @@ Asked = Mapping[InodeId, Name]
 _NONE_ASKED: Final[Asked] = MappingProxyType({})
 
 
+class Change(NamedTuple):
+    """Of a name that the kernel may have. `led_to` is None where it may be one of the evicted ones."""
+
+    name: Name
+    led_to: InodeId | None
+
+
 class _Suspicion:
     """`names`: those of them that others have changed."""
 
@@ -146,6 +153,8 @@ class Names:
         """The kernel may know names that are not here."""
         self._suspicions: dict[InodeId | None, _Suspicion] = {}
         """Under None: others have changed a name that is not here, and that may be one of the evicted ones."""
+        self._undropped: dict[Name, list[InodeId | None]] = {}
+        """Where names have led that others have changed, until the kernel has dropped them."""
         self._settled = _Settled()
         self._moving: Counter[Name | InodeId] = Counter()
         """Names that this mount is changing, and the inodes that they led to when it began."""
@@ -188,6 +197,11 @@ class Names:
     def find_recent(self, parent: InodeId, name: bytes) -> InodeId | None:
         """As `find`, also of a name that was forgotten a moment ago: the kernel may have it still."""
         return self.find(parent, name) or self._forgotten.find((parent, name))
+
+    def dentries(self, name: Name) -> list[InodeId | None]:
+        """Where the dentry may lead that the kernel holds for a change of the name: where it was told last, and then
+        where it was told earlier, since it drops no name while it holds the directory. None: that is not known."""
+        return list(dict.fromkeys((self.find_recent(*name), *self._undropped.get(name, ()))))
 
     def of(self, ino: InodeId) -> Sequence[Name]:
         """By which the kernel came to it."""
@@ -266,14 +280,6 @@ class Names:
                 self._names[ino] = tuple(one for one in names if one != (parent, name))
         return ino
 
-    def move(self, old: Name, new: Name, *, exchange: bool) -> None:
-        """This mount has renamed something, and the kernel knows."""
-        moved, replaced = self.remove(*old), self.remove(*new)
-        if moved is not None:
-            self.learn(*new, moved)
-        if exchange and replaced is not None:
-            self.learn(*old, replaced)
-
     def forget(self, ino: InodeId) -> None:
         """The kernel knows the inode no more, nor any of its names."""
         for key in self._names.pop(ino, ()):
@@ -319,23 +325,31 @@ class Names:
 
     # What others have changed.
 
-    def changed(self, parent: InodeId, name: bytes) -> InodeId | None:
-        """Others have changed the name. What it led to is suspect until `dropped` is told the same, and a moment
-        longer."""
-        forgotten = self._forgotten.pop((parent, name))
+    def changed(self, parent: InodeId, name: bytes) -> Change | None:
+        """Others have changed the name. What it led to is suspect until `dropped` is given the result, and a moment
+        longer. None where the kernel does not have the name."""
+        key = parent, name
+        forgotten = self._forgotten.pop(key)
         ino = self.remove(parent, name) or forgotten
-        if ino is not None or self._evicted:
-            suspicion = self._suspicions.setdefault(ino, _Suspicion())
-            suspicion.dropping += 1
-            if ino is not None:
-                suspicion.names.add((parent, name))
-        return ino
+        if ino is None and not self._evicted:
+            return None
+        suspicion = self._suspicions.setdefault(ino, _Suspicion())
+        suspicion.dropping += 1
+        if ino is not None:
+            suspicion.names.add(key)
+        self._undropped.setdefault(key, []).append(ino)
+        return Change(key, ino)
 
-    def dropped(self, ino: InodeId | None) -> None:
-        """The kernel has dropped a name that led there."""
-        if (suspicion := self._suspicions.get(ino)) is not None and suspicion.dropping:
-            suspicion.dropping -= 1
-            suspicion.until_s = self._monotonic() + SETTLING_S
+    def dropped(self, change: Change | None) -> None:
+        """The kernel has dropped the name."""
+        if change is None:
+            return
+        suspicion = self._suspicions[change.led_to]
+        suspicion.dropping -= 1
+        suspicion.until_s = self._monotonic() + SETTLING_S
+        self._undropped[change.name].remove(change.led_to)
+        if not self._undropped[change.name]:
+            del self._undropped[change.name]
 
     def everything_changed(self, until_s: float) -> None:
         """Until then, on the monotonic clock, nothing that the kernel knows can be trusted."""

@@ -13,8 +13,9 @@ import pytest
 
 from dfslib.errors import NotFound, Stale
 from dfslib.model import InodeId
-from dfslib.mount.names import _FORGOTTEN_S
+from dfslib.mount.names import _FORGOTTEN_S, SETTLING_S
 from dfslib.mount.session import SessionClient
+from dfslib.mount.vfs import VFS
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import EXCHANGE, caller
@@ -160,3 +161,54 @@ async def test_a_file_that_is_found_by_the_old_name_during_a_rename_does_not_get
         assert not renaming.done()
         await renaming
     assert [await read(b"b"), await read(b"a")] == [b"a", b"other"]
+
+
+async def rename_old_dentry(
+    scene: Scene, *pairs: tuple[bytes, bytes], flags: int = 0, is_evicted: bool = False
+) -> None:
+    """Linux has the dentry of /d/a, and is held up before it asks the mount to rename each of the pairs.
+    Others give the name to another file, and during each rename a program here finds that one by its name."""
+    mount, directory = await mount_with_files(scene, "abk")
+    world, read, rename = scene.world, partial(read_on, scene, mount, directory), VFS.rename
+    assert await read(b"a") == b"a"
+    if is_evicted:
+        mount.vfs._names.remove(directory, b"a")
+        mount.vfs._names._evicted = True
+    turns = asyncio.Semaphore(0)
+
+    async def held_up(*arguments: Any) -> None:
+        await turns.acquire()
+        await rename(*arguments)
+
+    name = b"a"
+    with patch.object(VFS, "rename", held_up):
+        calls = [world.start(mount.process, mount.kernel.rename(mount.vfs, directory, *one, flags)) for one in pairs]
+        for old, new in ("a", "z"), ("k", "a"):
+            assert (await scene.call("POST", f"/fs/d/{old}?op=rename&to=/d/{new}")).status < 300
+        for pair, call in zip(pairs, calls, strict=True):
+            assert await read(name) == b"k"
+            turns.release()
+            await call
+            (name,) = set(pair) - {name}
+    await sleep(3 * SETTLING_S)  # nothing is suspect any more
+    assert await read(name) == b"k"
+
+
+@scenario(1)
+async def test_a_new_name_does_not_lead_to_the_file_that_had_the_old_one_before(scene: Scene) -> None:
+    await rename_old_dentry(scene, (b"a", b"b"))
+
+
+@scenario(1)
+async def test_nor_does_an_exchanged_name_lead_there(scene: Scene) -> None:
+    await rename_old_dentry(scene, (b"b", b"a"), flags=EXCHANGE)
+
+
+@scenario(1)
+async def test_nor_does_it_lead_there_where_the_old_name_was_evicted(scene: Scene) -> None:
+    await rename_old_dentry(scene, (b"a", b"b"), is_evicted=True)
+
+
+@scenario(1)
+async def test_nor_does_the_name_that_the_next_rename_gives(scene: Scene) -> None:
+    await rename_old_dentry(scene, (b"a", b"b"), (b"b", b"c"))
