@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from dfslib.errors import InvalidArgument, NameTooLong
@@ -12,7 +12,7 @@ from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.lookups import Lookups
-from dfslib.mount.names import Name
+from dfslib.mount.names import Dentry, Name
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.session import SessionClient
 from dfslib.wire import session as wire
@@ -92,7 +92,7 @@ class ChangingNames:
         exchange = bool(flags & _RENAME_EXCHANGE)
         old, new = (parent, name), (new_parent, new_name)
         moves = {old: new, new: old} if exchange else {old: new}
-        dentries = {source: self._names.dentries(source) for source in moves}
+        dentries = {source: self._names.dentry(source) for source in moves}
         began = self._invalidations.now()
         for source in moves:
             await self._files.before_renaming(*source)
@@ -107,9 +107,7 @@ class ChangingNames:
                 self._lookups.made(target, ino, mark)
         self._move_as_the_kernel(moves, dentries, began)
 
-    def _move_as_the_kernel(
-        self, moves: Mapping[Name, Name], dentries: Mapping[Name, Sequence[InodeId | None]], began: int
-    ) -> None:
+    def _move_as_the_kernel(self, moves: Mapping[Name, Name], dentries: Mapping[Name, Dentry], began: int) -> None:
         """The kernel moves the dentries that it had before it asked, even where it has been told otherwise since: of
         changes of others, or of this one, since it checks names without the directory's lock (fuse_dentry_revalidate).
         And others may have changed the new name before the answer was here. Where it is not sure that a new name leads
@@ -118,16 +116,16 @@ class ChangingNames:
         `moves`: old names to new ones. `dentries`: of the old ones, at the mark `began`."""
         names = dict.fromkeys((*moves, *moves.values()))
         is_overtaken = any(self._invalidations.name_has_changed(*one, began) for one in names)
-        led_to = {one: self._names.remove(*one) for one in names}
+        led_to = {one: self._names.renamed(one) for one in names}
         for one in names:
             self._invalidations.renamed(*one)
         for source, target in moves.items():
-            last, *earlier = dentries[source]
-            for ino in filter(None, earlier):
+            dentry = dentries[source]
+            for ino in dentry.earlier:
                 self._kernel.name_may_lead_to(*target, ino)
-            if (moved := last or led_to[source]) is not None:
+            if (moved := dentry.last or led_to[source]) is not None:
                 self._names.learn(*target, moved)
-            if is_overtaken or earlier or last is None or led_to[source] is None:
+            if is_overtaken or not dentry.is_sure or led_to[source] is None:
                 self._kernel.name_is_old(*target)
 
     def where(self, names: Iterable[Name]) -> list[InodeId | None]:

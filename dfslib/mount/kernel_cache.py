@@ -10,7 +10,7 @@ from dfslib.model import InodeId
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Notifier
 from dfslib.mount.given_directories import GivenDirectories
-from dfslib.mount.names import Change, Names
+from dfslib.mount.names import Names, PendingDrop
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire.session import Invalidate
 
@@ -75,11 +75,11 @@ class KernelCache:
                 self._unwatched.add(ino)
             self.drop_attributes(ino)
         for parent, name in push.names:
-            change = self.names.changed(parent, name)
+            drop = self.names.changed(parent, name)
             if self._notifier is None:
-                self.names.dropped(change)
+                self.names.dropped(drop)
             else:
-                self._tasks.spawn(self._drop_name(self._notifier.invalidate_entry(parent, name), change), "drop name")
+                self._tasks.spawn(self._drop_name(self._notifier.invalidate_entry(parent, name), drop), "drop name")
 
     async def forget_directory(self, directory: InodeId) -> bool:
         """Return when the kernel asks for its attributes, and each name there, before it uses them again, also those
@@ -137,23 +137,23 @@ class KernelCache:
         if await notifier.drop_names() and breaks == self._breaks:
             self.names.everything_dropped()
 
-    async def _drop_name(self, dropping: Awaitable[None], change: Change | None) -> None:
+    async def _drop_name(self, dropping: Awaitable[None], drop: PendingDrop | None) -> None:
         try:
             await dropping
         finally:
-            self.names.dropped(change)
+            self.names.dropped(drop)
 
     def name_is_old(self, parent: InodeId, name: bytes) -> None:
         """An answer that the kernel is being given now has a name from before a change: as `attributes_are_old`."""
         self._tasks.spawn(self._expire(parent, name, self.names.changed(parent, name), _TAKEN_S), "drop old name")
 
     def name_may_lead_to(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """A rename that is being answered may move a dentry of this inode there, which is the wrong one. The kernel is
-        told without delay, or renames that follow each other would hand the doubt on for ever."""
+        """A rename that is being answered may move a dentry of this inode there, which the name need not lead to. The
+        kernel is told without delay, so that it has heard before the next rename, which would hand the doubt on."""
         self.names.learn(parent, name, ino)
         self._tasks.spawn(self._expire(parent, name, self.names.changed(parent, name), [0.0]), "drop old name")
 
-    async def _expire(self, parent: InodeId, name: bytes, change: Change | None, delays_s: Sequence[float]) -> None:
+    async def _expire(self, parent: InodeId, name: bytes, drop: PendingDrop | None, delays_s: Sequence[float]) -> None:
         try:
             for delay_s in delays_s:
                 await asyncio.sleep(delay_s)
@@ -162,7 +162,7 @@ class KernelCache:
                 elif self._notifier is not None:
                     await self._notifier.invalidate_entry(parent, name)
         finally:
-            self.names.dropped(change)
+            self.names.dropped(drop)
 
     def _tell(self, ino: InodeId, telling: Awaitable[None]) -> None:
         task = self._tasks.spawn(_until_done(telling, self._telling.get(ino)), "notify kernel")

@@ -14,6 +14,7 @@ import os
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from itertools import takewhile
 from types import MappingProxyType
 from typing import Final, NamedTuple
@@ -41,11 +42,21 @@ Asked = Mapping[InodeId, Name]
 _NONE_ASKED: Final[Asked] = MappingProxyType({})
 
 
-class Change(NamedTuple):
-    """Of a name that the kernel may have. `led_to` is None where it may be one of the evicted ones."""
+@dataclass(frozen=True, eq=False)
+class PendingDrop:
+    """A name that the kernel is being told to drop. `led_to` is None where it may be one of the evicted ones."""
 
     name: Name
     led_to: InodeId | None
+
+
+class Dentry(NamedTuple):
+    """Where one of the kernel's may lead: where it was told `last`, or `earlier`, or, unless it `is_sure`, to an inode
+    that is not known here."""
+
+    last: InodeId | None
+    earlier: list[InodeId]
+    is_sure: bool
 
 
 class _Suspicion:
@@ -153,8 +164,8 @@ class Names:
         """The kernel may know names that are not here."""
         self._suspicions: dict[InodeId | None, _Suspicion] = {}
         """Under None: others have changed a name that is not here, and that may be one of the evicted ones."""
-        self._undropped: dict[Name, list[InodeId | None]] = {}
-        """Where names have led that others have changed, until the kernel has dropped them."""
+        self._pending_drops: dict[Name, list[PendingDrop]] = {}
+        """Of the dentries that the kernel may have by each name still."""
         self._settled = _Settled()
         self._moving: Counter[Name | InodeId] = Counter()
         """Names that this mount is changing, and the inodes that they led to when it began."""
@@ -198,10 +209,12 @@ class Names:
         """As `find`, also of a name that was forgotten a moment ago: the kernel may have it still."""
         return self.find(parent, name) or self._forgotten.find((parent, name))
 
-    def dentries(self, name: Name) -> list[InodeId | None]:
-        """Where the dentry may lead that the kernel holds for a change of the name: where it was told last, and then
-        where it was told earlier, since it drops no name while it holds the directory. None: that is not known."""
-        return list(dict.fromkeys((self.find_recent(*name), *self._undropped.get(name, ()))))
+    def dentry(self, name: Name) -> Dentry:
+        """The one that the kernel holds for a rename. It drops no name while it has the directory's lock
+        (fuse_reverse_inval_entry in fs/fuse/dir.c), though a lookup may have found another inode by it since."""
+        last = self.find_recent(*name)
+        earlier = dict.fromkeys(drop.led_to for drop in self._pending_drops.get(name, ()) if drop.led_to != last)
+        return Dentry(last, list(filter(None, earlier)), is_sure=last is not None and not earlier)
 
     def of(self, ino: InodeId) -> Sequence[Name]:
         """By which the kernel came to it."""
@@ -280,6 +293,11 @@ class Names:
                 self._names[ino] = tuple(one for one in names if one != (parent, name))
         return ino
 
+    def renamed(self, name: Name) -> InodeId | None:
+        """As `remove`, of both names of a rename: the kernel keeps no dentry by them that it had."""
+        self._pending_drops.pop(name, None)
+        return self.remove(*name)
+
     def forget(self, ino: InodeId) -> None:
         """The kernel knows the inode no more, nor any of its names."""
         for key in self._names.pop(ino, ()):
@@ -325,9 +343,9 @@ class Names:
 
     # What others have changed.
 
-    def changed(self, parent: InodeId, name: bytes) -> Change | None:
-        """Others have changed the name. What it led to is suspect until `dropped` is given the result, and a moment
-        longer. None where the kernel does not have the name."""
+    def changed(self, parent: InodeId, name: bytes) -> PendingDrop | None:
+        """Others have changed the name, or may have. What it led to is suspect until `dropped` is given the result, and
+        a moment longer. None where the kernel does not have the name."""
         key = parent, name
         forgotten = self._forgotten.pop(key)
         ino = self.remove(parent, name) or forgotten
@@ -337,19 +355,21 @@ class Names:
         suspicion.dropping += 1
         if ino is not None:
             suspicion.names.add(key)
-        self._undropped.setdefault(key, []).append(ino)
-        return Change(key, ino)
+        drop = PendingDrop(key, ino)
+        self._pending_drops.setdefault(key, []).append(drop)
+        return drop
 
-    def dropped(self, change: Change | None) -> None:
+    def dropped(self, drop: PendingDrop | None) -> None:
         """The kernel has dropped the name."""
-        if change is None:
+        if drop is None:
             return
-        suspicion = self._suspicions[change.led_to]
+        suspicion = self._suspicions[drop.led_to]
         suspicion.dropping -= 1
         suspicion.until_s = self._monotonic() + SETTLING_S
-        self._undropped[change.name].remove(change.led_to)
-        if not self._undropped[change.name]:
-            del self._undropped[change.name]
+        if drop in (pending := self._pending_drops.get(drop.name, [])):
+            pending.remove(drop)
+            if not pending:
+                del self._pending_drops[drop.name]
 
     def everything_changed(self, until_s: float) -> None:
         """Until then, on the monotonic clock, nothing that the kernel knows can be trusted."""

@@ -212,3 +212,26 @@ async def test_nor_does_it_lead_there_where_the_old_name_was_evicted(scene: Scen
 @scenario(1)
 async def test_nor_does_the_name_that_the_next_rename_gives(scene: Scene) -> None:
     await rename_old_dentry(scene, (b"a", b"b"), (b"b", b"c"))
+
+
+@scenario(1)
+async def test_a_suspicion_ends_though_the_mount_goes_on_renaming(scene: Scene) -> None:
+    mount, directory = await mount_with_files(scene, "abk")
+    world, vfs = scene.world, mount.vfs
+
+    async def exchange() -> list[InodeId]:
+        await mount.kernel.rename(vfs, directory, b"a", b"b", EXCHANGE)
+        return [await mount.kernel.lookup(vfs, (directory, name)) for name in (b"a", b"b")]
+
+    await world.run(mount.process, exchange())
+    await sleep(10)  # its leave is over, so nothing is recalled
+    with answered_late():
+        overtaken = world.start(mount.process, exchange())
+        await sleep(0.3)
+        assert (await scene.call("POST", "/fs/d/k?op=rename&to=/d/b")).status < 300
+        files = await overtaken
+    assert any(map(vfs._names.are_suspect, files))
+    for _ in range(20):
+        await sleep(SETTLING_S / 4)
+        files = await world.run(mount.process, exchange())
+    assert not any(map(vfs._names.are_suspect, files))

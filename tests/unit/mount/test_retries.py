@@ -6,7 +6,7 @@ import pytest
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.mount.filesystem import Caller, Handle
-from dfslib.mount.names import Change, Name, Names
+from dfslib.mount.names import Name, Names
 from dfslib.mount.retries import OPEN_S, Found, Retries
 
 X, Y, D, E = InodeId(5), InodeId(6), InodeId(7), InodeId(8)
@@ -163,12 +163,11 @@ def test_what_a_changed_name_led_to_is_suspect_and_all_below(clock: Clock) -> No
     names.learn(ROOT, b"d", D)
     names.learn(D, b"x", X)
     names.learn(ROOT, b"y", Y)
-    change = names.changed(ROOT, b"d")
-    assert change == Change((ROOT, b"d"), D)
+    drop = names.changed(ROOT, b"d")
     names.learn(ROOT, b"e", D)
     clock.now_s += 1000  # as long as the kernel has not dropped it
     assert [names.are_suspect(ino) for ino in (D, X, Y, ROOT)] == [True, True, False, False]
-    names.dropped(change)
+    names.dropped(drop)
     assert names.are_suspect(X)
     clock.now_s += 1000
     assert not names.are_suspect(X)
