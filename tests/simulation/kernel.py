@@ -11,6 +11,7 @@ import os
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -49,6 +50,7 @@ class Kernel:
         self._pages: dict[InodeId, bytes] = {}
         self._dropped: Counter[object] = Counter()
         """How often something was invalidated."""
+        self._epoch = 0
         self._directory_locks: defaultdict[InodeId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """A rename holds one, and notifications of names wait for it. Lookups do not: Linux checks a name that it has
         without (fuse_dentry_revalidate)."""
@@ -90,8 +92,10 @@ class Kernel:
         await self.drop_names()
 
     async def drop_names(self) -> bool:
-        for parent, name in list(self._names):
-            await self.invalidate_entry(parent, name)
+        """As FUSE_NOTIFY_INC_EPOCH, which waits for no directory."""
+        self._epoch += 1
+        for name in list(self._names):
+            self.unlinked(name)
         return True
 
     def written(self, ino: InodeId) -> None:
@@ -105,11 +109,16 @@ class Kernel:
         old, new = (directory, name), (directory, new_name)
         moves = {old: new, new: old} if flags & EXCHANGE else {old: new}
         async with self._directory_locks[directory]:
+            epoch = self._epoch
+            for source in moves:
+                with suppress(NotFound, Stale):  # the mount is to say so once more
+                    await self.lookup(vfs, source)
             moved = {target: self._names[source] for source, target in moves.items() if source in self._names}
             await vfs.rename(caller(), *old, *new, flags)
             self.unlinked(old)
             self.unlinked(new)
-            self._names |= moved
+            if epoch == self._epoch:
+                self._names |= moved
 
     def unlinked(self, name: Name) -> None:
         """By a program here. A lookup that is under way does not bring it back: Linux has the two wait for each other,
