@@ -164,6 +164,8 @@ def test_what_a_changed_name_led_to_is_suspect_and_all_below(clock: Clock) -> No
     names.learn(D, b"x", X)
     names.learn(ROOT, b"y", Y)
     drop = names.changed(ROOT, b"d")
+    assert drop is not None
+    assert drop.led_to == D
     names.learn(ROOT, b"e", D)
     clock.now_s += 1000  # as long as the kernel has not dropped it
     assert [names.are_suspect(ino) for ino in (D, X, Y, ROOT)] == [True, True, False, False]
