@@ -12,6 +12,7 @@ import os
 import random
 import shutil
 import stat
+from itertools import count
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -28,6 +29,8 @@ _OF_PROCESSES: Final = "lock.mdb"
 """LMDB's, of those that have the store open."""
 Names = dict[str, int]
 """What a directory has: inodes by name."""
+Mark = tuple[int, int]
+"""A file's size, and the time of its last change."""
 
 
 class Seen(NamedTuple):
@@ -35,6 +38,9 @@ class Seen(NamedTuple):
 
     inode: int
     content: bytes | Names
+    number: int
+    """Of the sync, in the order in which they begin. They end in any order."""
+    mark: Mark | None = None
 
 
 class Disk:
@@ -57,8 +63,11 @@ class Disk:
         """What LMDB has synced where it does not with each commit, by the inodes of the directories."""
         self._given_up: dict[int, bytes | Names] = {}
         """What a sync that failed was to write."""
-        self._marks: dict[int, tuple[int, int]] = {}
-        """Size and time of the last change of what has been looked at, so that it is not read again and again."""
+        self._marks: dict[int, Mark] = {}
+        """Of files that a sync has ended with, so that they are not read again and again."""
+        self._numbers = count(1)
+        self._synced_by: dict[int, int] = {}
+        """The number of the sync that has made an inode durable."""
         self._wrong_bits: dict[tuple[str, bytes], set[tuple[int, int]]] = {}
         """Of blocks, by name and content: which byte, and which bit. One that changes twice is right again."""
 
@@ -68,41 +77,42 @@ class Disk:
         """What fsync(2) is to make durable."""
         path, status = f"/proc/self/fd/{fd}", os.fstat(fd)
         if not stat.S_ISDIR(status.st_mode):
-            return [Seen(status.st_ino, _read(path))]
+            return [Seen(status.st_ino, _read(path), next(self._numbers))]
         with os.scandir(path) as entries:
             for entry in entries:
                 if entry.is_dir():  # it stays one where it is removed, and comes back without power
                     self._names.setdefault(entry.inode(), {})
-        return [Seen(status.st_ino, _names_in(path))]
+        return [Seen(status.st_ino, _names_in(path), next(self._numbers))]
 
     def look_at_all(self) -> list[Seen]:
         """What syncfs(2) is to make durable."""
         seen: list[Seen] = []
-        self._look_below(str(self.folder), self.folder.stat().st_ino, seen)
+        self._look_below(str(self.folder), self.folder.stat().st_ino, next(self._numbers), seen)
         return seen
 
-    def _look_below(self, top: str, inode: int, seen: list[Seen]) -> None:
+    def _look_below(self, top: str, inode: int, number: int, seen: list[Seen]) -> None:
         names: Names = {}
         with os.scandir(top) as entries:
             for entry in entries:
                 names[entry.name] = found = entry.inode()
                 if entry.is_dir():
-                    self._look_below(entry.path, found, seen)
+                    self._look_below(entry.path, found, number, seen)
                 elif entry.name != DATA:
                     status = entry.stat()
                     mark = status.st_size, status.st_mtime_ns
                     if self._marks.get(found) != mark:
-                        self._marks[found] = mark
-                        seen.append(Seen(found, _read(entry.path)))
-        if self._names.get(inode) != names:
-            seen.append(Seen(inode, names))
+                        seen.append(Seen(found, _read(entry.path), number, mark))
+        seen.append(Seen(inode, names, number))
 
     def synced(self, seen: list[Seen]) -> None:
-        """They are durable as they were seen. Raises OSError where the disk fails."""
+        """They are durable as they were seen, or as a later sync saw them. Raises OSError where the disk fails."""
+        seen = [one for one in seen if one.number > self._synced_by.get(one.inode, 0)]
+        self._marks.update((one.inode, one.mark) for one in seen if one.mark is not None)
         if self.is_failing:
-            self._given_up.update(seen)
+            self._given_up.update((one.inode, one.content) for one in seen)
             raise OSError(errno.EIO, os.strerror(errno.EIO))
-        for inode, content in seen:
+        for inode, content, number, _ in seen:
+            self._synced_by[inode] = number
             given_up = self._given_up.get(inode)
             if isinstance(content, bytes):
                 if content != given_up:
@@ -177,7 +187,7 @@ class Disk:
         self._all_is_durable()
 
     def _all_is_durable(self) -> None:
-        for known in (self._contents, self._names, self._stores, self._given_up, self._marks):
+        for known in (self._contents, self._names, self._stores, self._given_up, self._marks, self._synced_by):
             known.clear()
         if self.folder.exists():
             self.synced(self.look_at_all())

@@ -69,6 +69,31 @@ def test_what_a_sync_has_failed_to_write_no_later_one_writes(tmp_path: Path) -> 
     assert disk.durable(disk.folder / "file") == b""
 
 
+def test_a_slow_sync_does_not_undo_one_that_has_overtaken_it(tmp_path: Path) -> None:
+    """Seed 858951 took from a datanode the key that it had synced."""
+    for seed in range(10):
+        disk = Disk(tmp_path / f"now{seed}", random.Random(seed))
+        disk.folder.mkdir()
+        (disk.folder / "changed").write_bytes(b"old")
+        (disk.folder / "removed").write_bytes(b"old")
+        slow = disk.look_at_all()
+        (disk.folder / "changed").write_bytes(b"newer")
+        (disk.folder / "removed").unlink()
+        disk.synced(disk.look_at_all())
+        disk.synced(slow)
+        disk.lose_power(tmp_path / f"next{seed}")
+        assert {path.name: path.read_bytes() for path in disk.folder.iterdir()} == {"changed": b"newer"}
+
+
+def test_a_sync_leaves_nothing_to_one_that_has_not_ended(tmp_path: Path) -> None:
+    """Its process may have been killed."""
+    disk = Disk(tmp_path, random.Random(1))
+    (tmp_path / "file").write_bytes(b"content")
+    disk.look_at_all()
+    disk.synced(disk.look_at_all())
+    assert disk.durable(tmp_path / "file") == b"content"
+
+
 def test_what_has_rotted_is_known_until_it_is_gone(tmp_path: Path) -> None:
     disk = Disk(tmp_path, random.Random(1))
     assert disk.rot() == 0
