@@ -105,13 +105,14 @@ class LogFiles:
     # --------------------------------------------------------------------------------------------- reading
 
     def _read(self) -> tuple[HardState, Entries]:
-        state, entries, is_damaged = HardState(), None, False
+        state, entries, is_damaged, last_at = HardState(), None, False, 0
         for path in sorted(self._folder.glob("*.log")):
             records = list(_records(path, self._mark))
             if not records:
                 path.unlink()  # it was begun, and the power went
                 continue
             base = records[0][0].base
+            last_at = records[-2][1] if len(records) > 1 else 0
             self._files.append(_File(path, base.index if base is not None else 0))
             for record, self._end in records:
                 follows = record.number == self._number + 1 or not self._number
@@ -125,7 +126,7 @@ class LogFiles:
         if is_damaged or self._synced > self._number:
             self._set_aside(state := HardState(state.term, state.vote, is_damaged=True), entries)
         else:
-            self._go_on()
+            self._go_on(last_at)
         return state, entries
 
     @property
@@ -150,11 +151,13 @@ class LogFiles:
             file.path.rename(file.path.with_suffix(".damaged"))
         self._disk.sync_directory(self._folder)
 
-    def _go_on(self) -> None:
-        """In the last file. What was broken off behind its end goes. What was read counts as durable from now on,
-        and its process may have ended before the sync."""
-        self._fd = os.open(self._files[-1].path, os.O_WRONLY | os.O_CLOEXEC)
+    def _go_on(self, last_at: int) -> None:
+        """In the last file, whose last record begins at this offset. What was broken off behind its end goes. What was
+        read counts as durable from now on, and its process may have ended before the sync, or since that has failed."""
+        self._fd = os.open(self._files[-1].path, os.O_RDWR | os.O_CLOEXEC)
         os.ftruncate(self._fd, self._end)
+        if self._synced < self._number:  # the kernel takes what it has failed to write for written (runtime/disk.py)
+            write_at(self._fd, os.pread(self._fd, self._end - last_at, last_at), last_at)
         self._allocated = self._end
         self._disk.sync_data(self._fd)
         self._disk.sync_directory(self._folder)
