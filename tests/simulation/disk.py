@@ -31,6 +31,8 @@ Names = dict[str, int]
 """What a directory has: inodes by name."""
 Mark = tuple[int, int]
 """A file's size, and the time of its last change."""
+Piece = tuple[int, bytes] | tuple[str, int]
+"""Written or lost as a whole: a page of a file with its offset, or a name in a directory with its inode."""
 
 
 class Seen(NamedTuple):
@@ -61,13 +63,15 @@ class Disk:
         """What is durable: of files and of directories, by their inodes."""
         self._stores: dict[int, bytes] = {}
         """What LMDB has synced where it does not with each commit, by the inodes of the directories."""
-        self._given_up: dict[int, bytes | Names] = {}
-        """What a sync that failed was to write."""
+        self._given_up: dict[int, set[Piece]] = {}
+        """What syncs that failed were to write."""
         self._marks: dict[int, Mark] = {}
         """Of files that a sync has ended with, so that they are not read again and again."""
         self._numbers = count(1)
         self._synced_by: dict[int, int] = {}
         """The number of the sync that has made an inode durable."""
+        self._failed_at: dict[int, int] = {}
+        """Syncs with lower numbers had begun when something of an inode was given up."""
         self._wrong_bits: dict[tuple[str, bytes], set[tuple[int, int]]] = {}
         """Of blocks, by name and content: which byte, and which bit. One that changes twice is right again."""
 
@@ -105,22 +109,35 @@ class Disk:
         seen.append(Seen(inode, names, number))
 
     def synced(self, seen: list[Seen]) -> None:
-        """They are durable as they were seen, or as a later sync saw them. Raises OSError where the disk fails."""
+        """They are durable as they were seen, or as a later sync saw them. Raises OSError where the disk fails, or has
+        failed for one of them since this sync began."""
         seen = [one for one in seen if one.number > self._synced_by.get(one.inode, 0)]
-        self._marks.update((one.inode, one.mark) for one in seen if one.mark is not None)
-        if self.is_failing:
-            self._given_up.update((one.inode, one.content) for one in seen)
+        if not self.is_failing and any(one.number < self._failed_at.get(one.inode, 0) for one in seen):
             raise OSError(errno.EIO, os.strerror(errno.EIO))
-        for inode, content, number, _ in seen:
-            self._synced_by[inode] = number
-            given_up = self._given_up.get(inode)
-            if isinstance(content, bytes):
-                if content != given_up:
-                    self._contents[inode] = content
-            else:
-                durable = self._names.get(inode, {})
-                lost = given_up.items() - durable.items() if isinstance(given_up, dict) else set()
-                self._names[inode] = {name: one for name, one in content.items() if (name, one) not in lost}
+        self._marks.update((one.inode, one.mark) for one in seen if one.mark is not None)
+        for one in seen:
+            (self._give_up if self.is_failing else self._write)(one)
+        if self.is_failing:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    def _give_up(self, seen: Seen) -> None:
+        inode, content = seen.inode, seen.content
+        durable = self._contents.get(inode, b"") if isinstance(content, bytes) else self._names.get(inode, {})
+        if lost := _pieces(content) - _pieces(durable):
+            self._given_up.setdefault(inode, set()).update(lost)
+            self._failed_at[inode] = next(self._numbers)
+
+    def _write(self, seen: Seen) -> None:
+        inode, content = seen.inode, seen.content
+        self._synced_by[inode] = seen.number
+        if lost := self._given_up.get(inode, set()):
+            lost &= _pieces(content)  # the others have changed since, and are written with that
+        if not isinstance(content, bytes):
+            self._names[inode] = {name: one for name, one in content.items() if (name, one) not in lost}
+        elif lost:
+            self._contents[inode] = _written(self._contents.get(inode, b""), content, lost)
+        else:
+            self._contents[inode] = content
 
     def synced_store(self, store: Path) -> None:
         """LMDB has synced all of it."""
@@ -187,8 +204,10 @@ class Disk:
         self._all_is_durable()
 
     def _all_is_durable(self) -> None:
-        for known in (self._contents, self._names, self._stores, self._given_up, self._marks, self._synced_by):
+        for known in (self._contents, self._names, self._stores, self._given_up, self._marks):
             known.clear()
+        self._synced_by.clear()
+        self._failed_at.clear()
         if self.folder.exists():
             self.synced(self.look_at_all())
 
@@ -258,6 +277,22 @@ class _Ruins:
             return now
         page = self._chance.randrange(len(now) // _PAGE + 1) * _PAGE
         return self._chance.choice((now, durable, now[:page] + durable[page:], durable.ljust(len(now), b"\0")))
+
+
+def _pieces(content: bytes | Names) -> set[Piece]:
+    if isinstance(content, bytes):
+        return {(at, content[at : at + _PAGE]) for at in range(0, len(content), _PAGE)}
+    return set(content.items())
+
+
+def _written(durable: bytes, content: bytes, lost: set[Piece]) -> bytes:
+    """What is durable once the pages of `content` are written that are not `lost`."""
+    result = bytearray(durable[: len(content)])
+    for at in range(0, len(content), _PAGE):
+        if (at, page := content[at : at + _PAGE]) not in lost:
+            result += bytes(max(at - len(result), 0))
+            result[at : at + _PAGE] = page
+    return bytes(result)
 
 
 def _names_in(directory: str) -> Names:

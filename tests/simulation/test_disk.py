@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.disk import Disk
+from tests.simulation.disk import Disk, Seen
 
 
 def sync(disk: Disk, path: Path) -> None:
@@ -17,6 +17,13 @@ def sync(disk: Disk, path: Path) -> None:
         disk.synced(disk.look(fd))
     finally:
         os.close(fd)
+
+
+def fail(disk: Disk, seen: list[Seen]) -> None:
+    disk.is_failing = True
+    with pytest.raises(OSError, match="Input/output"):
+        disk.synced(seen)
+    disk.is_failing = False
 
 
 def after(folder: Path, seed: int, *, sync_names: bool) -> dict[str, bytes]:
@@ -67,6 +74,65 @@ def test_what_a_sync_has_failed_to_write_no_later_one_writes(tmp_path: Path) -> 
     sync(disk, disk.folder / "file")
     assert (disk.folder / "file").read_bytes() == b"more", "as the kernel has it"
     assert disk.durable(disk.folder / "file") == b""
+
+
+def test_a_page_that_was_given_up_is_written_only_once_it_changes(tmp_path: Path) -> None:
+    disk, file = Disk(tmp_path, random.Random(1)), tmp_path / "file"
+    file.write_bytes(b"a" * 8192)
+    fail(disk, disk.look_at_all())
+    with file.open("r+b") as opened:
+        opened.seek(4096)
+        opened.write(b"b" * 5000)
+    sync(disk, file)
+    assert disk.durable(file) == bytes(4096) + b"b" * 5000
+
+
+def test_a_slow_sync_that_fails_does_not_bring_back_what_a_later_one_has_given_up(tmp_path: Path) -> None:
+    disk, file = Disk(tmp_path, random.Random(1)), tmp_path / "file"
+    file.write_bytes(b"old")
+    slow = disk.look_at_all()
+    file.write_bytes(b"newer")
+    fail(disk, disk.look_at_all())
+    fail(disk, slow)
+    disk.synced(disk.look_at_all())
+    assert disk.durable(file) == b""
+
+
+def test_a_sync_is_told_of_what_has_failed_while_it_ran(tmp_path: Path) -> None:
+    disk = Disk(tmp_path, random.Random(1))
+    (tmp_path / "file").write_bytes(b"content")
+    slow = disk.look_at_all()
+    fail(disk, disk.look_at_all())
+    with pytest.raises(OSError, match="Input/output"):
+        disk.synced(slow)
+
+
+def test_a_sync_that_fails_gives_up_no_name_that_was_durable(tmp_path: Path) -> None:
+    for seed in range(10):
+        disk = Disk(tmp_path / f"now{seed}", random.Random(seed))
+        disk.folder.mkdir()
+        (disk.folder / "file").touch()
+        disk.synced(disk.look_at_all())
+        fail(disk, disk.look_at_all())
+        for old, new in (("file", "other"), ("other", "file")):
+            (disk.folder / old).rename(disk.folder / new)
+            disk.synced(disk.look_at_all())
+        disk.lose_power(tmp_path / f"next{seed}")
+        assert [path.name for path in disk.folder.iterdir()] == ["file"]
+
+
+def test_a_slow_sync_does_not_bring_back_a_name_that_a_later_one_has_not_seen(tmp_path: Path) -> None:
+    for seed in range(10):
+        disk = Disk(tmp_path / f"now{seed}", random.Random(seed))
+        disk.folder.mkdir()
+        disk.synced(disk.look_at_all())
+        (disk.folder / "file").touch()
+        slow = disk.look_at_all()
+        (disk.folder / "file").unlink()
+        disk.synced(disk.look_at_all())
+        disk.synced(slow)
+        disk.lose_power(tmp_path / f"next{seed}")
+        assert not any(disk.folder.iterdir())
 
 
 def test_a_slow_sync_does_not_undo_one_that_has_overtaken_it(tmp_path: Path) -> None:
