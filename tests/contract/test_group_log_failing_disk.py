@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -53,3 +54,17 @@ def test_an_entry_whose_sync_has_failed_is_on_disk_before_it_is_answered_for(dis
     with opened(disk) as files:
         assert files.entries.last == answered_for >= acknowledged
         assert not files.state.is_damaged
+
+
+def test_a_log_that_cannot_be_read_is_an_error_and_no_signal(disk: SickDisk) -> None:
+    """What was never written reads as zeros or fails, as the kernel has it. In a mapping that would be SIGBUS."""
+    begin(disk.mount / "log", OWN, [Peer(1, "http://a/", OWN)], DISK)
+    with opened(disk) as files:
+        disk.fail()
+        with pytest.raises(OSError, match=r"Input/output|No space"):
+            add(files, b"more than the file has room for" * 100_000, is_new=True)
+    disk.heal()
+    with max(disk.mount.glob("log/*.log")).open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    with contextlib.suppress(OSError), opened(disk) as files:
+        assert files.entries.last == 1

@@ -12,7 +12,6 @@ and the member does not vote until it has the rest again (core.py).
 from __future__ import annotations
 
 import logging
-import mmap
 import os
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
@@ -100,7 +99,11 @@ class LogFiles:
         self._end = self._allocated = 0
         self._number = 0
         self._synced_fd = os.open(folder / _SYNCED, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        self.state, self.entries = self._read()
+        try:
+            self.state, self.entries = self._read()
+        except BaseException:
+            self.close()
+            raise
 
     # --------------------------------------------------------------------------------------------- reading
 
@@ -223,19 +226,15 @@ def _framed(mark: bytes, record: _Record) -> bytes:
 
 def _records(path: Path, mark: bytes) -> Iterator[tuple[_Record, int]]:
     """All that can be read, and where each ends; also those behind a damaged one."""
-    with path.open("rb") as file:
-        size = os.fstat(file.fileno()).st_size
-        if size == 0:
-            return
-        with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            at = 0
-            while (found := content.find(mark, at)) >= 0:
-                file.seek(max(found - _HEAD_BYTES, 0))
-                payload = next(read_frames(file, _RECORD_MAX), b"")
-                at = found + 1
-                if payload.startswith(mark):
-                    at = file.tell()
-                    yield _decode(payload[len(mark) :]), at
+    content = path.read_bytes()  # not mapped: a disk that fails to read would end the process without a word
+    file, at = BytesIO(content), 0
+    while (found := content.find(mark, at)) >= 0:
+        file.seek(max(found - _HEAD_BYTES, 0))
+        payload = next(read_frames(file, _RECORD_MAX), b"")
+        at = found + 1
+        if payload.startswith(mark):
+            at = file.tell()
+            yield _decode(payload[len(mark) :]), at
 
 
 def _with(entries: Entries | None, record: _Record) -> Entries | None:
