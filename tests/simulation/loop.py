@@ -9,6 +9,7 @@ import asyncio
 import heapq
 import itertools
 import math
+import os
 import socket
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -213,8 +214,8 @@ class SimulatedLoop(asyncio.BaseEventLoop):
     async def sendfile(
         self, transport: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool = True
     ) -> int:
-        file.seek(offset)
-        data = file.read(count)
+        assert count is not None
+        data = os.pread(file.fileno(), count, offset)
         transport.write(data)
         return len(data)
 

@@ -32,6 +32,8 @@ _COMMITS: Final = 20
 _TAILS_EVERY_S: Final = 4.0
 _TAIL_PIECES: Final = 4
 """Worth being made one: the files of a run get some dozen."""
+_CHECK_HOLDS_S: Final = 1e-3
+"""There is no page cache: a bit that changes on a disk is read at once."""
 
 
 def patch_all(loop: SimulatedLoop, scheduler: threads.Scheduler, chance: random.Random) -> None:
@@ -59,6 +61,7 @@ def _patch_parts(chance: random.Random) -> None:
     """What the simulated world has no place for."""
     from dfslib.datanode import scrub
     from dfslib.datanode.store import block_index, block_store
+    from dfslib.datanode.web import sending
     from dfslib.namenode.blocks import tails
     from dfslib.namenode.group.raft import log
     from dfslib.namenode.metadata import fixed_commit, local_log
@@ -67,6 +70,7 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.namenode.parts import blocks
     from dfslib.namenode.repair import worker
 
+    vars(sending)["_CHECK_HOLDS_S"] = _CHECK_HOLDS_S
     for module in (block_index, block_store, scrub):
         vars(module)["DIRECTORIES"] = _DIRECTORIES
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S

@@ -2,8 +2,8 @@
 
 Small answers are read, checked and written as bytes. Large ones go out by windows: a thread reads and checks
 the next window while the kernel sends this one from the page cache (sendfile), so that data is checked
-without being copied to the socket by us, unless the connection is encrypted. What is missing or bad here comes
-from another datanode.
+without being copied to the socket by us, unless the connection is encrypted or slow. What is missing or bad here
+comes from another datanode.
 """
 
 from __future__ import annotations
@@ -13,14 +13,15 @@ import logging
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import web
 
 from dfslib.datanode.layouts import BodyPiece, short_at_end
 from dfslib.datanode.services import Services
+from dfslib.datanode.web.expiring_file import ExpiringFile
 from dfslib.errors import DfsError, NotEnoughDatanodes, NotFound
 from dfslib.model import BlockId, format_block
 from dfslib.runtime.logs import event
@@ -37,6 +38,8 @@ _WINDOW_BYTES: Final = 4 << 20
 _PIECE_BYTES: Final = 256 << 10
 """Written at once where there is no sendfile: it stays in the processor's cache while it is encrypted, which takes two
 thirds of the time then."""
+_CHECK_HOLDS_S: Final = 1.0
+"""Later the kernel may have dropped the pages that were checked, and would send what the disk gives it then."""
 _STALL_S: Final = 300
 """A client that takes less than a window in this time is cut off: it holds files and pins."""
 _ZEROS: Final = bytes(_WINDOW_BYTES)
@@ -165,12 +168,12 @@ class Sender:
         return self._from_peer(window.block, window.start, window.end, NotFound("missing or bad"))
 
     async def read_window(self, opened: OpenBlock, start: int, end: int) -> bytes:
-        """Of a block that was checked, and so is in memory. Raises BadBlock where it has changed since."""
+        """Of a block that was checked. Raises BadBlock where it has changed since."""
         return await asyncio.get_running_loop().run_in_executor(self._services.pool, opened.read, start, end)
 
-    async def cut_off(self, opened: OpenBlock) -> None:
-        """Take a block out of use whose file has become too short while it was sent."""
-        error = BadBlock("the file became shorter while it was sent")
+    async def give_up(self, opened: OpenBlock) -> None:
+        """Take a block out of use whose file has changed while it was sent."""
+        error = BadBlock("the file has changed while it was sent")
         loop = asyncio.get_running_loop()
         await loop.run_in_executor(self._services.pool, self._store.quarantine, opened, error)
 
@@ -199,19 +202,20 @@ class _Stream:
     async def send(self, pieces: list[BodyPiece]) -> None:
         rest = deque(pieces)
         window = _take_window(rest)
-        checking = self._sender.start_check(window) if window else None
+        now_s = asyncio.get_running_loop().time
+        checking, checking_s = self._sender.start_check(window) if window else None, now_s()
         try:
             while window is not None:
                 opened = await asyncio.wrap_future(checking) if checking else None
-                checking = None
+                checking, checked_s = None, checking_s
                 if opened is None:
                     window = _with_rest_of_piece(window, rest)
                 following = _take_window(rest)
                 try:
                     if following is not None:
-                        checking = self._sender.start_check(following)
+                        checking, checking_s = self._sender.start_check(following), now_s()
                     async with asyncio.timeout(_STALL_S * (1 + len(window) // _WINDOW_BYTES)):
-                        await self._send_window(window, opened)
+                        await self._send_window(window, opened, checked_s)
                 finally:
                     if opened is not None:
                         self._sender.release(opened)
@@ -220,12 +224,12 @@ class _Stream:
             if checking is not None:
                 self._sender.release_unused(checking)
 
-    async def _send_window(self, window: BodyPiece, opened: OpenBlock | None) -> None:
+    async def _send_window(self, window: BodyPiece, opened: OpenBlock | None, checked_s: float) -> None:
         if opened is not None:
             await self._prepare()
-            sent = await self._send_file(opened, window.start, len(window))
-            if sent < len(window):  # the file was cut off after it was checked
-                await self._sender.cut_off(opened)
+            sent = await self._send_file(opened, window, checked_s)
+            if sent < len(window):
+                await self._sender.give_up(opened)
                 await self._send_from_peer(BodyPiece(window.block, window.start + sent, window.end))
         elif window.block is None:
             await self._prepare()
@@ -247,27 +251,26 @@ class _Stream:
         await self._response.write(data)
         self.sent += len(data)
 
-    async def _send_file(self, opened: OpenBlock, start: int, count: int) -> int:
-        """How many bytes were sent: less than `count` where the file has become too short."""
+    async def _send_file(self, opened: OpenBlock, window: BodyPiece, checked_s: float) -> int:
+        """How many bytes were sent: not all where the file has changed since the check that began then."""
         transport = self._request.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client has gone")
-        loop = asyncio.get_running_loop()
+        loop, sent, step = asyncio.get_running_loop(), 0, _WINDOW_BYTES
         if transport.get_extra_info("ssl_object") is None:
+            file: Any = ExpiringFile(opened.file.fileno(), checked_s + _CHECK_HOLDS_S, loop.time)
+            with suppress(asyncio.SendfileNotAvailableError):  # a file system without it
+                sent = await loop.sendfile(transport, file, window.start, len(window), fallback=False)
+            self.sent += sent
+            step = _PIECE_BYTES  # a slow client keeps little memory
+        for start in range(window.start + sent, window.end, step):
             try:
-                sent = await loop.sendfile(transport, opened.file, start, count, fallback=False)
-            except asyncio.SendfileNotAvailableError:  # a file system without it
-                pass
-            else:
-                self.sent += sent
-                return sent
-        try:
-            data = memoryview(await self._sender.read_window(opened, start, start + count))
-        except BadBlock:
-            return 0
-        for at in range(0, count, _PIECE_BYTES):
-            await self._write(data[at : at + _PIECE_BYTES])
-        return count
+                data = memoryview(await self._sender.read_window(opened, start, min(start + step, window.end)))
+            except BadBlock:
+                return start - window.start
+            for at in range(0, len(data), _PIECE_BYTES):
+                await self._write(data[at : at + _PIECE_BYTES])
+        return len(window)
 
     def abort(self) -> None:
         if self._request.transport is not None:

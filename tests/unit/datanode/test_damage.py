@@ -18,6 +18,7 @@ from dfslib.datanode.losses import Losses
 from dfslib.datanode.store.block_index import DIRECTORIES
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
+from dfslib.datanode.web import sending
 from dfslib.errors import NotFound, Unavailable
 from dfslib.model import BlockId, Extent
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
@@ -176,8 +177,7 @@ def test_a_peer_serves_what_has_been_damaged_while_it_was_open(tmp_path: Path, d
     asyncio.run(main())
 
 
-@on_cluster(nodes=2)
-async def test_a_file_cut_off_while_it_is_sent(c: Cluster) -> None:
+async def damage_while_it_is_sent(c: Cluster, damage: Callable[[Path], object], stall_s: float = 0) -> None:
     """The kernel is in the middle of a range that was good: what is left of it comes from a peer."""
     size = 40_000_000
     data = random.Random(3).randbytes(size)
@@ -194,12 +194,30 @@ async def test_a_file_cut_off_while_it_is_sent(c: Cluster) -> None:
     head = await reader.readuntil(b"\r\n\r\n")
     assert b" 200 " in head
     received = await reader.readexactly(1 << 16)
-    os.truncate(c.path(BLOCK), 0)
+    await asyncio.sleep(stall_s)
+    damage(c.path(BLOCK))
     received += await reader.readexactly(size - len(received))
     assert received == data
     writer.close()
     await writer.wait_closed()
     assert await metric(c, "dfs_datanode_bad_blocks_total") == 1
+
+
+@on_cluster(nodes=2)
+async def test_a_file_cut_off_while_it_is_sent(c: Cluster) -> None:
+    await damage_while_it_is_sent(c, DAMAGES["emptied"])
+
+
+@pytest.mark.parametrize("at", [15 << 20, 17 << 20], ids=["the window that is sent", "the next one"])
+def test_a_bit_that_changes_while_a_client_stalls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, at: int) -> None:
+    """Seed 865083 of `any` sent what it had checked seconds before."""
+    monkeypatch.setattr(sending, "_WINDOW_BYTES", 16 << 20)  # more than a socket takes
+
+    async def main() -> None:
+        async with cluster(tmp_path, 2) as c:
+            await damage_while_it_is_sent(c, lambda path: flip(path, at), sending._CHECK_HOLDS_S)
+
+    asyncio.run(main())
 
 
 async def lose(c: Cluster, block: int) -> None:
