@@ -29,6 +29,7 @@ from dfslib.export.attributes import version_of
 from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.listings import names_in
 from dfslib.export.owners import NOTED, PREFIX, Owner, note_owner
+from dfslib.export.syncs import Syncs
 from dfslib.model import Attr, FileType, User
 from dfslib.runtime.beneath import open_beneath, rename_unless_taken
 from dfslib.runtime.disk import Disk
@@ -58,6 +59,7 @@ class Changes:
     def __init__(self, folder: Folder, disk: Disk, executor: Executor) -> None:
         self.folder: Final = folder
         self._disk = disk
+        self._syncs = Syncs(disk, executor)
         self._modes = executor.lock()
         """Held while a mode or an owner is set, and while a mode is widened for a moment."""
 
@@ -77,12 +79,13 @@ class Changes:
             case wire.SetAttr():
                 return wire.Found(self._set_attr(asked, user), before)
             case wire.Write():
-                return wire.Found(self._write(asked, user), before)
+                verifier = self._syncs.verifier
+                return wire.Found(self._write(asked, user), before, verifier)
             case wire.SetXattr():
                 return wire.Found(self._set_xattr(asked, user), before)
             case wire.Sync():
                 self._sync(asked, user)
-                return wire.Done()
+                return wire.Done(self._syncs.verifier)
 
     def _version(self, path: bytes) -> int:
         """0 where there is none: the change finds out why."""
@@ -283,10 +286,10 @@ class Changes:
             _require_meant(attr, asked.meant)
             if attr.type is FileType.FILE and may(user, attr, READ):
                 with _at(found).open("rb", buffering=0) as readable:
-                    self._disk.sync_file(readable.fileno())
+                    self._syncs.sync(readable.fileno())
                 return
         with self._writable(asked.path, user, asked.meant, is_open=True) as file, disk_errors():
-            self._disk.sync_file(file)
+            self._syncs.sync(file)
 
     def open_to_lock(self, path: bytes, ino: int, user: User | None, *, is_open: bool = False) -> int:
         """A descriptor for writing, where he may write: what he has locked to read he may want to lock to write. Raises
@@ -336,7 +339,7 @@ class Changes:
                 with self._writable(asked.path, user, asked.ino or asked.meant, is_open=bool(asked.ino)) as file:
                     self.drop_privileges(file)
                     os.truncate(file, asked.size)
-                    self._disk.sync_file(file)
+                    self._syncs.sync(file)
                 now = os.fstat(found)
             if asked.uid is not None or asked.gid is not None:
                 self._give(found, asked.uid, asked.gid)

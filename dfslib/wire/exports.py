@@ -38,6 +38,9 @@ of that version, or fails with ESTALE: so a file that was opened has the one con
 Whoever opens a file asks `Stat` for its version: those of `ReadDirectory` may be of a file that is being written in
 the same tick of the disk's clock.
 
+`Write` and `Sync` are answered with a **verifier** (as in RFC 1813, 3.3.7), which is another one once the exporter's
+machine has started anew, or a sync in the folder has failed. A write is on disk where a later `Sync` has its verifier.
+
 Locks are on the exporter's disk, where its own programs meet them. They belong to a client, which says who it is by
 `client=NAME` in the URL, a name that nobody guesses, and has them still if it comes again within KEPT_S after its last
 connection broke off. With `holds=1` it says that it relies on that: where they are gone, it is refused with ELOCKLOST.
@@ -285,10 +288,11 @@ Operation = Stat | ReadDirectory | Open | Read | ReadShort | Seek | GetXattrs | 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """With `target` for symbolic links. `allocated`: without holes. `before`: the version that a change has met, by
-    which a client tells its own changes from those of others; 0 where it is not known."""
+    which a client tells its own changes from those of others; 0 where it is not known. `verifier`: of a `Write`."""
 
     attr: Attr
     before: int = 0
+    verifier: int = 0
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -324,7 +328,9 @@ class Space(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """There is nothing to be told."""
+    """`verifier`: of a `Sync`."""
+
+    verifier: int = 0
 
 
 class HeldLock(msgspec.Struct, frozen=True, array_like=True, tag=8):

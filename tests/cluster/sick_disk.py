@@ -29,7 +29,8 @@ class SickDisk:
         for path in (self.mount, self._host):
             path.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={_ROOM_BYTES}", "tmpfs", str(self._host)], check=True)
-        self._ballast = self._host / "ballast"
+        self.ballast = self._host / "ballast"
+        """The disk fails while this is there."""
         self._image = image = self._host / "image"
         with image.open("wb") as file:
             file.truncate(_IMAGE_BYTES)
@@ -40,7 +41,7 @@ class SickDisk:
 
     def fail(self) -> None:
         """From now on what is written to new places fails."""
-        with self._ballast.open("wb", buffering=0) as file:
+        with self.ballast.open("wb", buffering=0) as file:
             for size in (1 << 20, 4096):
                 try:
                     while True:
@@ -49,7 +50,7 @@ class SickDisk:
                     pass
 
     def heal(self) -> None:
-        self._ballast.unlink(missing_ok=True)
+        self.ballast.unlink(missing_ok=True)
 
     def cut_power(self) -> None:
         """What is on disk is there, and nothing else. Nobody may use it now."""

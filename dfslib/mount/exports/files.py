@@ -183,13 +183,13 @@ class ExportedFiles:
 
     async def _change_file(
         self, place: ExportedInode, operation: wire.Change, require: Callable[[], object] = lambda: None
-    ) -> Attr:
+    ) -> wire.Found:
         """A change that gives it another version."""
         async with place.turn:
             found = await self._change(place, operation, wire.Found, require)
             if found.attr.ino == place.theirs:
                 place.changed(found.before, found.attr.version)
-        return found.attr
+        return found
 
     async def _change_name(
         self, parent: ExportedInode, operation: wire.Link | wire.Rename, to: ExportedInode, name: bytes
@@ -294,7 +294,7 @@ class ExportedFiles:
             ino=place.theirs if is_open else 0,
             meant=place.meant,
         )
-        attr = await self._change_file(place, operation)
+        attr = (await self._change_file(place, operation)).attr
         place.cuts += update.size is not None
         return self._again(place, attr)
 
@@ -386,9 +386,8 @@ class ExportedFiles:
             wanted = 0 if self._keeps_pages(place) else wire.SHORT_MAX
             found = await self._ask(place, wire.Open(place.path, wanted), wire.ExportContent)
         else:  # refused now, where nothing can be written
-            found = wire.ExportContent(
-                await self._change_file(place, wire.SetAttr(place.path, follow=False, opens=True))
-            )
+            opening = wire.SetAttr(place.path, follow=False, opens=True)
+            found = wire.ExportContent((await self._change_file(place, opening)).attr)
         attr = self._again(place, found.attr)
         opened = self._open(place, attr, flags, found.data)  # in this step: later, a write here would look foreign
         if attr.version != shown:
@@ -471,13 +470,17 @@ class ExportedFiles:
         place = file.place
         file.note_use()
         operation = wire.Write(place.path, place.theirs, None if append else offset, bytes(data))
-        await self._change_file(place, operation, file.require_usable)
+        found = await self._change_file(place, operation, file.require_usable)
+        file.unsynced.written(found.verifier)
         place.is_written = True
         return len(data)
 
     async def fsync(self, handle: Handle) -> None:
-        place = self._files.get(handle).place
-        await self._ask(place, wire.Sync(place.path, place.meant), wire.Done)
+        file = self._files.get(handle)
+        place, writes = file.place, file.unsynced.writes
+        done = await self._ask(place, wire.Sync(place.path, place.meant), wire.Done)
+        file.unsynced.synced(done.verifier, writes)
+        file.tell_losses()
 
     async def release(self, handle: Handle) -> None:
         file = self._files.get(handle)

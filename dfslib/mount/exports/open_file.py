@@ -7,10 +7,11 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from dfslib.errors import BadHandle, LockLost
+from dfslib.errors import BadHandle, InputOutput, LockLost
 from dfslib.model import FIRST_EXPORT_INODE
 from dfslib.mount.exports.places import ExportedInode
 from dfslib.mount.exports.reading import Reading
+from dfslib.mount.exports.unsynced import UnsyncedWrites
 from dfslib.mount.filesystem import Handle
 from dfslib.wire.exports import WATCHED_S
 
@@ -30,6 +31,10 @@ class OpenFile:
         self._was_read = False
         self.has_lost = False
         """A lock on it: what it would write may be somebody else's turn."""
+        if not place.opened or place.unsynced is None:
+            place.unsynced = UnsyncedWrites()
+        self.unsynced: Final = place.unsynced
+        self._losses_told = self.unsynced.losses_told
 
     def note_use(self) -> None:
         """Only now is it known that open(2) has returned, and so has dropped older pages (see KernelCache.opened)."""
@@ -56,6 +61,12 @@ class OpenFile:
         if self.version != place.version:
             self.version = place.version
             self.reading.forget()
+
+    def tell_losses(self) -> None:
+        """Raises InputOutput, once for each time that writes to the file may have been lost."""
+        if self._losses_told != self.unsynced.losses:
+            self._losses_told = self.unsynced.losses_told = self.unsynced.losses
+            raise InputOutput("the machine that has this file may have lost what was written to it, and not synced")
 
     def require_usable(self) -> None:
         if self.has_lost:

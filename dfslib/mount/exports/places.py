@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import Stale
 from dfslib.model import FIRST_EXPORT_INODE, Attr, InodeId
+from dfslib.mount.exports.unsynced import UnsyncedWrites
 
 _KNOWN_MIN: Final = 1 << 14
 _LATEST: Final = 1 << 12
@@ -50,6 +51,7 @@ class ExportedInode:
         "root",
         "shown",
         "theirs",
+        "unsynced",
         "until_s",
         "version",
     )
@@ -75,6 +77,8 @@ class ExportedInode:
         """Programs here lock files that are in it: until then none of its names is remembered."""
         self.opened = 0
         """As many handles of it are there."""
+        self.unsynced: UnsyncedWrites | None = None
+        """Which they share."""
         self.gets_locked = False
         """A program here has had a lock on it, or it is a database of SQLite."""
         self.contents = 0

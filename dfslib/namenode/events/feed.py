@@ -25,6 +25,7 @@ from dfslib.namenode.events.kept import KEEP_S, LAST, EventCursor, Kept, Page
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
+from dfslib.runtime.boot import boot_id
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
@@ -41,7 +42,6 @@ _REST_S: Final = 0.01
 for this one again and again."""
 FOLDER: Final = "events"
 """Beside the metadata."""
-_BOOT: Final = Path("/proc/sys/kernel/random/boot_id")
 _ENDED: Final = "ended in order"
 
 
@@ -83,8 +83,8 @@ class Feed:
             return
         try:
             found = self._mark.read_text()
-            if found in (_ENDED, _boot()):
-                self._mark.write_text(_boot())
+            if found in (_ENDED, boot_id()):
+                self._mark.write_text(boot_id())
                 self._changes.resume()
                 self._resumed = True
                 self._engine.follow(self._changes)
@@ -259,7 +259,7 @@ class Feed:
         """Begin with nothing; from now on changes are kept."""
         self._give_up()
         self._folder.mkdir(parents=True, exist_ok=True)
-        self._mark.write_text(_boot())
+        self._mark.write_text(boot_id())
         self._changes.begin()
         return Kept(self._folder / "kept", self._disk, self._executor)
 
@@ -274,8 +274,3 @@ class Feed:
             if kept is not None:
                 kept.close(sync=False)
             shutil.rmtree(self._folder, ignore_errors=True)
-
-
-def _boot() -> str:
-    """Which start of the machine this is: what was written since is in its memory, if not on the disk."""
-    return _BOOT.read_text().strip()

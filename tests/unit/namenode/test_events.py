@@ -177,7 +177,7 @@ def test_what_is_not_all_there_is_not_gone_on_from(tmp_path: Path, harm: str, mo
 
     place = run(tmp_path / "a", first)
     if harm == "power cut":
-        monkeypatch.setattr(feed, "_boot", lambda: "another")
+        monkeypatch.setattr(feed, "boot_id", lambda: "another")
     elif harm == "older store":
         shutil.rmtree(left / "db")
         (tmp_path / "older").rename(left / "db")
