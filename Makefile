@@ -46,7 +46,7 @@ test: $(DEV) ## run the tests of the cluster, WORKERS=4 side by side; TESTS=test
 test-mount: $(DEV) ## run the tests of mounts: needs /dev/fuse
 	$(BIN)/python -m pytest $(PARALLEL) tests/mount
 
-test-python: TESTS = $(addprefix tests/unit/,runtime transfer mount namenode/group) tests/cluster/test_group.py
+test-python: TESTS = $(addprefix tests/unit/,runtime transfer mount namenode/group datanode/test_damage.py) tests/cluster/test_group.py
 test-python: ## run the tests of tasks and connections with the image's Python, or PYTHON_VERSION=3.14: needs micromamba
 	test -x "$(OTHER_PYTHON)/bin/python" || micromamba create -q -y -p "$(OTHER_PYTHON)" --override-channels -c conda-forge python=$(PYTHON_VERSION)
 	$(MAKE) test PYTHON="$(OTHER_PYTHON)/bin/python" VENV=build/venv-$(PYTHON_VERSION) TESTS="$(TESTS)"

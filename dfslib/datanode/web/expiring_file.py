@@ -12,7 +12,7 @@ from dfslib.runtime.linux_calls import memfd_create
 
 
 class ExpiringFile:
-    """It is its own descriptor, which asyncio hands to each sendfile(2) anew. That file is not its own to close."""
+    """asyncio calls `fileno` once, and hands what it gets to each `os.sendfile`, which calls `__index__`."""
 
     def __init__(self, descriptor: int, until_s: float, now_s: Callable[[], float]) -> None:
         self._descriptor = descriptor

@@ -171,9 +171,8 @@ class Sender:
         """Of a block that was checked. Raises BadBlock where it has changed since."""
         return await asyncio.get_running_loop().run_in_executor(self._services.pool, opened.read, start, end)
 
-    async def give_up(self, opened: OpenBlock) -> None:
-        """Take a block out of use whose file has changed while it was sent."""
-        error = BadBlock("the file has changed while it was sent")
+    async def quarantine(self, opened: OpenBlock, error: BadBlock) -> None:
+        """Take a block out of use that has gone bad while it was sent."""
         loop = asyncio.get_running_loop()
         await loop.run_in_executor(self._services.pool, self._store.quarantine, opened, error)
 
@@ -203,19 +202,21 @@ class _Stream:
         rest = deque(pieces)
         window = _take_window(rest)
         now_s = asyncio.get_running_loop().time
-        checking, checking_s = self._sender.start_check(window) if window else None, now_s()
+        checking = self._sender.start_check(window) if window else None
+        next_expires_s = now_s() + _CHECK_HOLDS_S
         try:
             while window is not None:
                 opened = await asyncio.wrap_future(checking) if checking else None
-                checking, checked_s = None, checking_s
+                checking, expires_s = None, next_expires_s
                 if opened is None:
                     window = _with_rest_of_piece(window, rest)
                 following = _take_window(rest)
                 try:
                     if following is not None:
-                        checking, checking_s = self._sender.start_check(following), now_s()
+                        checking = self._sender.start_check(following)
+                        next_expires_s = now_s() + _CHECK_HOLDS_S
                     async with asyncio.timeout(_STALL_S * (1 + len(window) // _WINDOW_BYTES)):
-                        await self._send_window(window, opened, checked_s)
+                        await self._send_window(window, opened, expires_s)
                 finally:
                     if opened is not None:
                         self._sender.release(opened)
@@ -224,12 +225,11 @@ class _Stream:
             if checking is not None:
                 self._sender.release_unused(checking)
 
-    async def _send_window(self, window: BodyPiece, opened: OpenBlock | None, checked_s: float) -> None:
+    async def _send_window(self, window: BodyPiece, opened: OpenBlock | None, expires_s: float) -> None:
         if opened is not None:
             await self._prepare()
-            sent = await self._send_file(opened, window, checked_s)
+            sent = await self._send_file(opened, window, expires_s)
             if sent < len(window):
-                await self._sender.give_up(opened)
                 await self._send_from_peer(BodyPiece(window.block, window.start + sent, window.end))
         elif window.block is None:
             await self._prepare()
@@ -251,14 +251,14 @@ class _Stream:
         await self._response.write(data)
         self.sent += len(data)
 
-    async def _send_file(self, opened: OpenBlock, window: BodyPiece, checked_s: float) -> int:
-        """How many bytes were sent: not all where the file has changed since the check that began then."""
+    async def _send_file(self, opened: OpenBlock, window: BodyPiece, expires_s: float) -> int:
+        """How many bytes were sent: not all where the file has changed since its check, which holds until then."""
         transport = self._request.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client has gone")
         loop, sent, step = asyncio.get_running_loop(), 0, _WINDOW_BYTES
         if transport.get_extra_info("ssl_object") is None:
-            file: Any = ExpiringFile(opened.file.fileno(), checked_s + _CHECK_HOLDS_S, loop.time)
+            file: Any = ExpiringFile(opened.file.fileno(), expires_s, loop.time)
             with suppress(asyncio.SendfileNotAvailableError):  # a file system without it
                 sent = await loop.sendfile(transport, file, window.start, len(window), fallback=False)
             self.sent += sent
@@ -266,7 +266,8 @@ class _Stream:
         for start in range(window.start + sent, window.end, step):
             try:
                 data = memoryview(await self._sender.read_window(opened, start, min(start + step, window.end)))
-            except BadBlock:
+            except BadBlock as error:
+                await self._sender.quarantine(opened, error)
                 return start - window.start
             for at in range(0, len(data), _PIECE_BYTES):
                 await self._write(data[at : at + _PIECE_BYTES])
