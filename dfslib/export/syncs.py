@@ -15,8 +15,8 @@ from dfslib.runtime.boot import boot_id
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 
-_TURNS: Final = 256
-"""Files share them by their numbers: many more than there are threads."""
+_LOCKS: Final = 256
+"""Files share them by their inodes: many more than there are threads."""
 
 
 class Syncs:
@@ -25,17 +25,18 @@ class Syncs:
     def __init__(self, disk: Disk, executor: Executor) -> None:
         """Raises OSError."""
         self._disk = disk
-        self._verifiers = count(1 + int.from_bytes(blake2b(boot_id().encode(), digest_size=7).digest()))
-        self.verifier = next(self._verifiers)
-        """To be read before a write, and behind a sync."""
-        self._turns = [executor.lock() for _ in range(_TURNS)]
+        self.verifier = 1 + int.from_bytes(blake2b(boot_id().encode(), digest_size=7).digest())
+        """To be read before a write, and after a sync."""
+        self._later_verifiers = count(disk.time_ns())
+        """None is one that an earlier process has had."""
+        self._locks = [executor.lock() for _ in range(_LOCKS)]
 
     def sync(self, file: int) -> None:
         """As fsync(2). Raises OSError."""
         # One of a file at a time: else this could return before the one that has taken the error has noted it.
-        with self._turns[os.fstat(file).st_ino % _TURNS]:
+        with self._locks[os.fstat(file).st_ino % _LOCKS]:
             try:
                 self._disk.sync_file(file)
             except OSError:
-                self.verifier = next(self._verifiers)
+                self.verifier = next(self._later_verifiers)
                 raise

@@ -39,7 +39,7 @@ Whoever opens a file asks `Stat` for its version: those of `ReadDirectory` may b
 the same tick of the disk's clock.
 
 `Write` and `Sync` are answered with a **verifier** (as in RFC 1813, 3.3.7), which is another one once the exporter's
-machine has started anew, or a sync in the folder has failed. A write is on disk where a later `Sync` has its verifier.
+machine has started anew, or a sync in the folder has failed. A write may be lost where a later `Sync` has another.
 
 Locks are on the exporter's disk, where its own programs meet them. They belong to a client, which says who it is by
 `client=NAME` in the URL, a name that nobody guesses, and has them still if it comes again within KEPT_S after its last

@@ -34,7 +34,7 @@ class OpenFile:
         if not place.opened or place.unsynced is None:
             place.unsynced = UnsyncedWrites()
         self.unsynced: Final = place.unsynced
-        self._losses_told = self.unsynced.losses_told
+        self._losses_heard = self.unsynced.losses_told
 
     def note_use(self) -> None:
         """Only now is it known that open(2) has returned, and so has dropped older pages (see KernelCache.opened)."""
@@ -64,8 +64,8 @@ class OpenFile:
 
     def tell_losses(self) -> None:
         """Raises InputOutput, once for each time that writes to the file may have been lost."""
-        if self._losses_told != self.unsynced.losses:
-            self._losses_told = self.unsynced.losses_told = self.unsynced.losses
+        if self._losses_heard != self.unsynced.losses:
+            self._losses_heard = self.unsynced.losses_told = self.unsynced.losses
             raise InputOutput("the machine that has this file may have lost what was written to it, and not synced")
 
     def require_usable(self) -> None:
