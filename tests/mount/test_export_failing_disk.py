@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
+
+import pytest
 
 from tests.cluster.exporter import Exporter
 from tests.cluster.real_cluster import Cluster
@@ -27,19 +30,40 @@ assert fails(reader)
 os.unlink(sys.argv[3])  # the disk works again
 assert fails(writer)
 """
+APPENDS = """
+import os, sys
+file = os.open(sys.argv[1], os.O_WRONLY | os.O_APPEND | getattr(os, sys.argv[2]))
+try:
+    os.write(file, b"x" * 200_000)
+except OSError:
+    sys.exit()
+sys.exit("the write has succeeded")
+"""
+
+
+@pytest.fixture
+def disk(cluster: Cluster, tmp_path: Path) -> Iterator[SickDisk]:
+    """It fails, and has a `file`; exported under the name of `tmp_path`."""
+    with ExitStack() as stack:
+        made = stack.enter_context(closing(SickDisk(tmp_path, journal=True)))
+        (folder := made.mount / "folder").mkdir()
+        (folder / "file").touch()
+        exporter = Exporter(cluster, f"/{tmp_path.name}:rw", name=tmp_path.name, DFS_EXPORT_ROOT=str(folder))
+        stack.callback(exporter.kill)
+        exporter.start()
+        run(["sync", "-f", str(folder)])
+        made.fail()
+        yield made
 
 
 def test_a_writer_is_told_of_an_error_that_another_mount_has_taken(
-    cluster: Cluster, mount: Mount, other_mount: Mount, tmp_path: Path
+    disk: SickDisk, mount: Mount, other_mount: Mount, tmp_path: Path
 ) -> None:
-    with ExitStack() as stack:
-        disk = stack.enter_context(closing(SickDisk(tmp_path, journal=True)))
-        (folder := disk.mount / "folder").mkdir()
-        exporter = Exporter(cluster, "/sick:rw", DFS_EXPORT_ROOT=str(folder))
-        stack.callback(exporter.kill)
-        exporter.start()
-        (folder / "file").touch()
-        run(["sync", "-f", str(folder)])
-        disk.fail()
-        files = [str(one.path / "sick/file") for one in (mount, other_mount)]
-        run([sys.executable, "-c", SYNCS, *files, str(disk.ballast)])
+    files = [str(one.path / tmp_path.name / "file") for one in (mount, other_mount)]
+    run([sys.executable, "-c", SYNCS, *files, str(disk.ballast)])
+
+
+@pytest.mark.usefixtures("disk")
+@pytest.mark.parametrize("flag", ["O_SYNC", "O_DSYNC"])
+def test_an_append_that_is_to_be_synced_fails_with_the_disk(mount: Mount, tmp_path: Path, flag: str) -> None:
+    run([sys.executable, "-c", APPENDS, str(mount.path / tmp_path.name / "file"), flag])

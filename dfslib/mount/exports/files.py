@@ -414,10 +414,11 @@ class ExportedFiles:
         direct = not self._uses_pages or self._files.are_behind(place)
         shares_pages = not direct and flags & os.O_ACCMODE != os.O_WRONLY
         place.is_read |= is_same and shares_pages and place.is_written
-        file = OpenFile(place, Reading(fetch, attr.size, content), shares_pages=shares_pages)
         # Of what goes through its pages it may make two requests, and between two appends comes somebody else's.
-        appends = flags & (os.O_ACCMODE | os.O_APPEND) == os.O_WRONLY | os.O_APPEND
-        return Opened(self._files.add(file), keep_cache=is_same, direct=direct or appends)
+        direct |= flags & (os.O_ACCMODE | os.O_APPEND) == os.O_WRONLY | os.O_APPEND
+        syncs_writes = direct and bool(flags & os.O_DSYNC)  # which O_SYNC includes
+        file = OpenFile(place, Reading(fetch, attr.size, content), shares_pages=shares_pages, syncs_writes=syncs_writes)
+        return Opened(self._files.add(file), keep_cache=is_same, direct=direct)
 
     async def read(self, handle: Handle, offset: int, size: int) -> bytes:
         """Raises Stale where others have changed the file since something was read of it, unless programs lock it:
@@ -473,6 +474,8 @@ class ExportedFiles:
         found = await self._change_file(place, operation, file.require_usable)
         file.unsynced.written(found.verifier)
         place.is_written = True
+        if file.syncs_writes:
+            await self.fsync(handle)
         return len(data)
 
     async def fsync(self, handle: Handle) -> None:

@@ -20,14 +20,16 @@ _SQLITE: Final = b"SQLite format 3\0"
 
 
 class OpenFile:
-    def __init__(self, place: ExportedInode, reading: Reading, *, shares_pages: bool) -> None:
-        """`shares_pages`: the kernel may give it what others have read, without asking."""
+    def __init__(self, place: ExportedInode, reading: Reading, *, shares_pages: bool, syncs_writes: bool) -> None:
+        """`shares_pages`: the kernel may give it what others have read, without asking. `syncs_writes`: each one is to
+        be synced, and the kernel does not ask for that."""
         self.place = place
         self.version = place.version
         """Of the content that is read through it."""
         self._contents = self._opened_at = place.contents
         self.reading = reading
         self._shares_pages = shares_pages
+        self.syncs_writes: Final = syncs_writes
         self._was_read = False
         self.has_lost = False
         """A lock on it: what it would write may be somebody else's turn."""
