@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -42,13 +43,19 @@ sys.exit("the write has succeeded")
 
 
 @pytest.fixture
-def disk(cluster: Cluster, tmp_path: Path) -> Iterator[SickDisk]:
-    """It fails, and has a `file`; exported under the name of `tmp_path`."""
+def name() -> str:
+    """Of the test's export: the cluster is the module's."""
+    return uuid4().hex
+
+
+@pytest.fixture
+def disk(cluster: Cluster, tmp_path: Path, name: str) -> Iterator[SickDisk]:
+    """It fails, and has a `file`; exported under that name."""
     with ExitStack() as stack:
         made = stack.enter_context(closing(SickDisk(tmp_path, journal=True)))
         (folder := made.mount / "folder").mkdir()
         (folder / "file").touch()
-        exporter = Exporter(cluster, f"/{tmp_path.name}:rw", name=tmp_path.name, DFS_EXPORT_ROOT=str(folder))
+        exporter = Exporter(cluster, f"/{name}:rw", name, DFS_EXPORT_ROOT=str(folder))
         stack.callback(exporter.kill)
         exporter.start()
         run(["sync", "-f", str(folder)])
@@ -57,13 +64,13 @@ def disk(cluster: Cluster, tmp_path: Path) -> Iterator[SickDisk]:
 
 
 def test_a_writer_is_told_of_an_error_that_another_mount_has_taken(
-    disk: SickDisk, mount: Mount, other_mount: Mount, tmp_path: Path
+    disk: SickDisk, mount: Mount, other_mount: Mount, name: str
 ) -> None:
-    files = [str(one.path / tmp_path.name / "file") for one in (mount, other_mount)]
+    files = [str(one.path / name / "file") for one in (mount, other_mount)]
     run([sys.executable, "-c", SYNCS, *files, str(disk.ballast)])
 
 
 @pytest.mark.usefixtures("disk")
 @pytest.mark.parametrize("flag", ["O_SYNC", "O_DSYNC"])
-def test_an_append_that_is_to_be_synced_fails_with_the_disk(mount: Mount, tmp_path: Path, flag: str) -> None:
-    run([sys.executable, "-c", APPENDS, str(mount.path / tmp_path.name / "file"), flag])
+def test_an_append_that_is_to_be_synced_fails_with_the_disk(mount: Mount, name: str, flag: str) -> None:
+    run([sys.executable, "-c", APPENDS, str(mount.path / name / "file"), flag])
