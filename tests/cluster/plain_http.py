@@ -55,7 +55,9 @@ def read_file(url: str, path: str, **headers: str) -> Answer:
     """GET of a file, the redirect followed; what was written just now the namenode may give itself."""
     answer = call(url, "GET", path)
     if answer.status == 200:
-        return call(url, "GET", path, None, **headers) if headers else answer
+        answer = call(url, "GET", path, None, **headers) if headers else answer
+        if answer.status != 307:  # else it has gone to the datanodes meanwhile
+            return answer
     assert answer.status == 307, answer
     parts = urlsplit(answer.headers["location"])
     return call(f"http://{parts.netloc}", "GET", f"{parts.path}?{parts.query}", None, **headers)
