@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -19,12 +17,6 @@ from tests.cluster.sick_disk import AVAILABLE, SickDisk
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")
 
 OWN = "some folder"
-
-
-@pytest.fixture(params=["no journal", "journal"])
-def disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[SickDisk]:
-    with contextlib.closing(SickDisk(tmp_path, journal=request.param == "journal")) as made:
-        yield made
 
 
 def opened(disk: SickDisk) -> contextlib.closing[LogFiles]:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -17,14 +15,6 @@ from dfslib.runtime.system import SYSTEM
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")
-
-
-@pytest.fixture(params=["no journal", "journal"])
-def disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[SickDisk]:
-    with contextlib.ExitStack() as stack:
-        made = SickDisk(tmp_path, journal=request.param == "journal")
-        stack.callback(made.close)
-        yield made
 
 
 class Committing:
