@@ -6,12 +6,14 @@ old ones disappear, and whoever misses one asks anew with `refetch`.
 
 from __future__ import annotations
 
+import asyncio
 import bisect
 from collections import OrderedDict
-from collections.abc import Sequence
-from dataclasses import dataclass
-from itertools import accumulate, takewhile
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, islice, takewhile
 from typing import Final
+
+import msgspec
 
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.errors import InputOutput
@@ -24,9 +26,11 @@ _EXTENTS_MAX: Final = 500_000
 _SHORT_MAX: Final = 1000
 """Pieces that are read before the first byte is sent: each may take a request."""
 
+_LISTED: Final = 1024
+"""Pieces that are made in a turn of the event loop, which others wait for: below 1 ms."""
 
-@dataclass(frozen=True)
-class BodyPiece:
+
+class BodyPiece(msgspec.Struct, frozen=True, gc=False):
     """The bytes [start, end) of a block. Where there is no block: `text`, or without it `end - start` zeros."""
 
     block: BlockId | None
@@ -36,6 +40,17 @@ class BodyPiece:
 
     def __len__(self) -> int:
         return self.end - self.start
+
+
+async def listed(pieces: Iterator[BodyPiece]) -> list[BodyPiece]:
+    """All of them, with turns of the event loop where they are many."""
+    found: list[BodyPiece] = []
+    while True:
+        some = list(islice(pieces, _LISTED))
+        found += some
+        if len(some) < _LISTED:
+            return found
+        await asyncio.sleep(0)
 
 
 def short_at_end(pieces: Sequence[BodyPiece]) -> int:
@@ -58,24 +73,25 @@ class VersionLayout:
                 raise InputOutput(f"the namenode's layout of inode {body.ino} makes no sense at {extent}")
             end = extent.end
 
-    def pieces(self, start: int, end: int) -> list[BodyPiece]:
-        """What makes up the bytes [start, end), in order; gaps and all past the last extent are zeros."""
-        found: list[BodyPiece] = []
+    def pieces(self, start: int, end: int) -> Iterator[BodyPiece]:
+        """What makes up the bytes [start, end), in order; gaps and all past the last extent are zeros.
+
+        They may be millions: who takes them all lets the event loop turn meanwhile.
+        """
         position = start
         for index in range(bisect.bisect_right(self._ends, start), len(self._ends)):
             extent = self.body.extents[index]
             if extent.offset >= end:
                 break
             if extent.offset > position:
-                found.append(BodyPiece(None, 0, extent.offset - position))
+                yield BodyPiece(None, 0, extent.offset - position)
                 position = extent.offset
             stop = min(end, extent.end)
             shift = extent.block_offset - extent.offset
-            found.append(BodyPiece(extent.block, position + shift, stop + shift))
+            yield BodyPiece(extent.block, position + shift, stop + shift)
             position = stop
         if position < end:
-            found.append(BodyPiece(None, 0, end - position))
-        return found
+            yield BodyPiece(None, 0, end - position)
 
 
 class Layouts:

@@ -5,12 +5,12 @@ Where the bytes come from is `sending`'s.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece
+from dfslib.datanode.layouts import BodyPiece, listed
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.sending import SMALL_BYTES, Replan, Sender
 from dfslib.transfer.content_answer import Planned, plan
@@ -25,7 +25,7 @@ class Representation:
     what: str
     size: int
     etag: str
-    pieces: Callable[[int, int], list[BodyPiece]]
+    pieces: Callable[[int, int], Iterable[BodyPiece]]
     mtime_ns: int | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
     replan: Callable[[int, int], Replan] | None = None
@@ -43,22 +43,20 @@ async def answer(request: web.Request, services: Services, content: Representati
     if isinstance(planned, web.Response):
         return planned
     sender = Sender(services, from_peers=content.from_peers, what=content.what)
-    pieces = _pieces(content, planned) if planned.size else []
+    pieces = _pieces(content, planned)
     if planned.size <= SMALL_BYTES:
-        data = await sender.read(pieces) if pieces else b""
+        data = await sender.read(pieces) if planned.size else b""
         services.metrics.sent_bytes.inc(len(data))
         return web.Response(status=planned.status, headers=planned.headers, body=data)
     response = web.StreamResponse(status=planned.status, headers=planned.headers)
     response.content_length = planned.size
-    await sender.send(request, response, pieces, _replan(content, planned))
+    await sender.send(request, response, await listed(pieces), _replan(content, planned))
     return response
 
 
-def _pieces(content: Representation, planned: Planned) -> list[BodyPiece]:
-    found: list[BodyPiece] = []
+def _pieces(content: Representation, planned: Planned) -> Iterator[BodyPiece]:
     for part in planned.parts:
-        found += [BodyPiece(None, 0, len(part), part)] if isinstance(part, bytes) else content.pieces(*part)
-    return found
+        yield from [BodyPiece(None, 0, len(part), part)] if isinstance(part, bytes) else content.pieces(*part)
 
 
 def _replan(content: Representation, planned: Planned) -> Replan | None:

@@ -10,11 +10,12 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, VersionLayout, short_at_end
+from dfslib.datanode.layouts import BodyPiece, VersionLayout, listed, short_at_end
 from dfslib.datanode.services import Services
 from dfslib.datanode.web.reads import read_together
 from dfslib.datanode.web.sending import SMALL_BYTES, Sender
@@ -100,7 +101,7 @@ class Archive:
 
     async def _with_end_first(self, layout: VersionLayout, start: int, end: int) -> AsyncIterator[bytes]:
         """As `_contents`; the short pieces at the end of a long file are read before the others."""
-        pieces = layout.pieces(start, end) if end - start > _STEP else []
+        pieces = await listed(layout.pieces(start, end)) if end - start > _STEP else []
         middle = end - sum(map(len, pieces[len(pieces) - short_at_end(pieces) :]))
         last = [data async for data in self._contents(layout, middle, end)]
         async for data in self._contents(layout, start, middle):
@@ -135,7 +136,7 @@ def _short_range(member: Member) -> BlockRange | None:
     """Where all of its bytes lie, if that is one place and they are few."""
     if member.layout is None or not 0 < member.end - member.start <= SMALL_BYTES:
         return None
-    match member.layout.pieces(member.start, member.end):
+    match list(islice(member.layout.pieces(member.start, member.end), 2)):
         case [BodyPiece(block=int(block), start=start, end=end)]:
             return BlockRange(block, start, end)
     return None

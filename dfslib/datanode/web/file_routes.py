@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.datanode.layouts import BodyPiece, VersionLayout
+from dfslib.datanode.layouts import BodyPiece, VersionLayout, listed
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.sending import Replan
@@ -86,7 +86,7 @@ def _replan(services: Services, layout: VersionLayout, start: int, end: int) -> 
             return None
         if again.body.version != layout.body.version or again.body == layout.body:
             return None  # another content, or the same blocks: either cannot complete this answer
-        return again.pieces(start + sent, end)
+        return await listed(again.pieces(start + sent, end))
 
     return replan
 

@@ -11,10 +11,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from contextlib import aclosing, suppress
-from dataclasses import replace
 from typing import Any, Final
 
 from aiohttp import web
@@ -33,6 +32,8 @@ log = logging.getLogger("dfs.sending")
 
 SMALL_BYTES: Final = 256 << 10
 """Up to here one write of bytes is cheaper than headers, thread and sendfile."""
+_READ_IN_TURN: Final = 64
+"""Pieces that are read in a turn of the event loop, some 1 ms: those in memory wait for nothing."""
 _WINDOW_BYTES: Final = 4 << 20
 """Checked and then sent as one: a turn of thread, event loop and sendfile costs 150 µs, 4 MiB take 2 ms."""
 _PIECE_BYTES: Final = 256 << 10
@@ -58,10 +59,14 @@ class Sender:
         self._from_peers = from_peers
         self._what = what
 
-    async def read(self, pieces: list[BodyPiece]) -> bytes:
+    async def read(self, pieces: Iterable[BodyPiece]) -> bytes:
         """The bytes of a small answer. Raises NotFound or InputOutput where a block cannot be had, NotEnoughDatanodes
         while its holders are away, Unavailable while the namenode is."""
-        parts = [await self._read_piece(piece) for piece in pieces]
+        parts: list[bytes] = []
+        for piece in pieces:
+            parts.append(await self._read_piece(piece))
+            if not len(parts) % _READ_IN_TURN:
+                await asyncio.sleep(0)
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     async def _read_piece(self, piece: BodyPiece) -> bytes:
@@ -293,7 +298,7 @@ def _take_window(rest: deque[BodyPiece]) -> BodyPiece | None:
     stop = min(piece.end, (piece.start // _WINDOW_BYTES + 1) * _WINDOW_BYTES)
     if stop < piece.end:
         rest.appendleft(BodyPiece(piece.block, stop, piece.end))
-    return replace(piece, end=stop)
+    return BodyPiece(piece.block, piece.start, stop, piece.text)
 
 
 def _with_rest_of_piece(window: BodyPiece, rest: deque[BodyPiece]) -> BodyPiece:

@@ -70,6 +70,7 @@ class FakeNamenode:
                 web.post(routes.CLUSTER_REPORT, self._report),
                 web.post(routes.CLUSTER_HEARTBEAT, self._heartbeat),
                 web.get(routes.CLUSTER_LAYOUT + "/{ino}", self._layout),
+                web.post(routes.CLUSTER_LAYOUTS, self._layouts),
                 web.get(routes.CLUSTER_LOCATE + "/{block}", self._locate),
             ]
         )
@@ -112,6 +113,11 @@ class FakeNamenode:
         self.layout_requests += 1
         layout = self.layouts.get(int(request.match_info["ino"]))
         return _body(layout) if layout else _error(NotFound("no such file"))
+
+    async def _layouts(self, request: web.Request) -> web.Response:
+        """A file's path is `/INO`."""
+        batch = messages.decode(await request.read(), messages.BatchBody)
+        return _body(messages.LayoutsBody([self.layouts[int(part.path[1:])] for part in batch.files]))
 
     async def _locate(self, request: web.Request) -> web.Response:
         return _body(LocateBody(self.holders.get(parse_block(request.match_info["block"]), [])))
