@@ -29,7 +29,7 @@ from dfslib.export.attributes import version_of
 from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.listings import names_in
 from dfslib.export.owners import NOTED, PREFIX, Owner, note_owner
-from dfslib.export.syncs import Syncs
+from dfslib.export.syncs import FolderSyncs
 from dfslib.model import Attr, FileType, User
 from dfslib.runtime.beneath import open_beneath, rename_unless_taken
 from dfslib.runtime.disk import Disk
@@ -59,7 +59,7 @@ class Changes:
     def __init__(self, folder: Folder, disk: Disk, executor: Executor) -> None:
         self.folder: Final = folder
         self._disk = disk
-        self._syncs = Syncs(disk, executor)
+        self._syncs = FolderSyncs(disk, executor)
         self._modes = executor.lock()
         """Held while a mode or an owner is set, and while a mode is widened for a moment."""
 

@@ -19,7 +19,7 @@ _LOCKS: Final = 256
 """Files share them by their inodes: many more than there are threads."""
 
 
-class Syncs:
+class FolderSyncs:
     """For any thread."""
 
     def __init__(self, disk: Disk, executor: Executor) -> None:
