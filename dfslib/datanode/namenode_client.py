@@ -29,7 +29,7 @@ from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
 from dfslib.wire.features import Role
 from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import (
-    BatchBody,
+    BatchPart,
     EnrolAnswer,
     EnrolRequest,
     HeartbeatAnswer,
@@ -38,6 +38,7 @@ from dfslib.wire.messages import (
     JoinRequest,
     LayoutBody,
     LayoutsBody,
+    LayoutsRequest,
     LocateBody,
     ReportAnswer,
     ReportRequest,
@@ -179,10 +180,18 @@ class NamenodeClient:
         except NoSuchAddress:  # a namenode of before, which binds nobody
             return await self._read("GET", routes.fs(path) + "/" + query, EntriesBody)
 
-    async def layouts(self, batch: BatchBody, within: bytes) -> list[LayoutBody]:
-        """Of files, by their paths; `within` as above. Raises what keeps one of them from being read, with its path."""
-        address = routes.layouts(within)
-        return (await self._read("POST", address, LayoutsBody, batch, _REPORT_TIMEOUT)).layouts
+    async def layouts(self, parts: list[BatchPart], within: bytes) -> list[LayoutBody | None]:
+        """Of files, by their paths, as in LayoutsBody; `within` as above. Raises what keeps one of them from being
+        read, with its path."""
+        asked = LayoutsRequest(parts, is_bounded=len(parts) > 1)
+        return (await self._read("POST", routes.layouts(within), LayoutsBody, asked, _REPORT_TIMEOUT)).layouts
+
+    async def layout_of(self, part: BatchPart, within: bytes) -> LayoutBody:
+        """As `layouts`, of one file."""
+        match await self.layouts([part], within):
+            case [LayoutBody() as body]:
+                return body
+        raise Unavailable(f"{self.url} does not answer as a namenode: it tells no layout of {part.path}")
 
     async def _read(
         self,

@@ -441,10 +441,17 @@ class BatchBody(msgspec.Struct, frozen=True):
     files: Annotated[list[BatchPart], Meta(max_length=BATCH_MAX)]
 
 
-class LayoutsBody(msgspec.Struct, frozen=True):
-    """Of the files of a batch, in their order."""
+class LayoutsRequest(BatchBody, frozen=True):
+    """`is_bounded`: the namenode may leave out long layouts, to keep its answer short. An older one leaves out none."""
 
-    layouts: list[LayoutBody]
+    is_bounded: bool = False
+
+
+class LayoutsBody(msgspec.Struct, frozen=True):
+    """Of the files of a batch, in their order. Each has the extents of its part, and may lack the others. None: it is
+    to be asked for alone."""
+
+    layouts: list[LayoutBody | None]
 
 
 class LocateBody(msgspec.Struct, frozen=True):

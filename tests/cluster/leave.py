@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from dfslib.security.keys import ROOT_FILE, root_key_of
 from dfslib.wire import routes
 from dfslib.wire.session import Grant
 from tests.cluster.real_cluster import Cluster, Server
+from tests.cluster.stranger import Stranger
 
 
 def leave(datanode: Server) -> str:
@@ -27,6 +29,13 @@ def leaves(datanode: Server) -> dict[str, str]:
 
 def key_of(datanode: Server) -> bytes:
     return decode_keys((Path(datanode.env["DFS_FS_ROOT"]) / NAME).read_bytes()).keys[-1].bytes
+
+
+def speaking_for(cluster: Cluster, datanode: Server) -> Stranger:
+    """Somebody who has this datanode's key."""
+    folder = Path(datanode.env["DFS_FS_ROOT"])
+    key = decode_keys((folder / NAME).read_bytes()).keys[-1]
+    return Stranger(cluster.url, json.loads((folder / "identity.json").read_text())["node_id"], key.bytes, key.salt)
 
 
 def reading_key(cluster: Cluster) -> bytes:

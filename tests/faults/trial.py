@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import threading
 from collections.abc import Iterator, Sequence
@@ -11,10 +10,9 @@ from pathlib import Path
 
 import requests
 
-from dfslib.security.key_file import NAME, decode_keys
 from http_client import HttpNameNode
+from tests.cluster.leave import speaking_for
 from tests.cluster.real_cluster import Cluster, Server, wait_until
-from tests.cluster.stranger import Stranger
 from tests.deadline import DEADLINE_S
 from tests.faults.checker import Client, Content, Violation
 from tests.faults.mounted_files import MountedFiles
@@ -23,7 +21,7 @@ from tests.faults.network import AVAILABLE as NETWORKS
 from tests.faults.network import connect
 from tests.faults.small_disk import AVAILABLE as DISKS
 from tests.faults.small_disk import SmallDisk
-from tests.faults.stage import Means, Stage, volume
+from tests.faults.stage import Means, Stage
 from tests.mount.real_mount import Mount
 
 CLIENTS = 3
@@ -123,9 +121,7 @@ def no_garbage(cluster: Cluster) -> bool:
 def describe_garbage(cluster: Cluster) -> None:
     """Each block on a disk that the namenode does not know, and what the logs say of it."""
     print("garbage blocks noted:", requests.get(f"{cluster.url}cluster", timeout=DEADLINE_S).json()["garbage_blocks"])
-    folder = volume(cluster.datanodes[0])
-    key = decode_keys((folder / NAME).read_bytes()).keys[-1]
-    asking = Stranger(cluster.url, json.loads((folder / "identity.json").read_text())["node_id"], key.bytes, key.salt)
+    asking = speaking_for(cluster, cluster.datanodes[0])
     for server in cluster.datanodes:
         files = {path.name for path in Path(server.env["DFS_FS_ROOT"]).glob("blocks/*/*")}
         print(server.name, "counts", stored(server), "has", len(files))

@@ -72,12 +72,13 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
     services = request.app[SERVICES]
     within = parse_query(request.rel_url.raw_query_string).get("within", b"")
     batch = decode(await whole_body(request, _BATCH_BYTES_MAX), BatchBody)
-    layouts = [VersionLayout(body) for body in await services.namenode.layouts(batch, within)]
+    bodies = await services.namenode.layouts(batch.files, within)
     response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
     await response.prepare(request)
     archive = Archive(services, response)
     try:
-        for part, layout in zip(batch.files, layouts, strict=True):
+        for part, body in zip(batch.files, bodies, strict=True):
+            layout = VersionLayout(body or await services.namenode.layout_of(part, within))
             end = layout.body.size if part.end is None else min(part.end, layout.body.size)
             start = min(part.start, end)
             name = decode_component(part.path).lstrip(b"/")

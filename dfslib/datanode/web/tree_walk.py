@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -19,7 +19,7 @@ from dfslib.errors import DfsError, NameTooLong, NotADirectory, NotFound, Stale,
 from dfslib.model import InodeId
 from dfslib.wire.attributes import name_of_body
 from dfslib.wire.entries import EntriesBody
-from dfslib.wire.messages import AttrBody, BatchBody, BatchPart, LayoutBody
+from dfslib.wire.messages import AttrBody, BatchPart, LayoutBody
 from dfslib.wire.paths import encode_path
 
 _FRESH_S: Final = 2.0
@@ -79,7 +79,7 @@ class TreeWalk:
     async def _settled(self, directory: bytes, after: bytes, entries: list[AttrBody]) -> AsyncIterator[Found]:
         """Those of a page that are there still."""
         clock = asyncio.get_running_loop().time
-        known: dict[bytes, LayoutBody] = {}
+        known: dict[bytes, LayoutBody | None] = {}
         fresh_until_s = -math.inf
         for index, entry in enumerate(entries):
             if entry.type == "file" and clock() >= fresh_until_s:
@@ -92,11 +92,12 @@ class TreeWalk:
                 yield found
             after = _name(entry)
 
-    async def _together(self, directory: bytes, entries: list[AttrBody]) -> dict[bytes, LayoutBody]:
-        """The layouts of the files among them, by their names, with one request."""
+    async def _together(self, directory: bytes, entries: list[AttrBody]) -> dict[bytes, LayoutBody | None]:
+        """The layouts of the files among them, by their names, with one request; not of all long ones."""
         names = [_name(entry) for entry in entries if entry.type == "file"]
+        parts = [BatchPart(encode_path(directory + b"/" + name)) for name in names]
         try:
-            return dict(zip(names, await self._layouts([directory + b"/" + name for name in names]), strict=True))
+            return dict(zip(names, await self._namenode.layouts(parts, self._within), strict=True))
         except DfsError:  # one of them is refused, or their paths are too long: each is asked for alone
             return {}
 
@@ -132,14 +133,11 @@ class TreeWalk:
 
     async def _layout(self, path: bytes, entry: AttrBody) -> LayoutBody:
         try:
-            return (await self._layouts([path]))[0]
+            return await self._namenode.layout_of(BatchPart(encode_path(path)), self._within)
         except NameTooLong:
             if self._within:
                 raise
             return await self._namenode.layout(InodeId(entry.ino), entry.version, path)  # he may read every file
-
-    async def _layouts(self, paths: Sequence[bytes]) -> list[LayoutBody]:
-        return await self._namenode.layouts(BatchBody([BatchPart(encode_path(path)) for path in paths]), self._within)
 
 
 def _name(entry: AttrBody) -> bytes:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from itertools import chain
+from typing import Final, NamedTuple, TypeVar
 
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument, IsADirectory, NotEnoughDatanodes, NotFound, Stale, Unavailable
-from dfslib.model import FILE_SIZE_MAX, BlockId, Entry, Extent, FileType, InodeId, parse_block
+from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, InodeId, parse_block
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
@@ -31,7 +33,7 @@ from dfslib.namenode.operations.places import ByPath, followed
 from dfslib.namenode.operations.principal import Principal, on_behalf
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.targets import AskedPath, naming, parse_target
+from dfslib.namenode.operations.targets import naming, parse_target
 from dfslib.namenode.params import Params
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import LIMITS, Steps
@@ -43,16 +45,30 @@ from dfslib.wire.attributes import attr_body
 from dfslib.wire.entries import EntriesBody
 from dfslib.wire.paths import encode_path
 
+T = TypeVar("T")
+
 _BATCH_STEP: Final = 32
 """Files of a batch in one step of the event loop: about a millisecond."""
-_SLOW_S: Final = 0.01
-"""For a step: their paths lead over many links."""
+_STEP_S: Final = 0.005
+"""A step ends early after this time: paths may be long or lead over many links, and a chunk may have many extents."""
 _SHORT_EXTENTS: Final = 16
+_LONG_BYTES: Final = 1 << 20
+"""Of layouts with more extents than that in one answer, but for the last: some 30,000 extents, decoded in a turn."""
 _LOCATED: Final = 200
 """Blocks that are looked up in one step of the event loop."""
 _ENTRIES_MAX: Final = 10_000
 _VERSION_MAX: Final = (1 << 64) - 1
 _ALL: Final = range(FILE_SIZE_MAX)
+
+
+class _FoundPart(NamedTuple):
+    """Of a batch. `layout`: encoded, where it is not long and datanodes have all of its bytes; else empty."""
+
+    ino: InodeId
+    seen: Sighting
+    span: range
+    layout: bytes
+    is_long: bool
 
 
 class WhereaboutsRoutes:
@@ -120,8 +136,8 @@ class WhereaboutsRoutes:
 
     async def copies(self, request: web.Request) -> web.Response:
         """For clients, who may read every file."""
-        layout = messages.decode(await self._layout_of(_ino(request)), messages.LayoutBody)
-        blocks = list(dict.fromkeys(extent.block for extent in layout.extents))
+        _, parts = await self._read_stored(_ino(request), None, _ALL, _blocks_of)
+        blocks = list(dict.fromkeys(chain.from_iterable(parts)))
         found: list[messages.CopiesOfBlock] = []
         while some := blocks[len(found) : len(found) + _LOCATED]:
             found += self._engine.read(partial(self._located, blocks=some))
@@ -138,32 +154,56 @@ class WhereaboutsRoutes:
 
     async def layouts(self, said: Said) -> web.Response:
         """Of the files of a batch."""
-        batch = messages.decode(said.body, messages.BatchBody)
-        targets = [parse_target(part.path) for part in batch.files]
+        asked = messages.decode(said.body, messages.LayoutsRequest)
         who = _bound(Params(said.request.rel_url.raw_query_string, {"within"}))
         found: list[bytes] = []
-        step = _BATCH_STEP
-        while some := targets[len(found) : len(found) + step]:
-            began_s = self._monotonic()
+        room = _LONG_BYTES if asked.is_bounded else math.inf
+        while some := asked.files[len(found) : len(found) + _BATCH_STEP]:
             with suppress(Stale):  # its path is looked up again in the next step
-                for ino, seen, layout in self._engine.read(partial(_short_layouts, targets=some, who=who)):
-                    found.append(layout or await self._layout_of(ino, seen))
-            step = _BATCH_STEP if self._monotonic() - began_s < _SLOW_S else 1
+                for part in self._engine.read(partial(self._look_up, parts=some, who=who)):
+                    if part.layout:
+                        found.append(part.layout)
+                    elif part.is_long and room <= 0:
+                        found.append(b"null")
+                    else:
+                        found.append(await self._layout_of(part.ino, part.seen, part.span))
+                        room -= len(found[-1])
             await asyncio.sleep(0)
         return web.Response(body=b'{"layouts":[%b]}\n' % b",".join(found), content_type="application/json")
 
-    async def _layout_of(self, ino: InodeId, seen: Sighting | None = None) -> bytes:
-        """Of which datanodes have all bytes. Raises as Steps.read_layout."""
+    def _look_up(self, txn: ReadTxn, parts: Sequence[messages.BatchPart], who: Principal) -> list[_FoundPart]:
+        """The first of them, and as many more as a step has time for."""
+        found = []
+        until_s = self._monotonic() + _STEP_S
+        neighbours = Neighbours(txn if who.user is None else ReadView(txn, who.user, by_number=False))
+        for part in parts:
+            found.append(_find_part(txn, neighbours, part, who))
+            if self._monotonic() > until_s:
+                break
+        return found
+
+    async def _layout_of(self, ino: InodeId, seen: Sighting | None, span: range = _ALL) -> bytes:
+        attr, parts = await self._read_stored(ino, seen, span, messages.encode_part)
+        return messages.encode_layout(attr.ino, attr.version, attr.size, attr.mtime_ns, parts)
+
+    async def _read_stored(
+        self, ino: InodeId, seen: Sighting | None, span: range, use: Callable[[list[Extent]], T]
+    ) -> tuple[Attr, list[T]]:
+        """What `use` makes of the extents in each step, once datanodes have all bytes. Raises as Steps.read_layout."""
+
+        def use_if_stored(txn: ReadTxn, extents: list[Extent]) -> T | None:
+            return use(extents) if _is_stored(txn, extents) else None
+
         for limit in LIMITS:
-            found = await self._steps.read_layout(ino, _ALL, _encode_if_stored, limit, seen)
+            found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
             if found is not None and None in found[1]:
                 async with self._deferral.none_of(ino):  # it holds for a version, if for no longer
-                    found = await self._steps.read_layout(ino, _ALL, _encode_if_stored, limit, seen)
+                    found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
             if found is not None:
                 attr, parts = found
                 stored = [part for part in parts if part is not None]
                 if len(stored) == len(parts):
-                    return messages.encode_layout(attr.ino, attr.version, attr.size, attr.mtime_ns, stored)
+                    return attr, stored
         raise AssertionError("the last limit is none, and inside `none_of` nothing is deferred")
 
     async def locate(self, said: Said) -> web.Response:
@@ -188,27 +228,27 @@ def _is_stored(txn: ReadTxn, extents: Sequence[Extent]) -> bool:
     return all(find_deferred(txn, extent.block) is None for extent in extents)
 
 
-def _encode_if_stored(txn: ReadTxn, extents: list[Extent]) -> bytes | None:
-    return messages.encode_part(extents) if _is_stored(txn, extents) else None
+def _blocks_of(extents: list[Extent]) -> list[BlockId]:
+    return list(dict.fromkeys(extent.block for extent in extents))
 
 
-def _short_layouts(txn: ReadTxn, targets: Sequence[AskedPath], who: Principal) -> list[tuple[InodeId, Sighting, bytes]]:
-    """Of files with few extents, all on datanodes; nothing for the others."""
-    found = []
-    neighbours = Neighbours(txn if who.user is None else ReadView(txn, who.user, by_number=False))
-    for target in targets:
-        with naming(target.text):
-            if who.path:
-                require_within(txn, GetAttr(ByPath(target, followed)), who.path)
-            attr = neighbours.find(target.path)
-            require(who.user, attr, READ)
-            if attr.type is not FileType.FILE:
-                raise IsADirectory if attr.is_dir else InvalidArgument("not a regular file")
-        extents, rest = read_some(txn, attr.ino, 0, attr.size, _SHORT_EXTENTS)
-        layout = messages.LayoutBody(attr.ino, attr.version, attr.size, attr.mtime_ns, extents)
-        is_whole = rest is None and _is_stored(txn, extents)
-        found.append((attr.ino, Sighting(target.path, attr.version), messages.encode_part(layout) if is_whole else b""))
-    return found
+def _find_part(txn: ReadTxn, neighbours: Neighbours, part: messages.BatchPart, who: Principal) -> _FoundPart:
+    target = parse_target(part.path)
+    with naming(target.text):
+        if who.path:
+            require_within(txn, GetAttr(ByPath(target, followed)), who.path)
+        attr = neighbours.find(target.path)
+        require(who.user, attr, READ)
+        if attr.type is not FileType.FILE:
+            raise IsADirectory if attr.is_dir else InvalidArgument("not a regular file")
+    # Not cut to the file's size: a long layout is read later, when the file may have grown.
+    end = FILE_SIZE_MAX if part.end is None else min(part.end, FILE_SIZE_MAX)
+    span = range(min(part.start, end), end)
+    extents, rest = read_some(txn, attr.ino, min(span.start, attr.size), min(end, attr.size), _SHORT_EXTENTS)
+    layout = b""
+    if rest is None and _is_stored(txn, extents):
+        layout = messages.encode_part(messages.LayoutBody(attr.ino, attr.version, attr.size, attr.mtime_ns, extents))
+    return _FoundPart(attr.ino, Sighting(target.path, attr.version), span, layout, rest is not None)
 
 
 def _bound(params: Params) -> Principal:

@@ -116,7 +116,7 @@ class FakeNamenode:
 
     async def _layouts(self, request: web.Request) -> web.Response:
         """A file's path is `/INO`."""
-        batch = messages.decode(await request.read(), messages.BatchBody)
+        batch = messages.decode(await request.read(), messages.LayoutsRequest)
         return _body(messages.LayoutsBody([self.layouts[int(part.path[1:])] for part in batch.files]))
 
     async def _locate(self, request: web.Request) -> web.Response:
