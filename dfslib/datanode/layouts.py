@@ -102,6 +102,8 @@ class Layouts:
         self._kept: OrderedDict[tuple[int, int], VersionLayout] = OrderedDict()
         self._extents_max = extents_max
         self._extents = 0
+        self._fetching: dict[tuple[int, int], asyncio.Event] = {}
+        """Set when the fetch has ended, in whatever way."""
 
     async def get(self, ino: InodeId, version: int, path: bytes = b"", mtime_ns: int | None = None) -> VersionLayout:
         """The layout of this version, or of the current one where the file has been replaced since. One that is
@@ -110,19 +112,32 @@ class Layouts:
         Raises Unavailable where the namenode does not answer. With the `path` by which the file was found: Stale where
         it is gone, or its current version is not what that has. Without: NotFound where it is gone.
         """
-        layout = self._kept.get((ino, version))
+        key = (ino, version)
+        if key not in self._kept and key in self._fetching:
+            await self._fetching[key].wait()  # a long one that many fetch at once comes in time for none of them
+        layout = self._kept.get(key)
         if layout is not None and mtime_ns in (None, layout.body.mtime_ns):
-            self._kept.move_to_end((ino, version))
+            self._kept.move_to_end(key)
             return layout
-        layout = VersionLayout(await self._namenode.layout(ino, version, path))
-        if layout.body.version == version:
-            self._keep((ino, version), layout)
-        return layout
+        return await self._fetch(ino, version, path)
 
     async def refetch(self, ino: InodeId, version: int, path: bytes = b"") -> VersionLayout:
         """As `get`, without believing what is remembered."""
         self._drop((ino, version))
-        return await self.get(ino, version, path)
+        return await self._fetch(ino, version, path)
+
+    async def _fetch(self, ino: InodeId, version: int, path: bytes) -> VersionLayout:
+        key = (ino, version)
+        ended = self._fetching[key] = asyncio.Event()
+        try:
+            layout = VersionLayout(await self._namenode.layout(ino, version, path))
+            if layout.body.version == version:
+                self._keep(key, layout)
+            return layout
+        finally:
+            ended.set()
+            if self._fetching.get(key) is ended:
+                del self._fetching[key]
 
     def _keep(self, key: tuple[int, int], layout: VersionLayout) -> None:
         self._drop(key)

@@ -1,4 +1,4 @@
-"""A file of very many extents is sent in turns of the event loop: heartbeats and other clients wait for a few only."""
+"""A file of very many extents: its layout is fetched once, and it is sent in turns of the event loop."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ import io
 import os
 import tarfile
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from dfslib.datanode import layouts
-from dfslib.datanode.layouts import BodyPiece
-from dfslib.model import BlockId, Extent
+from dfslib.datanode.layouts import BodyPiece, Layouts
+from dfslib.errors import Unavailable
+from dfslib.model import BlockId, Extent, InodeId
 from dfslib.wire import messages, routes
+from tests.deadline import DEADLINE_S
 from tests.unit.datanode.fake_cluster import Cluster, cluster
 
 EXTENTS = 3000
@@ -74,3 +77,36 @@ def test_no_turn_has_most_of_them(
     assert asyncio.run(read()) == content
     assert sum(turns.pieces) >= 2 * EXTENTS
     assert max(turns.pieces) < EXTENTS
+
+
+class SlowNamenode:
+    """Answers each request for a layout when a test does."""
+
+    def __init__(self) -> None:
+        self.asked: asyncio.Queue[asyncio.Future[messages.LayoutBody]] = asyncio.Queue()
+
+    async def layout(self, *_: object) -> messages.LayoutBody:
+        answer: asyncio.Future[messages.LayoutBody] = asyncio.Future()
+        self.asked.put_nowait(answer)
+        return await answer
+
+
+@pytest.mark.parametrize("first", ["is answered", "is refused", "leaves"])
+def test_a_second_reader_asks_only_where_the_first_one_got_nothing(first: str) -> None:
+    body = messages.LayoutBody(5, 3, 0, 0, [])
+
+    async def read() -> None:
+        namenode: Any = SlowNamenode()
+        kept = Layouts(namenode)
+        one, other = (asyncio.create_task(kept.get(InodeId(5), 3)) for _ in range(2))
+        answer = await namenode.asked.get()
+        assert namenode.asked.empty()
+        if first == "is refused":
+            answer.set_exception(Unavailable("not now"))
+        elif first == "leaves":
+            one.cancel()
+        (answer if first == "is answered" else await namenode.asked.get()).set_result(body)
+        assert (await other).body == body
+        await asyncio.gather(one, return_exceptions=True)
+
+    asyncio.run(asyncio.wait_for(read(), DEADLINE_S))
