@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
-from os import urandom
 from pathlib import Path
 
 import aiohttp
@@ -27,7 +26,6 @@ from dfslib.model import ROOT, FileType, InodeId
 from dfslib.wire import session as wire
 from dfslib.wire.features import Role, named
 from tests.cluster.real_cluster import Cluster, wait_until
-from tests.cluster.stranger import Stranger
 
 ENTRIES = 40_000
 EXTENTS = 20_000
@@ -37,6 +35,7 @@ HEADS = 500
 _WINDOW = 256
 """Requests of a session that are under way at a time."""
 _PAUSE_S = 0.01
+_FIRST_BYTE = {"Range": "bytes=0-0"}
 
 
 @dataclass(frozen=True)
@@ -156,9 +155,7 @@ def loads(url: str, entries: int) -> Iterator[tuple[str, Callable[[], object]]]:
         for start in range(0, EXTENTS, 1000)
     ]
     yield f"a file of {EXTENTS:,} pieces is written", lambda: session(url, writes, ahead=1)
-    datanode = Stranger(url, urandom(16).hex())
-    datanode.enrol()
-    yield "its layout", lambda: datanode.ask("GET", f"/cluster/layout/{ino}")
+    yield "its layout", lambda: requests.get(f"{url}fs/pieces", headers=_FIRST_BYTE, timeout=300).raise_for_status()
     locks = [wire.SetLock(ino, number, 1, 2 * number, 2 * number) for number in range(LOCKS)]
     yield f"{LOCKS:,} locks on a file", lambda: session(url, locks)
     yield f"{OPENS:,} requests sent in advance", lambda: session(url, [wire.Open(ROOT)] * OPENS, ahead=OPENS // 10)
