@@ -100,13 +100,14 @@ class Allocation:
         raise NoSuchOffset
 
     async def _next_data(self, file: File, position: int, size: int) -> tuple[int, int]:
-        """The first run of data from `position` on, within one window; empty, at its end, where there is none."""
+        """The first run of data from `position` on, as far as one answer tells; empty, at the end of that, where there
+        is none."""
         window_end = min(window_of(position) + WINDOW, size)
-        answer = await self._session.call(wire.GetLayout(file.ino, position, window_end))
+        answer = await self._session.call(wire.GetLayout(file.ino, position, window_end, may_cut=True))
         assert isinstance(answer, wire.Layout)
-        start = end = window_end
+        start = end = known_to = answer.cut_at or window_end
         for extent in sorted(answer.extents, key=lambda one: one.offset):
-            low, high = max(position, extent.offset), min(window_end, extent.end)
+            low, high = max(position, extent.offset), min(known_to, extent.end)
             if low >= high:
                 continue
             if start == end:

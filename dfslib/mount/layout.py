@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from dfslib.model import BLOCK_SIZE, BlockId, Extent, NodeId
@@ -12,8 +13,9 @@ from dfslib.model import BLOCK_SIZE, BlockId, Extent, NodeId
 Holders = Mapping[BlockId, Sequence[NodeId]]
 
 WINDOW: Final = 4 * BLOCK_SIZE
-"""Bytes of a large file whose extents are asked for at a time: of 4 KiB each, they still fit into one frame."""
-_WINDOWS_MAX: Final = 64
+"""Bytes of a large file whose extents are asked for at a time: of 4 KiB each, they still fit into one frame. Where
+they do not, the window is told in several spans."""
+_SPANS_MAX: Final = 64
 _EXTENTS_MAX: Final = 4096
 """More are not kept up to date here, but asked for again."""
 _WORK_MAX: Final = 1 << 16
@@ -63,34 +65,42 @@ class KnownExtents:
 
 
 class Layouts:
-    """What is known of one file: the layout of all of it, where it is small, or of windows of it."""
+    """What is known of one file: the layout of all of it, where it is small, or of spans of it, each within
+    a window. Nothing is known of what lies between spans."""
 
     def __init__(self) -> None:
         self._whole: KnownExtents | None = None
-        self._windows: OrderedDict[int, KnownExtents] = OrderedDict()
+        self._spans: OrderedDict[int, tuple[KnownExtents, int]] = OrderedDict()
+        """By where they start, with where they end; the one used last at the end. They may overlap."""
 
     def forget(self) -> None:
         self._whole = None
-        self._windows.clear()
+        self._spans.clear()
 
     def learn_whole(self, layout: KnownExtents) -> None:
         self.forget()
         self._whole = layout
 
-    def learn_window(self, start: int, layout: KnownExtents) -> None:
-        self._windows[start] = layout
-        if len(self._windows) > _WINDOWS_MAX:
-            self._windows.popitem(last=False)
+    def learn_span(self, span: range, layout: KnownExtents) -> None:
+        self._spans[span.start] = layout, span.stop
+        if len(self._spans) > _SPANS_MAX:
+            self._spans.popitem(last=False)
 
     def find(self, position: int) -> tuple[KnownExtents, int] | None:
         """The layout that knows the byte at `position`, and up to where."""
         if self._whole is not None:
             return self._whole, 1 << 62
-        start = window_of(position)
-        if (layout := self._windows.get(start)) is None:
-            return None
-        self._windows.move_to_end(start)
-        return layout, start + WINDOW
+        for start in chain([window_of(position)], reversed(self._spans)):  # most windows are one span
+            if (known := self._spans.get(start)) is not None and start <= position < known[1]:
+                self._spans.move_to_end(start)
+                return known
+        return None
+
+    def start_for(self, position: int) -> int:
+        """From where to ask for a position that is not known."""
+        window = window_of(position)
+        before = [range(start, end) for start, (_, end) in self._spans.items() if window <= start < end <= position]
+        return start_behind(max(before, key=lambda span: span.stop), position) if before else window
 
     def committed(self, extents: Sequence[Extent], holders: Holders) -> None:
         """These extents lie over what was there."""
@@ -103,6 +113,12 @@ class Layouts:
 
 def window_of(position: int) -> int:
     return position // WINDOW * WINDOW
+
+
+def start_behind(told: range, position: int) -> int:
+    """From where to ask for a position behind a span that was cut. As if all spans were as long: they then lie side by
+    side, in whatever order the file is read."""
+    return position - (position - told.stop) % len(told)
 
 
 def _without(extent: Extent, start: int, end: int) -> Iterator[Extent]:

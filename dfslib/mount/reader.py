@@ -17,7 +17,7 @@ from dfslib.mount.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Buffer, ReadDone
 from dfslib.mount.invalidations import Invalidations
-from dfslib.mount.layout import WINDOW, KnownExtents, window_of
+from dfslib.mount.layout import WINDOW, KnownExtents, start_behind, window_of
 from dfslib.mount.local_blocks import LocalBlocks
 from dfslib.mount.parts import Parts
 from dfslib.mount.session import SessionClient
@@ -190,23 +190,30 @@ class Reader:
         return handle.window
 
     async def _layout(self, file: File, position: int) -> tuple[KnownExtents, int]:
+        """The layout that knows the byte at `position`, and up to where."""
         if (known := file.layouts.find(position)) is not None:
             return known
-        start = window_of(position)
-        for _ in range(_ATTEMPTS):
+        start, end = file.layouts.start_for(position), window_of(position) + WINDOW
+        attempts = 0
+        while True:
             mark = self._invalidations.now()
-            answer = await self._session.call(wire.GetLayout(file.ino, start, start + WINDOW))
+            answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
             assert isinstance(answer, wire.Layout)
-            layout = self._parts.layout(answer)
+            layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
             if answer.version > file.attr.version and answer.size < file.attr.size:
                 file.attr = replace(file.attr, size=answer.size)  # else what was just cut off would be a hole
-            if not self._invalidations.has_changed(file.ino, mark):
-                if answer.size <= WINDOW:
-                    file.layouts.learn_whole(layout)
-                else:
-                    file.layouts.learn_window(start, layout)
-                break  # else it may lack what was committed here, and is not in the overlay any more
-        return layout, start + WINDOW
+            # If it has changed, it may lack what was committed here, and is not in the overlay any more.
+            is_fresh = not self._invalidations.has_changed(file.ino, mark)
+            if is_fresh and start == 0 and answer.size <= told.stop:
+                file.layouts.learn_whole(layout)
+            elif is_fresh:
+                file.layouts.learn_span(told, layout)
+            if position not in told:
+                start = start_behind(told, position)
+                continue
+            attempts += 1
+            if is_fresh or attempts == _ATTEMPTS:
+                return layout, told.stop
 
     async def _fetch(
         self, file: File, layout: KnownExtents, wanted: Sequence[tuple[tuple[int, int], list[Extent]]], window: int

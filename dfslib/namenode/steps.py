@@ -69,6 +69,18 @@ class Steps:
 
         Raises NotFound, InvalidArgument for what is no regular file, Stale where it is not as it was `seen`.
         """
+        return await self.read_layout_while(ino, span, use, limit, lambda _: True, seen)
+
+    async def read_layout_while(
+        self,
+        ino: InodeId,
+        span: range,
+        use: Callable[[ReadTxn, list[Extent]], T],
+        limit: int,
+        goes_on: Callable[[T], bool],
+        seen: Sighting | None = None,
+    ) -> tuple[Attr, list[T]] | None:
+        """As `read_layout`. `goes_on` is shown what each step has made, and says whether another one is wanted."""
 
         def read(txn: ReadTxn) -> tuple[Attr, T, int | None]:
             attr = records.get_attr(txn, ino) if seen is None else seen.get_attr(txn, ino)
@@ -86,7 +98,7 @@ class Steps:
             if version not in (None, attr.version):
                 return None
             made.append(one)
-            if rest is None:
+            if not goes_on(one) or rest is None:
                 return attr, made
             version, at = attr.version, rest
             async with self._turn:

@@ -53,7 +53,8 @@ class Entries(msgspec.Struct, frozen=True, array_like=True, tag=3):
 class Layout(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Of the file as it is in this `version`. What lies between extents is zeros. `deferred`: blocks that no
     datanode has yet, with their bytes, b"" where ReadDeferred is to be asked for them. `passes`: for a mount that is
-    bound to a directory, one for each extent: it reads no more of a block than these (routes.part)."""
+    bound to a directory, one for each extent: it reads no more of a block than these (routes.part). `cut_at`:
+    nothing is told of the bytes from here on, which is behind the start of the range; only with `GetLayout.may_cut`."""
 
     version: int
     size: int
@@ -61,6 +62,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, tag=4):
     holders: dict[BlockId, list[NodeId]]
     deferred: dict[BlockId, bytes] = {}
     passes: list[str] = []
+    cut_at: int | None = None
 
 
 class Target(msgspec.Struct, frozen=True, array_like=True):

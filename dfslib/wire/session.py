@@ -259,11 +259,13 @@ class Close(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """-> Layout: the extents that overlap bytes [start, end)"""
+    """-> Layout: the extents that overlap bytes [start, end). Where they do not fit into a frame: the first of them
+    with `may_cut` (`Layout.cut_at`), else InputOutput."""
 
     ino: Inode
     start: int
     end: int
+    may_cut: bool = False
 
 
 class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from dfslib.errors import AccessDenied, NoAttribute, NotFound
-from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
+from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
+from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
 from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_go_on_reading, require
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.metadata.engine import ReadTxn
@@ -30,10 +30,10 @@ from dfslib.namenode.operations.queries import (
     ReadDirectory,
     ReadFiles,
     ReadLayout,
-    Whereabouts,
     whereabouts,
 )
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.sessions.long_layouts import LayoutStep, LongLayout
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import EXTENTS, LIMITS, Steps
@@ -41,6 +41,8 @@ from dfslib.wire import session as wire
 
 T = TypeVar("T")
 
+_ANSWER_BYTES: Final = wire.FRAME_MAX - 1024
+"""For what grows in an answer; the rest of a frame is for the numbers around it. A longer one ends the connection."""
 _ENTRIES_MAX: Final = 512
 _EXTENTS_WITH_OPEN: Final = 64
 _READ_AHEAD: Final = 1 << 20
@@ -147,7 +149,8 @@ class Reading:
         if extents is None:
             return None
         deferred, passes = self._narrowed(session, attr, extents, where.deferred)
-        return wire.Layout(attr.version, attr.size, extents, where.holders, deferred, passes)
+        answer = wire.Layout(attr.version, attr.size, extents, where.holders, deferred, passes)
+        return answer if len(wire.encode(answer)) <= _ANSWER_BYTES else None  # blocks may have many holders
 
     def _narrowed(
         self, session: Session, attr: Attr, extents: Sequence[Extent], deferred: dict[BlockId, bytes]
@@ -158,42 +161,37 @@ class Reading:
             return deferred, []
         if not may_go_on_reading(session.who.user, attr):
             return dict.fromkeys(deferred, b""), [""] * len(extents)
-        seen = {block: only(data, block, extents) for block, data in deferred.items()}
+        seen = {block: data and only(data, block, extents) for block, data in deferred.items()}
         return seen, [
             "" if one.block in deferred else self._part(one.block, one.block_offset, one.block_offset + one.length)
             for one in extents
         ]
 
     async def long_layout(self, session: Session, request: wire.GetLayout) -> wire.Layout:
-        """In steps. What changes behind the last one is told to the session."""
+        """In steps, as far as it fits into a frame. What changes behind the last one is told to the session.
+
+        Raises InputOutput where that is not all, and the mount would take the rest for a hole.
+        """
         span = range(request.start, request.end)
 
-        def told(txn: ReadTxn, some: list[Extent]) -> tuple[list[Extent], Whereabouts, list[str]]:
-            where = whereabouts(txn, some)
-            absent = dict.fromkeys(where.deferred, b"")
-            return (
-                some,
-                Whereabouts(where.holders, absent),
-                self._narrowed(session, records.get_attr(txn, request.ino), some, absent)[1],
-            )
+        def told(txn: ReadTxn, some: list[Extent]) -> LayoutStep:
+            where = whereabouts(txn, some, room=0)
+            _, passes = self._narrowed(session, records.get_attr(txn, request.ino), some, where.deferred)
+            return LayoutStep(some, where, passes)
 
         for limit in LIMITS:
-            found = await self._steps.read_layout(request.ino, span, told, limit)
+            layout = LongLayout(_ANSWER_BYTES)
+            found = await self._steps.read_layout_while(
+                request.ino, span, told, min(limit, layout.too_many), layout.take
+            )
             if found is not None:
                 break
         assert found is not None
         session.inodes.add(request.ino)
-        attr, parts = found
-        extents: list[Extent] = []
-        holders: dict[BlockId, list[NodeId]] = {}
-        deferred: dict[BlockId, bytes] = {}
-        passes: list[str] = []
-        for some, where, shown in parts:
-            extents += some
-            holders.update(where.holders)
-            deferred.update(where.deferred)
-            passes += shown
-        return wire.Layout(attr.version, attr.size, extents, holders, deferred, passes)
+        answer = layout.answer(found[0])
+        if answer.cut_at is not None and not request.may_cut:
+            raise InputOutput("this part of the file has too many extents for one answer; a later mount can read it")
+        return answer
 
     def file(self, session: Session, ino: InodeId) -> wire.Attributes:
         """A file that is opened, with its extents where they are few. Raises NotFound where it has no name, and was

@@ -181,3 +181,29 @@ def test_however_many_read_at_once_one_has_a_step_in_a_turn() -> None:
         assert engine.most < 1000
 
     scenario(test)
+
+
+@pytest.mark.parametrize("path", [(), (b"a",)])
+@pytest.mark.parametrize("limit", [LIMITS[0], LIMITS[-1]])
+def test_layouts_are_cut_to_a_frame_with_their_holders_and_passes(path: tuple[bytes, ...], limit: int) -> None:
+    room = 60_000
+
+    async def test(engine: CountingEngine, ino: InodeId) -> None:
+        service, session = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0)
+        session.who = Principal(path=path)
+        steps = Steps(engine)
+        reading = Reading(service, Entries(engine, steps), steps, cast(ClusterStatus, None), lambda *_: "p" * 55)
+        found: list[int] = []
+        start: int | None = 0
+        while start is not None:
+            layout = await reading.long_layout(session, wire.GetLayout(ino, start, 1 << 60, may_cut=True))
+            assert len(wire.encode(layout)) < room + 64
+            assert list(layout.holders) == [extent.block for extent in layout.extents]
+            assert len(layout.passes) == (len(layout.extents) if path else 0)
+            found += [extent.offset for extent in layout.extents]
+            start = layout.cut_at
+        assert found == list(range(0, 2 * MANY, 2))
+        engine.most = 1  # the last limit is for one long step
+
+    with patch.multiple("dfslib.namenode.sessions.reading", _ANSWER_BYTES=room, LIMITS=(limit,)):
+        scenario(test)
