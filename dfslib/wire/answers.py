@@ -43,7 +43,7 @@ class Content(msgspec.Struct, frozen=True, array_like=True):
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Sorted by name. `more`: ask again after the last one. `files`: the contents of small ones, where they were asked
-    for."""
+    for, and as far as they fit into the frame."""
 
     entries: list[Entry]
     more: bool

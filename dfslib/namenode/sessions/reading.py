@@ -137,10 +137,18 @@ class Reading:
         return wire.Entries(*page, self._files(session, page.entries) if request.files and session.may_rely else {})
 
     def _files(self, session: Session, entries: Sequence[Entry]) -> dict[InodeId, wire.Content]:
-        """Where the bytes of those are that are small files."""
+        """Where the bytes of those are that are small files, as far as that fits into a frame with the entries."""
         small = [one.attr.ino for one in entries if _is_small_file(one.attr)]
         found = self._look(session, ReadFiles(small, _EXTENTS_WITH_OPEN))
-        return {ino: wire.Content(extents, *where) for ino, (extents, where) in found.items()}
+        files: dict[InodeId, wire.Content] = {}
+        room_bytes = _ANSWER_BYTES - len(wire.encode(entries))
+        for ino, (extents, where) in found.items():
+            content = wire.Content(extents, *where)
+            room_bytes -= len(wire.encode({ino: content}))
+            if room_bytes < 0:
+                break
+            files[ino] = content
+        return files
 
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:
         """None where it is long: `long_layout` tells it."""
