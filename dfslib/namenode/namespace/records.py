@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterator
+from typing import Final
 
 import msgspec
 from crc32c import crc32c
@@ -217,6 +218,8 @@ def is_empty(txn: ReadTxn, directory: InodeId) -> bool:
 
 
 DecodeChunk = Callable[[bytes], list[Extent]]
+_EXTENT_BYTES_MAX: Final = 1 + 4 * 9
+"""In msgpack: an array of four numbers of 64 bits."""
 
 
 class LastChunk:
@@ -252,6 +255,18 @@ def scan_chunks(
     """A file's chunks that hold anything, from chunk `first` on."""
     for key, value in txn.scan(keys.chunk(ino, first), prefix_end(keys.chunks(ino))):
         yield keys.chunk_index(key), decode(value)
+
+
+def few_extents(txn: ReadTxn, ino: InodeId, limit: int) -> list[Extent] | None:
+    """All extents of a file; None where they are more than `limit`. A record too long for so few is not decoded."""
+    found: list[Extent] = []
+    for _, value in txn.scan(keys.chunk(ino, 0), prefix_end(keys.chunks(ino))):
+        if len(value) > (limit + 1) * _EXTENT_BYTES_MAX:  # one more for the head of the list
+            return None
+        found += decode_chunk(value)
+        if len(found) > limit:
+            return None
+    return found
 
 
 def find_block(txn: ReadTxn, block: BlockId) -> BlockRecord | None:

@@ -128,8 +128,7 @@ class ReadFiles(Query[dict[InodeId, tuple[list[Extent], Whereabouts]]], frozen=T
         found = {}
         room = self.room
         for ino in self.files:
-            extents = list(islice((one for _, chunk in records.scan_chunks(txn, ino) for one in chunk), self.limit + 1))
-            if len(extents) <= self.limit:
+            if (extents := records.few_extents(txn, ino, self.limit)) is not None:
                 found[ino] = extents, whereabouts(txn, extents, room)
                 room -= sum(map(len, found[ino][1].deferred.values()))
         return found

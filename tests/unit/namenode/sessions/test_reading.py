@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from typing import cast
+from unittest.mock import Mock, patch
 
 from dfslib.model import REPLICATION_MAX, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.namenode.namespace import content, extents
+from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.reading import Reading
@@ -52,3 +53,11 @@ def test_no_more_files_come_than_fit_into_a_frame() -> None:
     assert size_bytes < wire.FRAME_MAX
     assert len(answer.entries) == 32
     assert {len(file.extents) for file in answer.files.values()} == {BLOCKS}
+
+
+def test_files_of_many_extents_are_left_out_without_being_decoded() -> None:
+    decode = Mock(wraps=records.decode_chunk)
+    with patch.object(records, "decode_chunk", decode), patch.object(records.scan_chunks, "__defaults__", (0, decode)):
+        answer = listing([0, 64, 65, 2000])
+    assert [len(file.extents) for file in answer.files.values()] == [0, 64]
+    assert [len(records.decode_chunk(*call.args)) for call in decode.call_args_list] == [64, 65]
