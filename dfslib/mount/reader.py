@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound
-from dfslib.model import Extent
+from dfslib.model import Extent, InodeId
 from dfslib.mount.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Buffer, ReadDone
@@ -58,6 +58,8 @@ class Reader:
         self._window_most = min(_WINDOW_MOST, limit_bytes // 4)
         self._timeout_s = timeout_s
         self._monotonic = monotonic
+        self._asked: dict[tuple[InodeId, int], asyncio.Future[DfsError | None]] = {}
+        """Layouts that are on their way, by where they start."""
 
     async def read(self, handle: OpenFile, writer: Writer | None, offset: int, size: int) -> list[Buffer]:
         """Up to `size` bytes from `offset`, fewer only at the end of the file.
@@ -191,29 +193,53 @@ class Reader:
 
     async def _layout(self, file: File, position: int) -> tuple[KnownExtents, int]:
         """The layout that knows the byte at `position`, and up to where."""
-        if (known := file.layouts.find(position)) is not None:
-            return known
-        start, end = file.layouts.start_for(position), window_of(position) + WINDOW
-        attempts = 0
-        while True:
-            mark = self._invalidations.now()
-            answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
-            assert isinstance(answer, wire.Layout)
-            layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
-            if answer.version > file.attr.version and answer.size < file.attr.size:
-                file.attr = replace(file.attr, size=answer.size)  # else what was just cut off would be a hole
-            # If it has changed, it may lack what was committed here, and is not in the overlay any more.
-            is_fresh = not self._invalidations.has_changed(file.ino, mark)
-            if is_fresh and start == 0 and answer.size <= told.stop:
-                file.layouts.learn_whole(layout)
-            elif is_fresh:
-                file.layouts.learn_span(told, layout)
+        start, waited_for, attempts = 0, None, 0
+        while (known := file.layouts.find(position)) is None:
+            start = max(start, file.layouts.start_for(position))
+            if start != waited_for and (asked := self._asked.get((file.ino, start))) is not None:
+                waited_for = start  # once: the answers about a file that keeps changing are not kept
+                if (error := await asyncio.shield(asked)) is not None:
+                    raise error.again()
+                continue
+            layout, told = await self._ask(file, start)
             if position not in told:
                 start = start_behind(told, position)
-                continue
-            attempts += 1
-            if is_fresh or attempts == _ATTEMPTS:
+            elif (attempts := attempts + 1) == _ATTEMPTS:
                 return layout, told.stop
+        return known
+
+    async def _ask(self, file: File, start: int) -> tuple[KnownExtents, range]:
+        """The layout from `start` on, and of which bytes it is. It is kept unless the file has changed meanwhile."""
+        mark, end = self._invalidations.now(), window_of(start) + WINDOW
+        with self._asking(file.ino, start):
+            answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
+        assert isinstance(answer, wire.Layout)
+        layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
+        if answer.version > file.attr.version and answer.size < file.attr.size:
+            file.attr = replace(file.attr, size=answer.size)  # else what was just cut off would be a hole
+        if self._invalidations.has_changed(file.ino, mark):
+            return layout, told  # it may lack what was committed here, and is not in the overlay any more
+        if start == 0 and answer.size <= told.stop:
+            file.layouts.learn_whole(layout)
+        else:
+            file.layouts.learn_span(told, layout)
+        return layout, told
+
+    @contextmanager
+    def _asking(self, ino: InodeId, start: int) -> Iterator[None]:
+        """Others who want the same wait meanwhile: a long layout takes the namenode a second for each who asks."""
+        asked: asyncio.Future[DfsError | None] = asyncio.get_running_loop().create_future()
+        self._asked.setdefault((ino, start), asked)
+        failure = None
+        try:
+            yield
+        except DfsError as error:
+            failure = error
+            raise
+        finally:
+            if self._asked.get((ino, start)) is asked:
+                del self._asked[ino, start]
+            asked.set_result(failure)
 
     async def _fetch(
         self, file: File, layout: KnownExtents, wanted: Sequence[tuple[tuple[int, int], list[Extent]]], window: int

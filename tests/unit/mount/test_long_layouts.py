@@ -135,3 +135,24 @@ def test_a_later_window_is_not_taken_for_all_of_a_file() -> None:
         assert await file.read(0, 100) == CONTENT[:100]
 
     scenario(test, OFFSETS[:100])
+
+
+def test_those_who_read_at_once_wait_for_one_answer() -> None:
+    async def test(file: Opened) -> None:
+        starts = range(0, 600, 10)
+        found = await asyncio.gather(*(file.read(start, 10) for start in starts))
+        assert b"".join(found) == CONTENT[:600]
+        assert file.asked == 3
+
+    scenario(test)
+
+
+def test_who_waits_for_the_answer_of_a_reader_that_gives_up_asks_itself() -> None:
+    async def test(file: Opened) -> None:
+        first, second = (asyncio.create_task(file.read(0, 10)) for _ in range(2))
+        await asyncio.sleep(0)
+        assert file.asked == 1
+        first.cancel()
+        assert await second == CONTENT[:10]
+
+    scenario(test)
