@@ -24,6 +24,10 @@ from dfslib.wire import session as wire
 _KEEP_SIZE: Final = 0x01
 _PUNCH_HOLE: Final = 0x02
 _ZERO_RANGE: Final = 0x10
+_FIRST_REACH: Final = 64 << 10
+"""Bytes that a seek asks about first: cp(1) seeks twice for each hole, and a window of many extents takes a second."""
+_REACH_GROWTH: Final = 64
+"""The third request of a seek is about a window."""
 
 
 class Allocation:
@@ -87,22 +91,24 @@ class Allocation:
         size = file.attr.size
         if not 0 <= offset < size:
             raise NoSuchOffset
-        position = offset
+        position, reach = offset, _FIRST_REACH
         while position < size:
-            start, end = await self._next_data(file, position, size)
+            start, end = await self._next_data(file, position, min(size, position + reach))
             if whence == os.SEEK_DATA and start < end:
                 return start
             if whence == os.SEEK_HOLE and (start > position or start == end):
                 return position
+            if end == position + reach:
+                reach = min(WINDOW, reach * _REACH_GROWTH)
             position = end
         if whence == os.SEEK_HOLE:
             return size
         raise NoSuchOffset
 
-    async def _next_data(self, file: File, position: int, size: int) -> tuple[int, int]:
-        """The first run of data from `position` on, as far as one answer tells; empty, at the end of that, where there
-        is none."""
-        window_end = min(window_of(position) + WINDOW, size)
+    async def _next_data(self, file: File, position: int, until: int) -> tuple[int, int]:
+        """The first run of data from `position` on, as far as one answer tells and at most `until`; empty, at the end
+        of that, where there is none."""
+        window_end = min(window_of(position) + WINDOW, until)
         answer = await self._session.call(wire.GetLayout(file.ino, position, window_end, may_cut=True))
         assert isinstance(answer, wire.Layout)
         start = end = known_to = answer.cut_at or window_end

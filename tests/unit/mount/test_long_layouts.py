@@ -6,6 +6,7 @@ import asyncio
 import os
 import random
 from collections.abc import Awaitable, Callable
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -38,22 +39,23 @@ def fill(txn: Txn, offsets: list[int]) -> InodeId:
     ino = create(txn, ROOT, b"f", NewInode(type=FileType.FILE, mode=0o644), 1).ino
     block = BlockId(1 << 50)
     add_deferred(txn, block, bytes(range(256)))
-    content.write_content(txn, ino, 0, [Extent(offset, 1, block, CONTENT[offset]) for offset in offsets], 2)
+    content.write_content(txn, ino, 0, [Extent(offset, 1, block, CONTENT[offset % len(CONTENT)]) for offset in offsets], 2)
     return ino
 
 
 class Opened:
-    """`asked`: for layouts."""
+    """`asked`: for layouts; `told`: extents in the answers."""
 
     def __init__(self, namenode: InProcess, ino: InodeId, handle: Handle, patch: pytest.MonkeyPatch) -> None:
         self.vfs, self.ino, self.handle = namenode.mounts[0], ino, handle
-        self.asked = 0
+        self.asked = self.told = 0
         call = self.vfs._session.call
 
         async def counted(operation: wire.Operation, *more: Any, **named: Any) -> wire.Result:
             self.asked += isinstance(operation, wire.GetLayout)
             result = await call(operation, *more, **named)
             assert len(wire.encode(wire.Answer(1 << 63, result))) <= FRAME
+            self.told += len(result.extents) if isinstance(result, wire.Layout) else 0
             return result
 
         patch.setattr(self.vfs._session, "call", counted)
@@ -106,6 +108,18 @@ def test_holes_and_data_are_found_where_they_are() -> None:
         assert await file.read(0, 1 << 20) == CONTENT[:1500].ljust(len(CONTENT), b"\0")
 
     scenario(test)
+
+
+def test_a_seek_is_told_few_extents_behind_what_it_finds() -> None:
+    offsets = [number << 20 for number in range(40)]
+
+    async def test(file: Opened) -> None:
+        for offset, following in pairwise(offsets):
+            assert await file.vfs.seek(file.handle, offset, os.SEEK_HOLE) == offset + 1
+            assert await file.vfs.seek(file.handle, offset + 1, os.SEEK_DATA) == following
+        assert file.told < 12 * len(offsets)
+
+    scenario(test, offsets)
 
 
 def test_who_knows_of_no_cuts_is_refused_and_goes_on() -> None:
