@@ -24,6 +24,8 @@ from dfslib.wire import session as wire
 
 _NAMES_MAX: Final = 1024
 """Of a larger directory they are not told: that would take too long."""
+_TARGETS_BYTES: Final = wire.FRAME_MAX // 2
+"""Nor of one whose symbolic links have more: with the names and attributes they would not fit into a frame."""
 
 
 def _names_of(txn: ReadTxn, ino: InodeId) -> wire.Delegation:
@@ -32,7 +34,9 @@ def _names_of(txn: ReadTxn, ino: InodeId) -> wire.Delegation:
     if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # what is reaped is not recalled
         return wire.Delegation(None)
     found = list(islice(records.scan_entries(txn, ino), _NAMES_MAX + 1))
-    return wire.Delegation(attr, found) if len(found) <= _NAMES_MAX else wire.Delegation(attr, whole=False)
+    if len(found) > _NAMES_MAX or sum(len(entry.attr.target) for entry in found) > _TARGETS_BYTES:
+        return wire.Delegation(attr, whole=False)
+    return wire.Delegation(attr, found)
 
 
 class Delegated:

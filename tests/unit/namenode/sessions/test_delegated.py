@@ -10,9 +10,9 @@ import pytest
 
 from dfslib.errors import AccessDenied, ConditionFailed, InvalidArgument, Stale
 from dfslib.model import ROOT, FileType, InodeId, Rights, User
-from dfslib.namenode.metadata.engine import ReadTxn
+from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace import content, records
-from dfslib.namenode.namespace.create import make_root
+from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions import delegations
@@ -151,5 +151,25 @@ def test_a_directory_is_not_given_while_another_mount_has_not_forgotten_it(monke
         assert not await sessions.delegations.give(session, ROOT)
         other.connection = None  # and what it had is dropped
         assert await sessions.delegations.give(session, ROOT)
+
+    run(scenario())
+
+
+def test_a_directory_of_long_links_is_given_in_what_fits_into_a_frame() -> None:
+    def fill(txn: Txn) -> None:
+        make_root(txn, 1)
+        for number in range(1024):
+            create(txn, ROOT, b"%0200d" % number, NewInode(type=FileType.SYMLINK, mode=0o777, target=b"t" * 4000), 1)
+
+    async def scenario() -> None:
+        engine = memory_engine()
+        await engine.transact(fill)
+        sessions = table(engine)
+        session = await sessions.begin("mount")
+        session.may_rely = True
+        given = await requests_on(engine, sessions).change(session, 1, wire.Delegate(ROOT))
+        assert isinstance(given, wire.Delegation)
+        assert given.attr is not None
+        assert len(wire.encode(wire.Answer(1, given))) < wire.FRAME_MAX
 
     run(scenario())
