@@ -39,7 +39,8 @@ def fill(txn: Txn, offsets: list[int]) -> InodeId:
     ino = create(txn, ROOT, b"f", NewInode(type=FileType.FILE, mode=0o644), 1).ino
     block = BlockId(1 << 50)
     add_deferred(txn, block, bytes(range(256)))
-    content.write_content(txn, ino, 0, [Extent(offset, 1, block, CONTENT[offset % len(CONTENT)]) for offset in offsets], 2)
+    extents = [Extent(offset, 1, block, CONTENT[offset % len(CONTENT)]) for offset in offsets]
+    content.write_content(txn, ino, 0, extents, 2)
     return ino
 
 
