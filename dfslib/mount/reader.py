@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound
+from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound, Unavailable
 from dfslib.model import Extent, InodeId
 from dfslib.mount.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.mount.file import File, OpenFile
@@ -58,8 +58,8 @@ class Reader:
         self._window_most = min(_WINDOW_MOST, limit_bytes // 4)
         self._timeout_s = timeout_s
         self._monotonic = monotonic
-        self._asked: dict[tuple[InodeId, int], asyncio.Future[DfsError | None]] = {}
-        """Layouts that are on their way, by where they start."""
+        self._asked: dict[tuple[InodeId, int], asyncio.Future[bool]] = {}
+        """Layouts that are on their way, by where they start: whether the answer has come."""
 
     async def read(self, handle: OpenFile, writer: Writer | None, offset: int, size: int) -> list[Buffer]:
         """Up to `size` bytes from `offset`, fewer only at the end of the file.
@@ -193,13 +193,24 @@ class Reader:
 
     async def _layout(self, file: File, position: int) -> tuple[KnownExtents, int]:
         """The layout that knows the byte at `position`, and up to where."""
-        start, waited_for, attempts = 0, None, 0
+        if (known := file.layouts.find(position)) is not None:
+            return known
+        try:
+            async with asyncio.timeout(None) as limit:
+                return await self._learn(file, position, limit)
+        except TimeoutError:
+            raise Unavailable(f"no answer from the namenode for {self._session.timeout_s:g} s") from None
+
+    async def _learn(self, file: File, position: int, limit: asyncio.Timeout) -> tuple[KnownExtents, int]:
+        """As `_layout`. `limit` is set once it waits for another reader: it has the time of one call for all then."""
+        start, answered, attempts = 0, None, 0
         while (known := file.layouts.find(position)) is None:
             start = max(start, file.layouts.start_for(position))
-            if start != waited_for and (asked := self._asked.get((file.ino, start))) is not None:
-                waited_for = start  # once: the answers about a file that keeps changing are not kept
-                if (error := await asyncio.shield(asked)) is not None:
-                    raise error.again()
+            if start != answered and (asked := self._asked.get((file.ino, start))) is not None:
+                if limit.when() is None:
+                    limit.reschedule(asyncio.get_running_loop().time() + self._session.timeout_s)
+                if await asyncio.shield(asked):
+                    answered = start  # it waits no more: the answers about a file that keeps changing are not kept
                 continue
             layout, told = await self._ask(file, start)
             if position not in told:
@@ -228,18 +239,16 @@ class Reader:
     @contextmanager
     def _asking(self, ino: InodeId, start: int) -> Iterator[None]:
         """Others who want the same wait meanwhile: a long layout takes the namenode a second for each who asks."""
-        asked: asyncio.Future[DfsError | None] = asyncio.get_running_loop().create_future()
+        asked: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._asked.setdefault((ino, start), asked)
-        failure = None
+        has_come = False
         try:
             yield
-        except DfsError as error:
-            failure = error
-            raise
+            has_come = True
         finally:
             if self._asked.get((ino, start)) is asked:
                 del self._asked[ino, start]
-            asked.set_result(failure)
+            asked.set_result(has_come)
 
     async def _fetch(
         self, file: File, layout: KnownExtents, wanted: Sequence[tuple[tuple[int, int], list[Extent]]], window: int

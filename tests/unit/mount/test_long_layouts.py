@@ -8,10 +8,11 @@ import random
 from collections.abc import Awaitable, Callable
 from itertools import pairwise
 from typing import Any
+from unittest import mock
 
 import pytest
 
-from dfslib.errors import InputOutput, NoSuchOffset
+from dfslib.errors import InputOutput, NoSuchOffset, Unavailable
 from dfslib.model import ROOT, BlockId, Extent, FileType, InodeId
 from dfslib.mount.filesystem import Caller, Handle
 from dfslib.mount.layout import WINDOW
@@ -21,6 +22,7 @@ from dfslib.namenode.namespace.create import NewInode, create
 from dfslib.namenode.namespace.deferred import add_deferred
 from dfslib.namenode.sessions import reading
 from dfslib.wire import session as wire
+from tests.deadline import DEADLINE_S
 from tests.unit.mount.in_process import InProcess
 
 PROGRAM = Caller(0, 0, 7)
@@ -45,15 +47,18 @@ def fill(txn: Txn, offsets: list[int]) -> InodeId:
 
 
 class Opened:
-    """`asked`: for layouts; `told`: extents in the answers."""
+    """`asked`: for layouts; `told`: extents in the answers. Requests wait for `held`, where there is one."""
 
     def __init__(self, namenode: InProcess, ino: InodeId, handle: Handle, patch: pytest.MonkeyPatch) -> None:
         self.vfs, self.ino, self.handle = namenode.mounts[0], ino, handle
         self.asked = self.told = 0
+        self.held: asyncio.Future[None] | None = None
         call = self.vfs._session.call
 
         async def counted(operation: wire.Operation, *more: Any, **named: Any) -> wire.Result:
             self.asked += isinstance(operation, wire.GetLayout)
+            if self.held is not None:
+                await self.held
             result = await call(operation, *more, **named)
             assert len(wire.encode(wire.Answer(1 << 63, result))) <= FRAME
             self.told += len(result.extents) if isinstance(result, wire.Layout) else 0
@@ -162,12 +167,29 @@ def test_those_who_read_at_once_wait_for_one_answer() -> None:
     scenario(test)
 
 
-def test_who_waits_for_the_answer_of_a_reader_that_gives_up_asks_itself() -> None:
+@pytest.mark.parametrize("end", [asyncio.CancelledError(), Unavailable("its time is over")], ids=repr)
+def test_one_of_those_who_wait_asks_where_the_first_reader_gets_no_answer(end: BaseException) -> None:
     async def test(file: Opened) -> None:
-        first, second = (asyncio.create_task(file.read(0, 10)) for _ in range(2))
+        file.held = held = asyncio.get_running_loop().create_future()
+        first, *others = (asyncio.create_task(file.read(0, 10)) for _ in range(5))
         await asyncio.sleep(0)
-        assert file.asked == 1
-        first.cancel()
-        assert await second == CONTENT[:10]
+        file.held = None
+        held.set_exception(end)
+        assert await asyncio.gather(*others) == [CONTENT[:10]] * 4
+        assert file.asked == 2
+        await asyncio.gather(first, return_exceptions=True)
+
+    scenario(test)
+
+
+def test_who_waits_for_another_reader_has_a_limit_of_its_own() -> None:
+    async def test(file: Opened) -> None:
+        file.held = asyncio.get_running_loop().create_future()
+        first = asyncio.create_task(file.read(0, 10))
+        await asyncio.sleep(0)
+        with mock.patch.object(file.vfs._session, "timeout_s", 0.01), pytest.raises(Unavailable, match="no answer"):
+            await asyncio.wait_for(file.read(0, 10), DEADLINE_S)
+        file.held.set_result(None)
+        assert await first == CONTENT[:10]
 
     scenario(test)
