@@ -102,8 +102,8 @@ class Layouts:
         self._kept: OrderedDict[tuple[int, int], VersionLayout] = OrderedDict()
         self._extents_max = extents_max
         self._extents = 0
-        self._fetching: dict[tuple[int, int], asyncio.Event] = {}
-        """Set when the fetch has ended, in whatever way."""
+        self._fetching: dict[tuple[int, int], asyncio.Future[bool]] = {}
+        """Layouts that are on their way: whether who asked has stayed until the answer or the error."""
 
     async def get(self, ino: InodeId, version: int, path: bytes = b"", mtime_ns: int | None = None) -> VersionLayout:
         """The layout of this version, or of the current one where the file has been replaced since. One that is
@@ -113,8 +113,10 @@ class Layouts:
         it is gone, or its current version is not what that has. Without: NotFound where it is gone.
         """
         key = (ino, version)
-        if key not in self._kept and key in self._fetching:
-            await self._fetching[key].wait()  # a long one that many fetch at once comes in time for none of them
+        # A long one that many fetch at once comes in time for none of them.
+        while key not in self._kept and key in self._fetching:
+            if await asyncio.shield(self._fetching[key]):
+                break
         layout = self._kept.get(key)
         if layout is not None and mtime_ns in (None, layout.body.mtime_ns):
             self._kept.move_to_end(key)
@@ -128,14 +130,18 @@ class Layouts:
 
     async def _fetch(self, ino: InodeId, version: int, path: bytes) -> VersionLayout:
         key = (ino, version)
-        ended = self._fetching[key] = asyncio.Event()
+        ended = self._fetching[key] = asyncio.get_running_loop().create_future()
+        has_stayed = True
         try:
             layout = VersionLayout(await self._namenode.layout(ino, version, path))
             if layout.body.version == version:
                 self._keep(key, layout)
             return layout
+        except asyncio.CancelledError:
+            has_stayed = False
+            raise
         finally:
-            ended.set()
+            ended.set_result(has_stayed)
             if self._fetching.get(key) is ended:
                 del self._fetching[key]
 

@@ -91,22 +91,25 @@ class SlowNamenode:
         return await answer
 
 
-@pytest.mark.parametrize("first", ["is answered", "is refused", "leaves"])
-def test_a_second_reader_asks_only_where_the_first_one_got_nothing(first: str) -> None:
+@pytest.mark.parametrize(("first", "requests"), [("is answered", 0), ("is refused", 3), ("leaves", 1)])
+def test_other_readers_ask_only_where_the_first_one_got_nothing(first: str, requests: int) -> None:
     body = messages.LayoutBody(5, 3, 0, 0, [])
 
     async def read() -> None:
         namenode: Any = SlowNamenode()
         kept = Layouts(namenode)
-        one, other = (asyncio.create_task(kept.get(InodeId(5), 3)) for _ in range(2))
+        one, *others = (asyncio.create_task(kept.get(InodeId(5), 3)) for _ in range(4))
         answer = await namenode.asked.get()
         assert namenode.asked.empty()
         if first == "is refused":
             answer.set_exception(Unavailable("not now"))
         elif first == "leaves":
             one.cancel()
-        (answer if first == "is answered" else await namenode.asked.get()).set_result(body)
-        assert (await other).body == body
+        else:
+            answer.set_result(body)
+        for _ in range(requests):
+            (await namenode.asked.get()).set_result(body)
+        assert [(await other).body for other in others] == [body] * 3
         await asyncio.gather(one, return_exceptions=True)
 
     asyncio.run(asyncio.wait_for(read(), DEADLINE_S))
