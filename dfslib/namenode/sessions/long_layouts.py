@@ -34,6 +34,19 @@ class LongLayout:
 
     def take(self, step: LayoutStep) -> bool:
         """As much of it as fits; whether that was all."""
+        holders = {block: nodes for block, nodes in step.where.holders.items() if block not in self._holders}
+        size_bytes = len(wire.encode(step.extents)) + len(wire.encode((holders, step.where.deferred, step.passes)))
+        size_bytes = max(size_bytes, len(step.extents) * _EXTENT_BYTES_MIN)
+        if size_bytes > self._room_bytes:
+            return self._take_one_by_one(step)
+        self._room_bytes -= size_bytes
+        self._extents += step.extents
+        self._holders |= holders
+        self._deferred |= step.where.deferred
+        self._passes += step.passes
+        return True
+
+    def _take_one_by_one(self, step: LayoutStep) -> bool:
         for index, extent in enumerate(step.extents):
             block, shown = extent.block, step.passes[index : index + 1]
             holders = step.where.holders.get(block)
