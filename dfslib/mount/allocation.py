@@ -27,7 +27,7 @@ _ZERO_RANGE: Final = 0x10
 _FIRST_REACH: Final = 64 << 10
 """Bytes that a seek asks about first: cp(1) seeks twice for each hole, and a window of many extents takes a second."""
 _REACH_GROWTH: Final = 64
-"""The third request of a seek is about a window."""
+"""A seek that goes far asks for whole windows from its third request on."""
 
 
 class Allocation:

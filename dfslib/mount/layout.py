@@ -116,8 +116,8 @@ def window_of(position: int) -> int:
 
 
 def start_behind(told: range, position: int) -> int:
-    """From where to ask for a position behind a span that was cut. As if all spans were as long: they then lie side by
-    side, in whatever order the file is read."""
+    """From where to ask for a position behind a span that was cut. It takes the following spans to be as long as
+    that one, so that they lie side by side in whatever order the file is read."""
     return position - (position - told.stop) % len(told)
 
 

@@ -63,24 +63,14 @@ class Steps:
         use: Callable[[ReadTxn, list[Extent]], T],
         limit: int,
         seen: Sighting | None = None,
+        goes_on: Callable[[T], bool] = lambda _: True,
     ) -> tuple[Attr, list[T]] | None:
         """What `use` makes of the extents of a span of bytes, `limit` of them in a step; None where the file has
-        changed meanwhile. `limit`: each of LIMITS in turn, until there is an answer.
+        changed meanwhile. `limit`: each of LIMITS in turn, until there is an answer. `goes_on` is shown what each step
+        has made, and says whether another one is wanted.
 
         Raises NotFound, InvalidArgument for what is no regular file, Stale where it is not as it was `seen`.
         """
-        return await self.read_layout_while(ino, span, use, limit, lambda _: True, seen)
-
-    async def read_layout_while(
-        self,
-        ino: InodeId,
-        span: range,
-        use: Callable[[ReadTxn, list[Extent]], T],
-        limit: int,
-        goes_on: Callable[[T], bool],
-        seen: Sighting | None = None,
-    ) -> tuple[Attr, list[T]] | None:
-        """As `read_layout`. `goes_on` is shown what each step has made, and says whether another one is wanted."""
 
         def read(txn: ReadTxn) -> tuple[Attr, T, int | None]:
             attr = records.get_attr(txn, ino) if seen is None else seen.get_attr(txn, ino)

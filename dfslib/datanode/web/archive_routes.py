@@ -68,7 +68,8 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
 
 
 async def get_batch(request: web.Request) -> web.StreamResponse:
-    """The files of a BatchBody, in its order. Raises what keeps one from being read, before anything is sent."""
+    """The files of a BatchBody, in its order. Raises what keeps one from being read, before anything is sent; one whose
+    layout the namenode has left out is looked up again at its turn."""
     services = request.app[SERVICES]
     within = parse_query(request.rel_url.raw_query_string).get("within", b"")
     batch = decode(await whole_body(request, _BATCH_BYTES_MAX), BatchBody)

@@ -53,7 +53,7 @@ _STEP_S: Final = 0.005
 """A step ends early after this time: paths may be long or lead over many links, and a chunk may have many extents."""
 _SHORT_EXTENTS: Final = 16
 _LONG_BYTES: Final = 1 << 20
-"""Of layouts with more extents than that in one answer, but for the last: some 30,000 extents, decoded in a turn."""
+"""An answer gets no further long layout once it has so many bytes of them: some 30,000 extents, decoded in a turn."""
 _LOCATED: Final = 200
 """Blocks that are looked up in one step of the event loop."""
 _ENTRIES_MAX: Final = 10_000

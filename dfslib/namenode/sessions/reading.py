@@ -189,8 +189,8 @@ class Reading:
 
         for limit in LIMITS:
             layout = LongLayout(_ANSWER_BYTES)
-            found = await self._steps.read_layout_while(
-                request.ino, span, told, min(limit, layout.too_many), layout.take
+            found = await self._steps.read_layout(
+                request.ino, span, told, min(limit, layout.too_many), goes_on=layout.take
             )
             if found is not None:
                 break
@@ -198,7 +198,7 @@ class Reading:
         session.inodes.add(request.ino)
         answer = layout.answer(found[0])
         if answer.cut_at is not None and not request.may_cut:
-            raise InputOutput("this part of the file has too many extents for one answer; a later mount can read it")
+            raise InputOutput("this part of the file has too many extents for one answer; a newer mount reads it")
         return answer
 
     def file(self, session: Session, ino: InodeId) -> wire.Attributes:
