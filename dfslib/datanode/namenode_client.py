@@ -24,6 +24,7 @@ from dfslib.runtime.logs import event
 from dfslib.security.signatures import Message
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire import messages, routes
+from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.entries import EntriesBody
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
 from dfslib.wire.features import Role
@@ -37,8 +38,6 @@ from dfslib.wire.messages import (
     JoinAnswer,
     JoinRequest,
     LayoutBody,
-    LayoutsBody,
-    LayoutsRequest,
     LocateBody,
     ReportAnswer,
     ReportRequest,

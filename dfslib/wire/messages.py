@@ -441,19 +441,6 @@ class BatchBody(msgspec.Struct, frozen=True):
     files: Annotated[list[BatchPart], Meta(max_length=BATCH_MAX)]
 
 
-class LayoutsRequest(BatchBody, frozen=True):
-    """`is_bounded`: the namenode may leave out long layouts, to keep its answer short. An older one leaves out none."""
-
-    is_bounded: bool = False
-
-
-class LayoutsBody(msgspec.Struct, frozen=True):
-    """Of the files of a batch, in their order. Each has the extents of its part, and may lack the others. None: it is
-    to be asked for alone."""
-
-    layouts: list[LayoutBody | None]
-
-
 class LocateBody(msgspec.Struct, frozen=True):
     """URLs of the datanodes that hold a block and can be asked."""
 

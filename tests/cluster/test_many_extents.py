@@ -12,6 +12,7 @@ import requests
 from dfslib.model import ROOT, FileType
 from dfslib.wire import messages, routes
 from dfslib.wire import session as wire
+from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.messages import BatchPart, LayoutBody
 from tests.cluster.leave import speaking_for
 from tests.cluster.plain_http import call
@@ -50,7 +51,7 @@ def layouts(cluster: Cluster, asked: messages.BatchBody) -> list[LayoutBody | No
     """As the first datanode is told them."""
     asking = speaking_for(cluster, cluster.datanodes[0])
     answer = asking.ask("POST", routes.CLUSTER_LAYOUTS, messages.encode(asked))
-    return messages.decode(answer.body, messages.LayoutsBody).layouts
+    return messages.decode(answer.body, LayoutsBody).layouts
 
 
 def unpacked(answer: requests.Response) -> list[bytes]:
@@ -66,7 +67,7 @@ def test_a_part_has_its_own_extents_alone(cluster: Cluster) -> None:
 
 def test_long_layouts_are_left_out_for_who_asks_again_and_short_ones_never(cluster: Cluster) -> None:
     parts = [*map(BatchPart, FILES), BatchPart(FILES[0], 0, 10)]
-    first, *_, last_long, short = layouts(cluster, messages.LayoutsRequest(parts, is_bounded=True))
+    first, *_, last_long, short = layouts(cluster, LayoutsRequest(parts, is_bounded=True))
     assert (first is None, last_long is None, short is None) == (False, True, False)
     assert None not in layouts(cluster, messages.BatchBody(parts)), "an older datanode does not ask again"
 

@@ -42,6 +42,7 @@ from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import messages, routes
 from dfslib.wire.attributes import attr_body
+from dfslib.wire.batch_layouts import LayoutsRequest
 from dfslib.wire.entries import EntriesBody
 from dfslib.wire.paths import encode_path
 
@@ -154,7 +155,7 @@ class WhereaboutsRoutes:
 
     async def layouts(self, said: Said) -> web.Response:
         """Of the files of a batch."""
-        asked = messages.decode(said.body, messages.LayoutsRequest)
+        asked = messages.decode(said.body, LayoutsRequest)
         who = _bound(Params(said.request.rel_url.raw_query_string, {"within"}))
         found: list[bytes] = []
         room = _LONG_BYTES if asked.is_bounded else math.inf

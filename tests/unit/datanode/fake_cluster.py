@@ -19,6 +19,7 @@ from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, Extent, InodeId, format_block, parse_block
 from dfslib.transfer.block_file import Checksums, encode_footer
 from dfslib.wire import messages, routes
+from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.messages import (
     CopyOrder,
     HeartbeatAnswer,
@@ -116,8 +117,8 @@ class FakeNamenode:
 
     async def _layouts(self, request: web.Request) -> web.Response:
         """A file's path is `/INO`."""
-        batch = messages.decode(await request.read(), messages.LayoutsRequest)
-        return _body(messages.LayoutsBody([self.layouts[int(part.path[1:])] for part in batch.files]))
+        batch = messages.decode(await request.read(), LayoutsRequest)
+        return _body(LayoutsBody([self.layouts[int(part.path[1:])] for part in batch.files]))
 
     async def _locate(self, request: web.Request) -> web.Response:
         return _body(LocateBody(self.holders.get(parse_block(request.match_info["block"]), [])))
