@@ -14,14 +14,14 @@ from typing import Any
 from unittest.mock import AsyncMock, patch
 
 from dfslib.model import ROOT
-from dfslib.namenode.group import disk_watch
+from dfslib.namenode.group import disk_probe, disk_watch
 from dfslib.namenode.group.disk_probe import HANGS_S
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_group import change, members, upload
+from tests.simulation.test_group import change, leave_under_changes, members, upload
 from tests.stale import again_where_stale
 
 HANGING = 1e12
@@ -151,6 +151,15 @@ async def test_a_leader_that_stays_without_descriptors_begins_anew(scene: Scene)
     assert not process.is_alive
     assert (await members(scene))[0] is not leader
     assert await status_of_a_change(scene, leader) == 201
+
+
+@scenario(namenodes=3)
+async def test_no_change_is_in_doubt_as_a_leader_without_descriptors_ends(scene: Scene) -> None:
+    for _round in range(3):
+        leader, *others = await members(scene)
+        with without_descriptors(leader), patch.multiple(disk_probe, _LACKS_MAX=1, _FRESH_S=0):
+            async with timeout(10):
+                await leave_under_changes(scene, leader, others, sleep(0))  # it leaves by itself
 
 
 @scenario(namenodes=3)

@@ -411,21 +411,34 @@ async def test_a_member_whose_disk_was_full_behind_a_snapshot_catches_up(scene: 
     assert (failures, [one["lag"] for one in found]) == ([], [0, 0, 0])
 
 
-@scenario(namenodes=3)
-async def test_no_change_at_a_follower_is_in_doubt_as_the_leader_is_stopped(scene: Scene) -> None:
-    leader, *others = await members(scene)
+async def leave_under_changes(scene: Scene, leader: Server, others: list[Server], leaving: Awaitable[object]) -> None:
+    """Changes without an id, which no follower may send twice, go on until the leader's process has ended."""
+    process = leader.process
     statuses: set[int] = set()
 
     async def work(number: int) -> None:
-        while leader.process.is_alive:
+        while process.is_alive:
             for method, query in (("PUT", ""), ("DELETE", ""), ("POST", "?op=touch")):
                 statuses.add((await scene.call(method, f"/fs/{number}{query}", server=others[number % 2])).status)
 
     working = asyncio.gather(*map(work, range(10)))
     await sleep(0.02)
-    await scene.stop(leader)
+    await leaving
     await working
-    assert statuses <= {200, 201, 204}
+    assert statuses <= {200, 201, 204}, statuses
+
+
+@scenario(namenodes=3)
+async def test_no_change_at_a_follower_is_in_doubt_as_the_leader_is_stopped(scene: Scene) -> None:
+    leader, *others = await members(scene)
+    await leave_under_changes(scene, leader, others, scene.stop(leader))
+
+
+@scenario(namenodes=3)
+async def test_no_change_at_a_follower_is_in_doubt_as_the_leader_hands_over(scene: Scene) -> None:
+    for _round in range(3):
+        leader, *others = await members(scene)
+        await leave_under_changes(scene, leader, others, change(scene, leader, "transfer", others[0]))
 
 
 @scenario(namenodes=3)

@@ -187,6 +187,14 @@ class GroupMember:
     async def run_while_serving(self) -> None:
         """Raises StartAgain where another namenode may lead in the place of this one, or has to give it the metadata
         anew; InputOutput, OSError."""
+        try:
+            await self._take_part()
+        except StartAgain as again:
+            if again.is_in_order:
+                await asyncio.sleep(_LINGER_S)
+            raise
+
+    async def _take_part(self) -> None:
         shared = await self._group.join(self._replica, self._handover)
         self._taking_part = asyncio.create_task(shared.run(), name="group")
         self._taking_part.add_done_callback(lambda _: self._relay.hears_no_more())
