@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import io
+import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +16,7 @@ from aiohttp import web
 from crc32c import crc32c
 
 from dfslib.datanode.node import DataNode
+from dfslib.datanode.scrub import ScrubCursor
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, Extent, InodeId, format_block, parse_block
 from dfslib.transfer.block_file import Checksums, encode_footer
@@ -182,7 +184,11 @@ class Cluster:
 
 @contextlib.asynccontextmanager
 async def cluster(folder: Path, nodes: int = 1, **more: str) -> AsyncIterator[Cluster]:
-    """Datanodes that serve; nothing registers them until a test runs `run_while_serving`."""
+    """Datanodes that serve; nothing registers them until a test runs `run_while_serving`.
+
+    Their scrubbers rest for DFS_SCRUB_EVERY: a pass would find what a test damages, and end with a report of all blocks
+    at an instant that no test knows.
+    """
     async with contextlib.AsyncExitStack() as stack:
         namenode = FakeNamenode()
         namenode.url = await stack.enter_async_context(listening(namenode.app()))
@@ -191,6 +197,7 @@ async def cluster(folder: Path, nodes: int = 1, **more: str) -> AsyncIterator[Cl
         for number in range(nodes):
             root = folder / f"node{number}"
             make_open_volume(root)
+            (root / "scrub.json").write_bytes(msgspec.json.encode(ScrubCursor(time.time(), resting=True)))
             node = DataNode.from_env(datanode_env(root, namenode.url, **more))
             made.urls.append(await stack.enter_async_context(listening(node.app())))
             made.nodes.append(node)

@@ -324,11 +324,13 @@ def test_many_losses_are_told_by_a_report(tmp_path: Path, monkeypatch: pytest.Mo
         async with cluster(tmp_path) as c:
             for block in range(1, 6):
                 await c.put(block, b"x")
+            c.namenode.gate.clear()  # else heartbeats tell the losses as they come, which are never many
             async with running(c.nodes[0]):
                 await c.namenode.until(lambda: c.namenode.heartbeats)
                 shutil.rmtree(c.roots[0] / "blocks" / "00")
                 for block in range(1, 5):
                     await fetch(c, routes.block(BlockId(block)) + "?local=true")
+                c.namenode.gate.set()
                 await c.namenode.until(lambda: c.namenode.reports[-1].blocks == [])
                 beats = len(c.namenode.heartbeats)
                 # One that was missed while the report was made may be told once more.

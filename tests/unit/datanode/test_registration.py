@@ -292,11 +292,18 @@ def test_a_bad_block_is_told(tmp_path: Path) -> None:
                 c.path(2).write_bytes(block_file_bytes(2, b"bad!").replace(b"bad", b"Bad"))
                 async with c.http.get(c.urls[0] + routes.block(BlockId(2))) as response:
                     assert response.status == 500
-                await c.namenode.until(
-                    lambda: (
-                        any(beat.bad == [2] for beat in c.namenode.heartbeats) or c.namenode.reports[-1].blocks == [1]
-                    )  # the scrubber has ended, and all blocks are told again
-                )
+                await c.namenode.until(lambda: any(beat.bad == [2] for beat in c.namenode.heartbeats))
+
+    asyncio.run(main())
+
+
+def test_all_blocks_are_reported_again_after_a_scrub(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with cluster(tmp_path, DFS_SCRUB_EVERY="0.1") as c:
+            await c.put(1, b"x")
+            async with running(c.nodes[0]):
+                await c.namenode.until(lambda: len(c.namenode.reports) > len(c.namenode.joins))
+            assert c.namenode.reports[-1].blocks == [1]
 
     asyncio.run(main())
 
