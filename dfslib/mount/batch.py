@@ -47,6 +47,8 @@ class Batch:
         self.first_part_s: float | None = None
         """When its last piece came, where that may be the beginning of an append of which the rest is to come."""
         self.attempts = Attempts()
+        self.mark: int | None = None
+        """From before the first request for its commit, whose answer a later one may get (invalidations.py)."""
         self.outcome: asyncio.Future[DfsError | None] = asyncio.get_running_loop().create_future()
         """None when it is committed, or what it was lost by."""
 

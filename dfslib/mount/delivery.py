@@ -16,6 +16,7 @@ from dfslib.mount.batch import Batch
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.file import File
 from dfslib.mount.grants import Grants
+from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.session import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -43,10 +44,11 @@ class Stored(NamedTuple):
 
 
 class Delivered(NamedTuple):
-    """`stored`: None where the bytes went with the commit."""
+    """`stored`: None where the bytes went with the commit. `mark`: the answer is not older (invalidations.py)."""
 
     answer: wire.Attributes
     stored: Stored | None
+    mark: int
 
 
 class _OutcomeUnknown(Exception):
@@ -70,14 +72,16 @@ class Delivery:
     """Of one file's batches."""
 
     def __init__(
-        self, file: File, locks: Generations, clock: Clock, session: SessionClient, datanodes: Datanodes
-    ) -> None:
+        self, file: File, locks: Generations, clock: Clock, session: SessionClient, datanodes: Datanodes,
+        invalidations: Invalidations,
+    ) -> None:  # fmt: skip
         self._file = file
         self._ino = file.ino
         self._locks = locks
         self._clock = clock
         self._session = session
         self._datanodes = datanodes
+        self._invalidations = invalidations
         self._grants = Grants(file.ino, session, datanodes)
         self.last_error: DfsError | None = None
         """Why something is still not written."""
@@ -105,7 +109,7 @@ class Delivery:
             await asyncio.sleep(delay_s)
             delay_s = min(_RETRY_MOST_S, delay_s * 2)
 
-    def commit_here(self, batch: Batch) -> wire.Attributes | None:
+    def commit_here(self, batch: Batch) -> Delivered | None:
         """Make a batch part of its file at once, where this mount is to do that itself; None where the namenode is.
         Raises what it would."""
         if not self._session.is_own(self._ino):
@@ -113,7 +117,7 @@ class Delivery:
         operation = self._operation(batch, None, self._locks.generation(self._ino), 0)
         answer = self._session.at_once(operation)
         assert answer is None or isinstance(answer, wire.Attributes)
-        return answer
+        return None if answer is None else Delivered(answer, None, self._invalidations.now())
 
     async def close(self) -> None:
         await self._grants.close()
@@ -128,9 +132,11 @@ class Delivery:
                 await asyncio.wait([before])  # not the future itself: cancelled here, it would be for all
                 if (lost := before.result()) is not None:
                     raise lost
+            if batch.mark is None:
+                batch.mark = self._invalidations.now()
             answer = await self._commit(batch, stored)
             committed = True
-            return Delivered(answer, stored)
+            return Delivered(answer, stored, batch.mark)
         finally:
             if stored is not None and not committed:
                 self._grants.abandon(stored.ref.block)

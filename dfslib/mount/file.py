@@ -105,8 +105,10 @@ class File:
         self.was_fenced = False
 
     def learn(self, attr: Attr, *, fresh: bool) -> None:
-        """`fresh` False: others have changed it while the answer was on its way."""
-        self.attr = attr
+        """`fresh` False: it may have changed while the answer was on its way. Then attributes of a later content stay,
+        since a read that is under way goes by their size."""
+        if fresh or attr.version >= self.attr.version:
+            self.attr = attr
         self.fresh = fresh
         self.watched = self.watched or fresh
 

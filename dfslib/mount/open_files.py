@@ -290,10 +290,7 @@ class OpenFiles:
     def _learn(self, file: File, attr: Attr, mark: int) -> None:
         if attr.version != file.attr.version:
             file.layouts.forget()  # in both cases: no later answer would tell that they are of another version
-        if not self._invalidations.has_changed(file.ino, mark):
-            file.learn(attr, fresh=True)
-        else:  # which of the two is the later one is not known
-            file.learn(file.attr if file.fresh else attr, fresh=False)
+        file.learn(attr, fresh=not self._invalidations.has_changed(file.ino, mark))
 
     def changed_here(self, attr: Attr, mark: int) -> None:
         """This mount changed the content (not by a commit), and the answer said this."""
@@ -307,8 +304,12 @@ class OpenFiles:
             self._tree.learn(attr)
             self._kernel.changed_here(ino, attr.version)
 
-    def committed(self, file: File, answer: wire.Attributes) -> None:
-        """A batch of writes is part of the file now. Layouts are the writer's to bring up to date."""
+    def committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
+        """A batch of writes is part of the file now; the mark was taken before the namenode was first asked. Layouts
+        are the writer's to bring up to date."""
+        if self._invalidations.has_changed(file.ino, mark):  # what is known by now may be from behind the commit
+            file.fresh = False
+            file.layouts.forget()
         self._invalidations.changed(file.ino)
         if answer.attr.ctime_ns < file.attr.ctime_ns:  # it is that of the write now, and `present` has shown the later
             self._kernel.drop_attributes(file.ino)

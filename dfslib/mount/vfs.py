@@ -129,7 +129,7 @@ class VFS:
         budget = Budget(half, options.timeout_s, self._files.seal, self._leave_to_reads)
         self._reserve = Reserve(self._session, self._files, budget)
         outlets = Outlets(
-            self._session, self._datanodes, budget, options.timeout_s, clock, self._committed,
+            self._session, self._datanodes, budget, options.timeout_s, clock, self._invalidations, self._committed,
             self._files.content_is_off, self._locks, lambda error: self._syncing.lost(error),
         )  # fmt: skip
         self._files.use(outlets)
@@ -176,8 +176,8 @@ class VFS:
     def _has_changed(self) -> None:
         self._changes += 1
 
-    def _committed(self, file: File, answer: wire.Attributes) -> None:
-        self._files.committed(file, answer)
+    def _committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
+        self._files.committed(file, answer, mark)
         if not answer.synced:
             self._syncing.committed(file.ino)
 

@@ -35,6 +35,7 @@ from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.delivery import Delivered, Delivery, Generations
 from dfslib.mount.file import File, Loss, OpenFile
 from dfslib.mount.filesystem import Buffer
+from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.session import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -76,7 +77,8 @@ class Outlets(NamedTuple):
     budget: Budget
     timeout_s: float
     clock: Clock
-    committed: Callable[[File, wire.Attributes], None]
+    invalidations: Invalidations
+    committed: Callable[[File, wire.Attributes, int], None]
     content_is_off: Callable[[File], None]
     locks: Generations
     lost: Callable[[DfsError], None]
@@ -86,7 +88,9 @@ class Writer:
     def __init__(self, file: File, outlets: Outlets) -> None:
         self.file = file
         self._out = outlets
-        self._delivery = Delivery(file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes)
+        self._delivery = Delivery(
+            file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes, outlets.invalidations
+        )
         self._current: Batch | None = None
         self._queue: deque[Batch] = deque()
         self._tasks: dict[Batch, asyncio.Task[None]] = {}
@@ -230,14 +234,14 @@ class Writer:
         if batch is None or self._queue or self.file.untold is not None or not batch.fits_inline:
             return False
         try:
-            answer = self._delivery.commit_here(batch)
+            delivered = self._delivery.commit_here(batch)
         except DfsError:  # it is told of it in `_deliver`
             return False
-        if answer is None:
+        if delivered is None:
             return False
         self._current = None
         self._out.budget.give(batch.size_bytes)
-        self._committed(batch, Delivered(answer, None))
+        self._committed(batch, delivered)
         return True
 
     def seal_if_older(self, born_before_s: float) -> None:
@@ -323,7 +327,7 @@ class Writer:
         file, answer, stored = self.file, delivered.answer, delivered.stored
         if not batch.sync and not answer.synced:
             file.committed_unsynced()
-        self._out.committed(file, answer)
+        self._out.committed(file, answer, delivered.mark)
         if stored is None or batch.attempts.lost:  # else it may be an earlier attempt's block
             file.layouts.forget()
         else:

@@ -73,7 +73,7 @@ def open_files(session: Any, tasks: Tasks) -> OpenFiles:
     budget = Budget(1 << 20, 60, files.seal, lambda used: None)
     datanodes: Any = None
     committed, off = files.committed, files.content_is_off
-    files.use(Outlets(session, datanodes, budget, 60, clock, committed, off, NoLocks(), lambda _: None))
+    files.use(Outlets(session, datanodes, budget, 60, clock, invalidations, committed, off, NoLocks(), lambda _: None))
     return files
 
 

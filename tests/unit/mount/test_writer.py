@@ -78,7 +78,11 @@ class Opened:
         self.budget = Budget(budget_bytes, 60.0, self.files.seal, lambda _: None)
         datanodes: Any = place
         committed, off = self.files.committed, self.files.content_is_off
-        self.files.use(Outlets(session, datanodes, self.budget, 60.0, clock, committed, off, NoLocks(), lambda _: None))
+        self.files.use(
+            Outlets(
+                session, datanodes, self.budget, 60.0, clock, invalidations, committed, off, NoLocks(), lambda _: None
+            )
+        )
         self.handles: list[Handle] = []
         self.appends: list[bool] = []
 

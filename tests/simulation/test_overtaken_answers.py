@@ -1,0 +1,134 @@
+"""A mount hears of a later state of a file before it has the answer to a change of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from asyncio import sleep
+from collections.abc import AsyncIterator, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Any, TypeVar
+from unittest.mock import patch
+
+from dfslib.model import Attr, InodeId
+from dfslib.mount.filesystem import AttrUpdate, Handle
+from dfslib.namenode.sessions.requests import Requests
+from dfslib.wire import session as wire
+from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+from tests.simulation.test_killed_programs import mount_with_files
+
+T = TypeVar("T")
+
+
+class Program:
+    """It has /d/f open."""
+
+    def __init__(self, scene: Scene, mount: Mount, ino: InodeId, handle: Handle) -> None:
+        self._world, self.mount, self.vfs, self.ino, self.handle = scene.world, mount, mount.vfs, ino, handle
+
+    @classmethod
+    async def begin(cls, scene: Scene) -> Program:
+        mount, directory = await mount_with_files(scene, "f")
+        ino = (await scene.world.run(mount.process, mount.vfs.lookup(caller(), directory, b"f"))).ino
+        opened = await scene.world.run(mount.process, mount.vfs.open(caller(), ino, os.O_RDWR))
+        return cls(scene, mount, ino, opened.handle)
+
+    async def run(self, call: Coroutine[Any, Any, T]) -> T:
+        return await self._world.run(self.mount.process, call)
+
+    async def stat(self) -> Attr:
+        return await self.run(self.vfs.getattr(caller(), self.ino, self.handle))
+
+    async def read(self) -> bytes:
+        return b"".join(await self.run(self.vfs.read(self.handle, 0, 100)))
+
+    async def chmod(self, mode: int) -> None:
+        await self.run(self.vfs.setattr(caller(), self.ino, AttrUpdate(mode=mode), self.handle))
+
+    async def write(self, data: bytes) -> None:
+        await self.run(self.vfs.write(caller(), self.handle, 0, data, append=False))
+        await self.run(self.vfs.fsync(self.handle, data_only=False))
+
+    def writing(self, data: bytes) -> AbstractAsyncContextManager[None]:
+        return answered_late((wire.Write, wire.Commit), self.write(data))
+
+
+@asynccontextmanager
+async def answered_late(kinds: tuple[type, ...], call: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
+    """The namenode does the call's change before the body, and answers behind it."""
+    change, is_done, may_answer = Requests.change, asyncio.Event(), asyncio.Event()
+
+    async def late(*arguments: Any) -> Any:
+        result = await change(*arguments)
+        if isinstance(arguments[-1], kinds):
+            is_done.set()
+            await may_answer.wait()
+        return result
+
+    with patch.object(Requests, "change", late):
+        calling = asyncio.create_task(call)
+        await is_done.wait()
+        yield
+        may_answer.set()
+        await calling
+
+
+async def change_elsewhere(scene: Scene, query: str, data: bytes = b"") -> None:
+    """The mount has heard of it when this returns."""
+    assert (await scene.call("POST", f"/fs/d/f?{query}", data)).status < 300
+    await sleep(0.1)
+
+
+@scenario(2)
+async def test_the_answer_to_a_write_does_not_hide_what_others_have_appended_since(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    async with program.writing(b"ab"):
+        await change_elsewhere(scene, "op=append", b"more")
+        assert (await program.stat()).size == 6
+    assert program.vfs._files.get(program.handle).file.attr.size == 6, "a read that is under way goes by this"
+    assert ((await program.stat()).size, await program.read()) == (6, b"abmore")
+
+
+@scenario(2)
+async def test_the_answer_to_a_write_does_not_bring_back_bytes_that_others_have_replaced(scene: Scene) -> None:
+    program, size = await Program.begin(scene), wire.INLINE_MAX + 1
+    async with program.writing(b"a" * size):
+        await change_elsewhere(scene, "op=truncate&size=0")
+        await change_elsewhere(scene, "op=append", b"b" * size)
+        await program.run(program.vfs.open(caller(), program.ino, os.O_RDONLY))
+    assert await program.read() == b"b" * 100
+
+
+@scenario(2)
+async def test_the_answer_to_a_write_does_not_bring_back_an_old_mode(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    async with program.writing(b"ab"):
+        await change_elsewhere(scene, "op=setattr&mode=600")
+        await program.stat()
+    assert (await program.stat()).mode == 0o600
+    async with program.writing(b"cd"):
+        await program.chmod(0o400)
+    assert (await program.stat()).mode == 0o400
+
+
+@scenario(2)
+async def test_the_answer_to_a_write_does_not_bring_back_an_old_time_of_access(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    async with program.writing(b"ab"):
+        await program.read()
+        atime_ns = (await program.stat()).atime_ns
+        await program.run(program.vfs._files.accesses.tell())
+    assert (await program.stat()).atime_ns == atime_ns
+
+
+@scenario(2)
+async def test_the_kernel_does_not_keep_the_size_from_an_answer_that_a_write_has_overtaken(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    async with answered_late((wire.SetAttr,), program.chmod(0o600)):
+        await program.write(b"longer")
+    with patch.object(program.mount.kernel, "invalidate_inode") as invalidate:
+        await sleep(2)
+    invalidate.assert_awaited_with(program.ino, attributes_only=True)
