@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from dfslib.datanode.node import DataNode
-from dfslib.errors import DfsError, Fenced
+from dfslib.errors import DfsError, Fenced, InputOutput
 from dfslib.model import InodeId
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
@@ -190,6 +190,8 @@ class Server:
         if self.is_leaving:
             self._away_s = math.inf
         process.end()
+        if isinstance(error, InputOutput) and self._class is NameNode and process.has_failed_sync:
+            return  # it has to end: a second sync might succeed falsely
         if error is not None and not self.is_leaving and not isinstance(error, StartAgain | OSError | Fenced):
             raise error
 

@@ -139,6 +139,12 @@ class Disk:
         else:
             self._contents[inode] = content
 
+    def dirtied(self, fd: int, offset: int, size: int) -> None:
+        """These bytes were written: the next sync writes their pages, also those that were given up as they are."""
+        pages = range(offset - offset % _PAGE, offset + size, _PAGE)
+        lost = self._given_up.get(os.fstat(fd).st_ino, set())
+        lost -= {piece for piece in lost if piece[0] in pages}
+
     def synced_store(self, store: Path) -> None:
         """LMDB has synced all of it."""
         self._stores[store.parent.stat().st_ino] = store.read_bytes()

@@ -12,8 +12,10 @@ from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
 from dfslib.mount import completing
+from dfslib.mount.file import File
 from dfslib.mount.layout import Layouts
 from dfslib.mount.locks import Locks
+from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import SessionClient
 from dfslib.namenode.blocks.in_flight import InFlight
@@ -22,11 +24,13 @@ from dfslib.namenode.checkpoint.comparing import Comparing
 from dfslib.namenode.checkpoint.second_log import SecondLog
 from dfslib.namenode.group.raft import leading
 from dfslib.namenode.group.raft.driver import RaftLog
+from dfslib.namenode.group.raft.log import LogFiles
 from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.local_log import LocalLog
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.sessions.delegations import Delegations
@@ -35,7 +39,7 @@ from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.runtime.tasks import settle
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
-from dfslib.wire.session import GaveBack, Invalidate
+from dfslib.wire.session import Attributes, GaveBack, Invalidate
 
 _DROPPED: Final = 5
 """One push of so many."""
@@ -179,7 +183,37 @@ def unclaimed_locks() -> None:
     Locks._claim = lambda *_: asyncio.sleep(0, result=True)  # type: ignore[method-assign]
 
 
+def overtaken_commit() -> None:
+    """A mount takes the answer to its write for the newest state of the file, whatever it has heard since it asked."""
+    committed = OpenFiles.committed
+
+    def unmarked(files: OpenFiles, file: File, answer: Attributes, _: int) -> None:
+        committed(files, file, answer, files._invalidations.now())
+
+    OpenFiles.committed = unmarked  # type: ignore[method-assign,assignment]
+
+
+def second_sync() -> None:
+    """A namenode whose log cannot be synced tries again, and believes the sync that succeeds."""
+    append = LocalLog.append
+
+    def insisting(log: LocalLog, record: bytes) -> None:
+        while True:
+            with suppress(OSError):
+                return append(log, record)
+            record = b""
+
+    LocalLog.append = insisting  # type: ignore[method-assign,assignment]
+
+
+def cached_record() -> None:
+    """A member of a group that starts takes its last record for durable, though only the kernel may have it."""
+    go_on = LogFiles._go_on
+    LogFiles._go_on = lambda files, _: go_on(files, files._end)  # type: ignore[method-assign,assignment]
+
+
 PLANTS: Final[dict[str, Callable[[], None]]] = {
+    "cached-record": cached_record,
     "dropped-push": dropped_push,
     "early-answer": early_answer,
     "early-grant": early_grant,
@@ -190,10 +224,12 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
     "old-layout": old_layout,
+    "overtaken-commit": overtaken_commit,
     "overtaken-steps": overtaken_steps,
     "put-leak": put_leak,
     "rebuilt-directory": rebuilt_directory,
     "second-clone": second_clone,
+    "second-sync": second_sync,
     "stale-backup": stale_backup,
     "stale-leader": stale_leader,
     "unchecked-reads": unchecked_reads,

@@ -17,7 +17,7 @@ from dfslib.runtime.ports import Ports
 from dfslib.runtime.system import DISK
 from tests.simulation import threads, virtual_time
 from tests.simulation.disk import Disk, Seen
-from tests.simulation.processes import Process
+from tests.simulation.processes import CURRENT, Process
 from tests.simulation.threads import ThreadPoolExecutor
 
 SYNC_S: Final = 4e-3
@@ -80,7 +80,11 @@ class DiskPort(port.Disk):
 
     def _sync(self, disk: Disk, seen: list[Seen]) -> None:
         threads.sleep(SYNC_S * self._chance.random() * disk.slowness)
-        disk.synced(seen)
+        try:
+            disk.synced(seen)
+        except OSError:
+            CURRENT.get().has_failed_sync = True
+            raise
 
     def sync_store(self, env: Any) -> None:
         if self._disk is not None and (store := Path(env.path()) / DATA).exists():

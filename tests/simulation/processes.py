@@ -24,6 +24,7 @@ class Process:
         """So much faster its host's clocks go: 0.001 is a millisecond in each second."""
         self.disk: Disk | None = None
         """Its host's; what is synced elsewhere is durable for nobody."""
+        self.has_failed_sync = False
         self.dies_after = -1
         """So many steps; negative: it is let live."""
         self.on_death: list[Callable[[], object]] = []

@@ -87,6 +87,16 @@ def test_a_page_that_was_given_up_is_written_only_once_it_changes(tmp_path: Path
     assert disk.durable(file) == bytes(4096) + b"b" * 5000
 
 
+def test_a_page_that_was_given_up_is_written_once_it_gets_the_same_bytes_anew(tmp_path: Path) -> None:
+    disk, file = Disk(tmp_path, random.Random(1)), tmp_path / "file"
+    file.write_bytes(b"a" * 3 * 4096)
+    fail(disk, disk.look_at_all())
+    with file.open("rb") as opened:
+        disk.dirtied(opened.fileno(), 8000, 192)
+    sync(disk, file)
+    assert disk.durable(file) == bytes(4096) + b"a" * 4096
+
+
 def test_a_slow_sync_that_fails_does_not_bring_back_what_a_later_one_has_given_up(tmp_path: Path) -> None:
     disk, file = Disk(tmp_path, random.Random(1)), tmp_path / "file"
     file.write_bytes(b"old")

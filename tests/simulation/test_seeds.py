@@ -48,7 +48,16 @@ def test_new_seeds_find_nothing() -> None:
 
 
 @pytest.mark.parametrize(
-    ("trial", "seeds"), [("opens", 25), ("locks", 15), ("views", 15), ("contents", 5), ("late_changes", 15)]
+    ("trial", "seeds"),
+    [
+        ("opens", 25),
+        ("locks", 15),
+        ("views", 15),
+        ("contents", 5),
+        ("late_changes", 15),
+        ("attributes", 10),
+        ("failed_syncs", 10),
+    ],
 )
 def test_new_seeds_of_a_narrow_trial_find_nothing(trial: str, seeds: int) -> None:
     command = [*command_of("tests.simulation"), "--trial", trial, "--seeds", str(seeds), "--jobs", "1"]

@@ -7,10 +7,12 @@ import json
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
+from tests.simulation.attributes import compare_attributes
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.contents import change_contents
 from tests.simulation.copies import Copies
+from tests.simulation.failed_syncs import fail_syncs
 from tests.simulation.faults import Faults
 from tests.simulation.late_changes import change_late
 from tests.simulation.locks import contend
@@ -139,6 +141,8 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "contents": change_contents,
     "views": compare_views,
     "late_changes": change_late,
+    "attributes": compare_attributes,
+    "failed_syncs": fail_syncs,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
