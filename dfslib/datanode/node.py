@@ -24,7 +24,7 @@ from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.pacing import Pace
 from dfslib.datanode.registration import Registration
 from dfslib.datanode.replication import Replication
-from dfslib.datanode.scrub import Scrubbed, Scrubber
+from dfslib.datanode.scrub import CURSOR_FILE, Scrubbed, Scrubber
 from dfslib.datanode.second_look import LOOK_EVERY_S, SecondLook
 from dfslib.datanode.services import Services
 from dfslib.datanode.store.block_store import BlockStore, Finding
@@ -258,7 +258,7 @@ class DataNode:
             second_look = SecondLook(store, pool, clock.monotonic_s, self._registration.report_soon)
             tasks.spawn(run_forever(second_look.run_once, LOOK_EVERY_S, "second look"), "second look")
             scrubber = Scrubber(
-                Scrubbed(store, metadata, volume.root / "scrub.json"),
+                Scrubbed(store, metadata, volume.root / CURSOR_FILE),
                 settings.scrub_every_s,
                 metrics,
                 clock,

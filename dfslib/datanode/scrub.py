@@ -36,6 +36,8 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.scrub")
 
+CURSOR_FILE: Final = "scrub.json"
+"""In a volume's root: its `ScrubCursor`."""
 _RATE_MIN: Final = 1 << 20
 """Bytes a second: a small volume is checked soon, which disturbs nobody."""
 _RATE_MAX: Final = 64 << 20

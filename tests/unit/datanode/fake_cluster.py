@@ -16,7 +16,7 @@ from aiohttp import web
 from crc32c import crc32c
 
 from dfslib.datanode.node import DataNode
-from dfslib.datanode.scrub import ScrubCursor
+from dfslib.datanode.scrub import CURSOR_FILE, ScrubCursor
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, Extent, InodeId, format_block, parse_block
 from dfslib.transfer.block_file import Checksums, encode_footer
@@ -197,7 +197,7 @@ async def cluster(folder: Path, nodes: int = 1, **more: str) -> AsyncIterator[Cl
         for number in range(nodes):
             root = folder / f"node{number}"
             make_open_volume(root)
-            (root / "scrub.json").write_bytes(msgspec.json.encode(ScrubCursor(time.time(), resting=True)))
+            (root / CURSOR_FILE).write_bytes(msgspec.json.encode(ScrubCursor(time.time(), resting=True)))
             node = DataNode.from_env(datanode_env(root, namenode.url, **more))
             made.urls.append(await stack.enter_async_context(listening(node.app())))
             made.nodes.append(node)

@@ -14,7 +14,7 @@ from crc32c import crc32c
 
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.pacing import Pace
-from dfslib.datanode.scrub import Scrubbed, Scrubber
+from dfslib.datanode.scrub import CURSOR_FILE, Scrubbed, Scrubber
 from dfslib.datanode.store.block_check import PIECE_BYTES
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.block_writer import IncomingBlock, NewBlock
@@ -45,7 +45,7 @@ class Disk:
         self.now = 1000.0
 
     def scrubber(self, every_s: float = 1e-3) -> Scrubber:
-        volume = Scrubbed(self.store, self.metadata, self.root / "scrub.json")
+        volume = Scrubbed(self.store, self.metadata, self.root / CURSOR_FILE)
         clock = CLOCK._replace(wall_ns=lambda: int(self.now * 1e9))
         return Scrubber(volume, every_s, self.metrics, clock, DISK, EXECUTOR, on_finished=self.finished.set)
 
@@ -138,7 +138,7 @@ def test_bad_metadata_is_found(disk: Disk, at: int) -> None:
 
 def test_a_pass_goes_on_where_it_was_stopped(disk: Disk, caplog: pytest.LogCaptureFixture) -> None:
     """With a period this long it reads 1 MiB a second, and is stopped in the middle."""
-    place = disk.root / "scrub.json"
+    place = disk.root / CURSOR_FILE
 
     async def some() -> None:
         async with disk.scrubber(every_s=1e6).running():
@@ -180,7 +180,7 @@ def test_it_rests_until_the_next_pass_is_due(disk: Disk, monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize("content", [b"", b"{", b'{"started_s": "x"}', b'{"started_s": 5e9, "directory": -7}'])
 def test_a_place_that_makes_no_sense(disk: Disk, content: bytes) -> None:
-    (disk.root / "scrub.json").write_bytes(content)
+    (disk.root / CURSOR_FILE).write_bytes(content)
     disk.scrubber().run_once()
     assert disk.metric("scrubbed_blocks_total") == len(SIZES) + 1
 
