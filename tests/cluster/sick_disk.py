@@ -49,6 +49,10 @@ class SickDisk:
                 except OSError:
                     pass
 
+    def forget_zeros(self) -> None:
+        """Places that have only zeros count as new ones. Nobody may write now."""
+        subprocess.run(["fallocate", "--dig-holes", str(self._image)], check=True)
+
     def heal(self) -> None:
         self.ballast.unlink(missing_ok=True)
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 
 from dfslib.errors import DfsError, NoSpace, Unavailable
+from dfslib.namenode.metadata import local_log
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
@@ -43,6 +46,12 @@ class Committing:
             return error
         self.acknowledged.append(key)
         return None
+
+    def kill(self) -> None:
+        """Leave the files, and what the kernel has of them, as the end of the process would."""
+        self.engine._failure = "killed"
+        with patch.object(self.engine, "_forget_pages"):
+            self.engine.close()
 
     def found(self) -> list[bytes]:
         found = self.engine.read(lambda txn: list(txn.scan(b"k", b"l")))
@@ -88,3 +97,29 @@ def test_what_fails_for_a_moment_is_not_believed_later(disk: SickDisk) -> None:
         store.open()
         assert [key for key in store.acknowledged if key not in store.found()] == []
     store.engine.close()
+
+
+@pytest.mark.parametrize("has_room", [True, False], ids=["room", "no room"])
+def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
+    disk: SickDisk, monkeypatch: pytest.MonkeyPatch, has_room: bool
+) -> None:
+    monkeypatch.setattr(LmdbEngine, "due_in_s", lambda _: None)  # the power goes before LMDB is given the log
+    store = Committing(disk.mount / "db")
+    for _ in range(3):
+        assert store.commit() is None
+    disk.forget_zeros()
+    disk.fail()
+    assert isinstance(store.commit(), Unavailable)
+    store.kill()
+    disk.heal()
+    if not has_room:  # as where the file system copies on write
+        monkeypatch.setattr(local_log, "write_at", Mock(side_effect=OSError(errno.ENOSPC, "full")))
+    store.open()
+    served = store.found()
+    store.kill()
+    disk.cut_power()
+    store.open()
+    found = store.found()
+    store.engine.close()
+    assert found == served
+    assert (found[:3], len(found)) == (store.acknowledged, 4 if has_room else 3)

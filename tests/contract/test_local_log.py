@@ -240,6 +240,13 @@ def test_who_joins_a_group_has_what_was_in_the_log(tmp_path: Path, lagging: list
     assert not (tmp_path / "left" / LOG).exists()
 
 
+def test_a_start_writes_over_no_record_that_the_disk_has(tmp_path: Path, lagging: list[Moment]) -> None:
+    folder = left(tmp_path, lagging[-1].store, lagging[-1].log)
+    os.utime(folder / LOG, ns=(0, 0))
+    LmdbEngine(folder, SYSTEM).close()
+    assert (folder / LOG).stat().st_mtime_ns == 0
+
+
 def test_with_a_full_disk_the_log_is_read_and_stays(tmp_path: Path, lagging: list[Moment]) -> None:
     last = lagging[-1]
     folder = left(tmp_path, last.store, last.log)

@@ -182,9 +182,10 @@ class LmdbEngine:
             with Reader(self._env) as txn:
                 store, run = LmdbTxn(txn), self._ports.chance.randbytes(RUN_BYTES)
                 self._memtable = read_log(self._path, store)  # and not given to LMDB here: the disk may be full
+                if self._memtable.writes:
+                    sync_log(self._path, self._ports.disk)
+                    self._memtable = read_log(self._path, store)
                 self._recorder = Recorder.load(self._memtable.over(store), run, self._ports.clock.wall_ns)
-            if self._memtable.writes:
-                sync_log(self._path, self._ports.disk)
             self._file = os.open(self._path / DATA, os.O_RDONLY | os.O_CLOEXEC)
             self._inode = os.fstat(self._file).st_ino
             self._written_ns = os.fstat(self._file).st_mtime_ns

@@ -156,9 +156,26 @@ def find_logged(folder: Path, head: Lineage) -> list[tuple[int, Writes]]:
 
 
 def sync_log(folder: Path, disk: Disk) -> None:
-    """Before anybody is told what `read_log` has found: its process may have ended before the sync. Raises OSError."""
-    with (folder / LOG).open("rb") as file:
-        disk.sync_data(file.fileno())
+    """What `read_log` finds after this is durable: its process may have ended before the sync, or since that has failed
+    (runtime/disk.py). Raises OSError.
+
+    Only pages that the disk lacks are written anew: a write may tear a record that was acknowledged, and needs room
+    where the file system copies on write. Without that room the log is what the disk has."""
+    with (folder / LOG).open("r+b") as file:
+        fd, data = file.fileno(), file.read()
+        disk.sync_data(fd)
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        lacking = [at for at in range(0, len(data), _PAGE) if not _has_page(fd, data[at : at + _PAGE], at)]
+        if not lacking:
+            return
+        try:
+            for at in lacking:
+                write_at(fd, data[at : at + _PAGE], at)
+            disk.sync_data(fd)
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def remove_log(folder: Path, disk: Disk) -> None:
@@ -166,6 +183,13 @@ def remove_log(folder: Path, disk: Disk) -> None:
     if (folder / LOG).exists():
         (folder / LOG).unlink()
         disk.sync_directory(folder)
+
+
+def _has_page(fd: int, page: bytes, at: int) -> bool:
+    try:
+        return os.pread(fd, _PAGE, at) == page
+    except OSError:  # what could not be written may not be readable
+        return False
 
 
 def _salt_of(data: bytes) -> bytes | None:
