@@ -123,3 +123,19 @@ def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
     store.engine.close()
     assert found == served
     assert (found[:3], len(found)) == (store.acknowledged, 4 if has_room else 3)
+
+
+def test_a_store_whose_first_sync_has_failed_keeps_what_the_next_process_commits(disk: SickDisk) -> None:
+    store = Committing(disk.mount / "db")
+    disk.fail()
+    assert isinstance(store.commit(), Unavailable)
+    store.kill()
+    disk.heal()
+    store.open()
+    assert store.commit() is None
+    store.kill()
+    disk.cut_power()
+    store.open()
+    found = store.found()
+    store.engine.close()
+    assert found == store.acknowledged

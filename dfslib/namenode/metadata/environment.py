@@ -11,11 +11,11 @@ from typing import Any, Final
 import lmdb
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.metadata.fixed_commit import forget, go_back
+from dfslib.namenode.metadata.fixed_commit import METAS, forget, go_back
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.local_log import LOG, read_log, remove_log
 from dfslib.namenode.metadata.reader import Reader
-from dfslib.runtime.disk import Disk
+from dfslib.runtime.disk import Disk, write_at
 
 MAP_BYTES: Final = 1 << 40
 """Address space, not disk: the file grows as it is used. At 160 bytes an inode this is never reached, so
@@ -67,12 +67,21 @@ def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
         sync=syncs in (Syncs.ALL, Syncs.ALL_BUT_LAST),
     )
     try:
+        if not env.info()["last_txnid"]:
+            _rewrite_metas(path / DATA, env.stat()["psize"])
         disk.sync_directory(path)  # LMDB syncs its file, never the entry that names it
         disk.sync_directory(path.absolute().parent)
     except BaseException:
         env.close()
         raise
     return env
+
+
+def _rewrite_metas(store: Path, page_bytes: int) -> None:
+    """Of a store without a commit, so that the first one syncs them: LMDB writes them whole only into a new file, and
+    an earlier process may have ended since their sync has failed (runtime/disk.py)."""
+    with store.open("r+b") as file:
+        write_at(file.fileno(), file.read(METAS * page_bytes), 0)
 
 
 def absorb_log(path: Path, disk: Disk) -> None:

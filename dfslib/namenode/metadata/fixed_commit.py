@@ -29,8 +29,8 @@ from dfslib.wire.frames import frame, read_frames
 FIXED: Final = "commit.fixed"
 LOCKS: Final = "lock.mdb"
 """Who reads which snapshot; made anew by whoever opens the store first, so that it holds nothing of worth."""
-_METAS: Final = 2
-_METAS_MAX: Final = _METAS << 16
+METAS: Final = 2
+_METAS_MAX: Final = METAS << 16
 _COMMITS: Final = 100
 """Then another one is fixed: that takes some 10 ms, and until then the file grows by all pages that are written."""
 _BYTES: Final = 8 << 20
@@ -126,7 +126,7 @@ class _Fixing:
         self._path = store.with_name(FIXED)
         self._env = env
         with store.open("rb") as file:
-            self._metas = file.read(_METAS * env.stat()["psize"])
+            self._metas = file.read(METAS * env.stat()["psize"])
         self._reader = Reader(env)
         self.number: Final[int] = LmdbTxn(self._reader.txn).number
         self._error: Exception | None = None
