@@ -245,15 +245,19 @@ class Changes:
             self._lock.notify_all()
 
     def close(self) -> bool:
-        """The store is closed. Have what was kept on the disk; whether the next process may go on from it. Raises
-        OSError."""
+        """The store is closed. Whether the next process may go on from what was kept. Raises OSError."""
         with self._lock:
             is_whole = self._active and not self._lost
             self._active = False
-            if is_whole and self._file >= 0:
-                self._disk.sync_file(self._file)
             self._end_file()
             return is_whole
+
+    def sync(self) -> None:
+        """After `close`: have all files on the disk, those of earlier processes too. Raises OSError."""
+        for _, path in self._files:
+            with path.open("rb") as file:
+                self._disk.sync_file(file.fileno())
+        self._disk.sync_directory(self._folder)
 
     def _end_file(self) -> None:
         if self._file >= 0:

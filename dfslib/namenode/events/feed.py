@@ -84,7 +84,10 @@ class Feed:
         try:
             found = self._mark.read_text()
             if found in (_ENDED, boot_id()):
-                self._mark.write_text(boot_id())
+                with self._mark.open("w") as file:
+                    file.write(boot_id())
+                    file.flush()
+                    self._disk.sync_file(file.fileno())  # else _ENDED could outlive files that are torn from now on
                 self._changes.resume()
                 self._resumed = True
                 self._engine.follow(self._changes)
@@ -124,10 +127,13 @@ class Feed:
                 self._thread.join()
             try:
                 is_whole = self._changes.close()
-                if self._kept is not None:
-                    self._kept.close(sync=is_whole)
-                    if is_whole:
-                        self._mark.write_text(_ENDED)
+                if self._kept is not None and is_whole:
+                    self._mark.unlink(missing_ok=True)  # first: after a sync that fails, the next one proves nothing
+                    self._kept.close(sync=True)
+                    self._changes.sync()
+                    self._mark.write_text(_ENDED)
+                elif self._kept is not None:
+                    self._kept.close(sync=False)
             except Exception as error:  # noqa: BLE001 - of the disk; the process ends well all the same
                 log.warning(event("events are not kept", reason=error))
                 self._mark.unlink(missing_ok=True)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import shutil
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -205,6 +207,79 @@ def test_what_is_not_all_there_is_not_gone_on_from(tmp_path: Path, harm: str, mo
         assert await process.names(place) is None
 
     run(left, then)
+
+
+@pytest.fixture
+def synced(monkeypatch: pytest.MonkeyPatch) -> dict[Path, bytes]:
+    """What each file had at its last sync."""
+    found: dict[Path, bytes] = {}
+
+    def note(fd: int) -> None:
+        if (path := Path(f"/proc/self/fd/{fd}").readlink()).is_file():
+            found[path] = path.read_bytes()
+
+    monkeypatch.setattr(DISK, "sync_file", note)
+    return found
+
+
+async def begin_indexed(process: Process) -> EventCursor:
+    place = await begin(process)
+    await process.mkdir("a")
+    assert await process.names(place) == ["a"]
+    return place
+
+
+def test_after_an_end_in_order_a_power_cut_takes_no_event(
+    tmp_path: Path, synced: dict[Path, bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changes, "_FILE_BYTES", 1)
+
+    async def first(process: Process) -> EventCursor:
+        place = await begin_indexed(process)
+        process.feed.stop()
+        for name in "bc":
+            await process.mkdir(name)
+        return place
+
+    place = run(tmp_path, first)
+    for path in tmp_path.glob("events/changes/*"):
+        path.write_bytes(synced.get(path, b""))
+    monkeypatch.setattr(feed, "boot_id", lambda: "another")
+    assert run(tmp_path, partial(go_on, place)) == ["a", "b", "c", "later"]
+
+
+def test_an_end_in_order_says_nothing_of_what_the_next_process_writes(
+    tmp_path: Path, synced: dict[Path, bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    place = run(tmp_path / "a", begin_indexed)
+    boot = tmp_path / "a/events/boot"
+    synced[boot] = boot.read_bytes()  # by the kernel, in time
+
+    async def second(process: Process) -> Path:
+        await go_on(place, process)
+        left = process.killed()
+        (left / "events/boot").write_bytes(synced[boot])
+        return left
+
+    left = run(tmp_path / "a", second)
+    monkeypatch.setattr(feed, "boot_id", lambda: "another")
+    Process(left).stop()
+    assert not (left / "events").exists()
+
+
+def test_events_whose_sync_has_failed_are_not_gone_on_from(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The next process would sync them for nothing, and say that it has ended in order."""
+    left = tmp_path / "killed"
+
+    def fail(_: object) -> None:
+        shutil.copytree(tmp_path / "a", left)
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(DISK, "sync_store", fail)
+        run(tmp_path / "a", begin_indexed)
+    Process(left).stop()
+    assert not (left / "events").exists()
 
 
 def test_a_store_that_is_cleared_while_it_is_followed(tmp_path: Path) -> None:
