@@ -105,6 +105,6 @@ class Accesses:
             else:  # another mount may have told an earlier time behind it
                 self._tree.changed(ino)
                 self._is_unsure(ino)
-            self._invalidations.change_learned(ino)
+            self._invalidations.outdate_answers(ino)
             if self._times.get(ino) == atime_ns:  # until here the namenode's answers had the old time
                 del self._times[ino]

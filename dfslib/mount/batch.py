@@ -48,7 +48,7 @@ class Batch:
         """When its last piece came, where that may be the beginning of an append of which the rest is to come."""
         self.attempts = Attempts()
         self.mark: int | None = None
-        """From before the first request for its commit, whose answer a later one may get (invalidations.py)."""
+        """Taken before its commit was first asked for (invalidations.py): a retry may be given the first answer."""
         self.outcome: asyncio.Future[DfsError | None] = asyncio.get_running_loop().create_future()
         """None when it is committed, or what it was lost by."""
 

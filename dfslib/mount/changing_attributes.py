@@ -89,12 +89,13 @@ class ChangingAttributes:
             if handle is None and is_stale():
                 raise Stale from None
             raise
-        if self._invalidations.has_changed(ino, mark):  # also by a commit of this mount's writes
+        may_lack_commit = not self._files.is_open(ino) and self._invalidations.has_changed(ino, mark)
+        if may_lack_commit or self._invalidations.others_have_changed(ino, mark):
             self._kernel.attributes_are_old(ino)
         if update.size is not None:
             self._files.changed_here(answer.attr, mark)
         else:
             self._files.learn(answer.attr, mark)
             self._lookups.learn([answer.attr], mark)
-            self._invalidations.change_learned(ino)
-        return self._files.present(answer.attr)
+            self._invalidations.outdate_answers(ino)
+        return self._files.present(self._files.latest(answer.attr))

@@ -72,7 +72,7 @@ class ChangingNames:
         mark = self.making(parent, name)
         with self._tree.changing:
             attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
-        self._invalidations.change_learned(ino)
+        self._invalidations.outdate_answers(ino)
         self.made(parent, name, ino, mark)
         return attr
 

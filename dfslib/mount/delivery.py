@@ -44,7 +44,7 @@ class Stored(NamedTuple):
 
 
 class Delivered(NamedTuple):
-    """`stored`: None where the bytes went with the commit. `mark`: the answer is not older (invalidations.py)."""
+    """`stored`: None where the bytes went with the commit. `mark`: taken before it was asked for (`Batch.mark`)."""
 
     answer: wire.Attributes
     stored: Stored | None

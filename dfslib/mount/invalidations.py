@@ -62,10 +62,10 @@ class Invalidations:
     def changed(self, ino: InodeId) -> None:
         """Somebody, perhaps this mount, has changed the inode."""
         self._on_changed(ino)
-        self.change_learned(ino)
+        self.outdate_answers(ino)
 
-    def change_learned(self, ino: InodeId) -> None:
-        """This mount has changed the inode, and keeps what came of that. An answer that is on its way may be older."""
+    def outdate_answers(self, ino: InodeId) -> None:
+        """An answer about the inode that is on its way may be from before a change. What is known of it stays."""
         self._count += 1
         self._inodes.note(ino, self._count)
 

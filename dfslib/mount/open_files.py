@@ -282,6 +282,11 @@ class OpenFiles:
         file = self._files.get(ino)
         return self.present(file.attr) if file is not None and file.fresh else None
 
+    def latest(self, attr: Attr) -> Attr:
+        """These from an answer, or those of a later content where the file is open and has heard of one."""
+        file = self._files.get(attr.ino)
+        return file.attr if file is not None and file.attr.version > attr.version else attr
+
     def learn(self, attr: Attr, mark: int) -> None:
         """The namenode told these; the mark was taken before it was asked."""
         if (file := self._files.get(attr.ino)) is not None:
@@ -310,6 +315,8 @@ class OpenFiles:
         if self._invalidations.has_changed(file.ino, mark):  # what is known by now may be from behind the commit
             file.fresh = False
             file.layouts.forget()
+        if answer.attr.version < file.attr.version:  # reads have had the batch's bytes over those of later changes
+            self.content_is_off(file)
         self._invalidations.changed(file.ino)
         if answer.attr.ctime_ns < file.attr.ctime_ns:  # it is that of the write now, and `present` has shown the later
             self._kernel.drop_attributes(file.ino)
@@ -354,11 +361,13 @@ class OpenFiles:
             self._kernel.doubt_end(file.ino)
 
     async def refresh(self, file: File) -> None:
-        if not file.fresh:
+        while not file.fresh:
             mark = self._invalidations.now()
             answer = await self._session.call(wire.GetAttr(file.ino))
             assert isinstance(answer, wire.Attributes)
             self._learn(file, answer.attr, mark)
+            if file.attr.version == answer.attr.version:  # else what was kept may be from before a restore
+                return
 
     # ------------------------------------------------------------------------------------------------- bytes
 

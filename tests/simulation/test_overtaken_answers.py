@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, TypeVar
 from unittest.mock import patch
 
-from dfslib.model import Attr, InodeId
+from dfslib.model import ROOT, Attr, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Handle
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.wire import session as wire
@@ -45,19 +45,25 @@ class Program:
     async def read(self) -> bytes:
         return b"".join(await self.run(self.vfs.read(self.handle, 0, 100)))
 
-    async def chmod(self, mode: int) -> None:
-        await self.run(self.vfs.setattr(caller(), self.ino, AttrUpdate(mode=mode), self.handle))
+    async def chmod(self, mode: int) -> Attr:
+        return await self.run(self.vfs.setattr(caller(), self.ino, AttrUpdate(mode=mode), self.handle))
+
+    async def link(self) -> Attr:
+        return await self.run(self.vfs.link(caller(), self.ino, ROOT, b"link"))
+
+    async def write_without_sync(self, data: bytes) -> None:
+        await self.run(self.vfs.write(caller(), self.handle, 0, data, append=False))
 
     async def write(self, data: bytes) -> None:
-        await self.run(self.vfs.write(caller(), self.handle, 0, data, append=False))
+        await self.write_without_sync(data)
         await self.run(self.vfs.fsync(self.handle, data_only=False))
 
-    def writing(self, data: bytes) -> AbstractAsyncContextManager[None]:
+    def writing(self, data: bytes) -> AbstractAsyncContextManager[object]:
         return answered_late((wire.Write, wire.Commit), self.write(data))
 
 
 @asynccontextmanager
-async def answered_late(kinds: tuple[type, ...], call: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
+async def answered_late(kinds: tuple[type, ...], call: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.Task[T]]:
     """The namenode does the call's change before the body, and answers behind it."""
     change, is_done, may_answer = Requests.change, asyncio.Event(), asyncio.Event()
 
@@ -71,7 +77,7 @@ async def answered_late(kinds: tuple[type, ...], call: Coroutine[Any, Any, None]
     with patch.object(Requests, "change", late):
         calling = asyncio.create_task(call)
         await is_done.wait()
-        yield
+        yield calling
         may_answer.set()
         await calling
 
@@ -125,10 +131,94 @@ async def test_the_answer_to_a_write_does_not_bring_back_an_old_time_of_access(s
 
 
 @scenario(2)
-async def test_the_kernel_does_not_keep_the_size_from_an_answer_that_a_write_has_overtaken(scene: Scene) -> None:
+async def test_pages_read_from_an_overtaken_write_are_dropped(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    kernel = program.mount.kernel
+    async with program.writing(b"ab"):
+        await change_elsewhere(scene, "op=truncate&size=0")
+        await change_elsewhere(scene, "op=append", b"XYZ")
+        kernel._pages[program.ino] = await program.read()  # as the page cache does
+    await sleep(3)
+    assert await program.read() == b"XYZ"
+    assert kernel._pages.get(program.ino, b"XYZ") == b"XYZ"
+
+
+@scenario(2)
+async def test_chmod_does_not_answer_with_a_size_from_before_a_write(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.write_without_sync(b"longer")
+    async with answered_late((wire.SetAttr,), program.chmod(0o600)) as chmod:
+        await sleep(2)  # the mount's timer sends the write
+    assert (chmod.result().size, chmod.result().mode) == (6, 0o600)
+
+
+@scenario(2)
+async def test_the_kernel_does_not_keep_the_size_that_chmod_tells_of_a_file_closed_since(scene: Scene) -> None:
     program = await Program.begin(scene)
     async with answered_late((wire.SetAttr,), program.chmod(0o600)):
         await program.write(b"longer")
+        await program.run(program.vfs.release(program.handle))
+        await sleep(1)
     with patch.object(program.mount.kernel, "invalidate_inode") as invalidate:
         await sleep(2)
     invalidate.assert_awaited_with(program.ino, attributes_only=True)
+
+
+@scenario(2)
+async def test_a_chmod_behind_a_commit_leaves_the_kernel_its_pages(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    program.mount.kernel.used.add(program.ino)
+    with patch.object(program.mount.kernel, "invalidate_inode") as invalidate:
+        async with program.writing(b"longer"):
+            chmod = asyncio.create_task(program.chmod(0o600))
+            await sleep(0)
+        assert (await chmod).size == 6
+        await program.run(program.vfs.release(program.handle))
+        await sleep(2)
+        await program.run(program.vfs.open(caller(), program.ino, os.O_RDWR))
+    invalidate.assert_not_awaited()
+
+
+@scenario(2, DFS_CHECKPOINT_EVERY="3600", DFS_LOG_COPIES="0")
+async def test_a_read_across_a_restore_does_not_go_by_the_size_from_before(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    backup = scene.namenode.folder.with_name("backup")
+    scene.namenode.copy(backup)
+    await program.write(b"longer")
+    await change_elsewhere(scene, "op=setattr&mode=600")
+    scene.kill(scene.namenode, silently=True)
+    reading = asyncio.create_task(program.read())
+    await sleep(0.1)
+    scene.restart_on(backup)
+    assert await reading == b"f"
+
+
+async def done_behind_a_write(program: Program, call: Coroutine[Any, Any, Attr]) -> None:
+    """The change is asked for before a write and done behind it, and its answer comes first."""
+    may_go, change = asyncio.Event(), Requests.change
+
+    async def later(*arguments: Any) -> Any:
+        if isinstance(arguments[-1], wire.SetAttr | wire.Link):
+            await may_go.wait()
+        return await change(*arguments)
+
+    with patch.object(Requests, "change", later):
+        changing = asyncio.create_task(call)
+        await sleep(0.1)
+        async with program.writing(b"ab"):
+            may_go.set()
+            await changing
+
+
+@scenario(2)
+async def test_the_answer_to_a_write_does_not_undo_a_chmod_that_was_asked_for_earlier(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await done_behind_a_write(program, program.chmod(0o600))
+    assert (await program.stat()).mode == 0o600
+
+
+@scenario(2)
+async def test_the_answer_to_a_write_does_not_undo_a_link_that_was_asked_for_earlier(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await done_behind_a_write(program, program.link())
+    assert (await program.stat()).nlink == 2
