@@ -7,8 +7,10 @@ What the image has no room for fails as on a bad disk, after write(2) has succee
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
+import struct
 import subprocess
 from pathlib import Path
 
@@ -18,6 +20,8 @@ from tests.cluster.real_cluster import wait_until
 AVAILABLE = os.geteuid() == 0 and shutil.which("mkfs.ext4") is not None
 _IMAGE_BYTES = 512 << 20
 _ROOM_BYTES = 96 << 20
+_EXT4_IOC_SHUTDOWN = 0x8004587D
+_NO_LOG_FLUSH = struct.pack("I", 2)
 
 
 class SickDisk:
@@ -58,6 +62,11 @@ class SickDisk:
 
     def cut_power(self) -> None:
         """What is on disk is there, and nothing else. Nobody may use it now."""
+        root = os.open(self.mount, os.O_RDONLY)
+        try:
+            fcntl.ioctl(root, _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH)  # else umount would write what is not synced
+        finally:
+            os.close(root)
         detach(self._image, self.mount)
         attach(self._image, self.mount)
 
