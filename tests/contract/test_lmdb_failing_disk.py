@@ -11,10 +11,10 @@ from unittest.mock import Mock, patch
 import pytest
 
 from dfslib.errors import DfsError, NoSpace, Unavailable
-from dfslib.namenode.metadata import local_log
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.runtime.system import SYSTEM
+from dfslib.namenode.metadata.local_log import LOG
+from dfslib.runtime.system import DISK, SYSTEM
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")
@@ -112,9 +112,11 @@ def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
     assert isinstance(store.commit(), Unavailable)
     store.kill()
     disk.heal()
-    if not has_room:  # as where the file system copies on write
-        monkeypatch.setattr(local_log, "write_at", Mock(side_effect=OSError(errno.ENOSPC, "full")))
+    place = (store.folder / LOG).stat().st_ino
+    if not has_room:
+        monkeypatch.setattr(DISK, "replace_file", Mock(side_effect=OSError(errno.ENOSPC, "full")))
     store.open()
+    assert ((store.folder / LOG).stat().st_ino != place) == has_room, "the old place may be bad for good"
     served = store.found()
     store.kill()
     disk.cut_power()
@@ -139,3 +141,23 @@ def test_a_store_whose_first_sync_has_failed_keeps_what_the_next_process_commits
     found = store.found()
     store.engine.close()
     assert found == store.acknowledged
+
+
+def test_a_record_that_was_never_synced_is_on_disk_before_it_is_served(
+    disk: SickDisk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(LmdbEngine, "due_in_s", lambda _: None)
+    store = Committing(disk.mount / "db")
+    for _ in range(3):
+        assert store.commit() is None
+    with patch.object(DISK, "sync_data", side_effect=OSError(errno.EIO, "killed before the sync")):
+        assert isinstance(store.commit(), Unavailable)
+    store.kill()
+    store.open()
+    served = store.found()
+    store.kill()
+    disk.cut_power()
+    store.open()
+    found = store.found()
+    store.engine.close()
+    assert (found, len(found)) == (served, 4)

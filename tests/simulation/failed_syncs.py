@@ -2,6 +2,9 @@
 
 A namenode that starts in between reads from the kernel what its disk has never got (Rebello et al., "Can Applications
 Recover from fsync Failures?", USENIX ATC 2020). Each file that was acknowledged, or read, has to stay.
+
+LMDB takes a single namenode's log at once here, and no page leaves the cache: what `local_log.sync_log` does after a
+failed sync is tested on a real disk (tests/contract/test_lmdb_failing_disk.py).
 """
 
 from __future__ import annotations

@@ -184,7 +184,7 @@ class LmdbEngine:
                 self._memtable = read_log(self._path, store)  # and not given to LMDB here: the disk may be full
                 if self._memtable.writes:
                     sync_log(self._path, self._ports.disk)
-                    self._memtable = read_log(self._path, store)
+                    self._memtable = read_log(self._path, store)  # without room it may have less now
                 self._recorder = Recorder.load(self._memtable.over(store), run, self._ports.clock.wall_ns)
             self._file = os.open(self._path / DATA, os.O_RDONLY | os.O_CLOEXEC)
             self._inode = os.fstat(self._file).st_ino

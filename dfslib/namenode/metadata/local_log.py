@@ -14,6 +14,7 @@ datanode has the commit (verification/guard.py, checkpoint/quorum.py). One that 
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Iterator
 from io import BytesIO
@@ -28,7 +29,10 @@ from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage, lineage_of
 from dfslib.namenode.metadata.memtable import EMPTY, Memtable
 from dfslib.runtime.disk import NO_ROOM, Disk, write_at
+from dfslib.runtime.logs import event
 from dfslib.wire.frames import frame, read_frames
+
+log = logging.getLogger("dfs.metadata")
 
 LOG: Final = "commits.wal"
 _FILE_BYTES: Final = 4 << 20
@@ -159,23 +163,23 @@ def sync_log(folder: Path, disk: Disk) -> None:
     """What `read_log` finds after this is durable: its process may have ended before the sync, or since that has failed
     (runtime/disk.py). Raises OSError.
 
-    Only pages that the disk lacks are written anew: a write may tear a record that was acknowledged, and needs room
-    where the file system copies on write. Without that room the log is what the disk has."""
-    with (folder / LOG).open("r+b") as file:
+    A log of which the disk lacks something goes into a new file, since its place may be bad for good. Without room for
+    that, the log is what the disk has."""
+    path = folder / LOG
+    with path.open("rb") as file:
         fd, data = file.fileno(), file.read()
         disk.sync_data(fd)
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-        lacking = [at for at in range(0, len(data), _PAGE) if not _has_page(fd, data[at : at + _PAGE], at)]
-        if not lacking:
-            return
+        is_on_disk = _reads_as(fd, data)
+    if not is_on_disk:
+        log.warning(event("the disk has lost a write of the log", file=path))
         try:
-            for at in lacking:
-                write_at(fd, data[at : at + _PAGE], at)
-            disk.sync_data(fd)
+            disk.replace_file(path, data, private=True)
         except OSError as error:
             if error.errno not in NO_ROOM:
                 raise
-            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+            log.warning(event("going on without that write", reason=error))
+    disk.sync_directory(folder)  # an earlier start may have ended while it replaced the file
 
 
 def remove_log(folder: Path, disk: Disk) -> None:
@@ -185,9 +189,9 @@ def remove_log(folder: Path, disk: Disk) -> None:
         disk.sync_directory(folder)
 
 
-def _has_page(fd: int, page: bytes, at: int) -> bool:
+def _reads_as(fd: int, data: bytes) -> bool:
     try:
-        return os.pread(fd, _PAGE, at) == page
+        return os.pread(fd, len(data), 0) == data
     except OSError:  # what could not be written may not be readable
         return False
 
