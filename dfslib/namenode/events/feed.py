@@ -131,12 +131,13 @@ class Feed:
                     self._mark.unlink(missing_ok=True)  # first: after a sync that fails, the next one proves nothing
                     self._kept.close(sync=True)
                     self._changes.sync()
-                    self._mark.write_text(_ENDED)
+                    self._disk.replace_file(self._mark, _ENDED.encode())
                 elif self._kept is not None:
                     self._kept.close(sync=False)
             except Exception as error:  # noqa: BLE001 - of the disk; the process ends well all the same
                 log.warning(event("events are not kept", reason=error))
-                self._mark.unlink(missing_ok=True)
+                with contextlib.suppress(OSError):  # a file system that has given up takes no change
+                    self._mark.unlink()
 
     async def run_once(self) -> None:
         """Give all of it up where nobody has watched for a day."""

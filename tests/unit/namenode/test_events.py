@@ -244,6 +244,8 @@ def test_after_an_end_in_order_a_power_cut_takes_no_event(
     place = run(tmp_path, first)
     for path in tmp_path.glob("events/changes/*"):
         path.write_bytes(synced.get(path, b""))
+    boot = tmp_path / "events/boot"
+    boot.write_bytes(synced.get(boot.with_name("boot.new"), b""))
     monkeypatch.setattr(feed, "boot_id", lambda: "another")
     assert run(tmp_path, partial(go_on, place)) == ["a", "b", "c", "later"]
 
