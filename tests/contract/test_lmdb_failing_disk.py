@@ -116,7 +116,7 @@ def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
     if not has_room:
         monkeypatch.setattr(DISK, "replace_file", Mock(side_effect=OSError(errno.ENOSPC, "full")))
     store.open()
-    assert ((store.folder / LOG).stat().st_ino != place) == has_room, "the old place may be bad for good"
+    has_moved = (store.folder / LOG).stat().st_ino != place
     served = store.found()
     store.kill()
     disk.cut_power()
@@ -125,6 +125,7 @@ def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
     store.engine.close()
     assert found == served
     assert (found[:3], len(found)) == (store.acknowledged, 4 if has_room else 3)
+    assert has_moved == has_room, "the old place may be bad for good"
 
 
 def test_a_store_whose_first_sync_has_failed_keeps_what_the_next_process_commits(disk: SickDisk) -> None:
