@@ -10,6 +10,7 @@ import asyncio
 import os
 from asyncio import sleep
 from contextlib import suppress
+from itertools import chain
 from random import Random
 from typing import Final
 
@@ -29,7 +30,14 @@ from tests.stale import again_where_stale
 _NAMES: Final = "abc"
 _ROUNDS: Final = 12
 """Each has few changes: the next one would mend what a mount has got wrong."""
-_CHANGES: Final = ("write", "write", "append", "cut", "chmod", "utime", "xattr", "link", "unlink")
+_WRITES: Final = ("write", "write", "append")
+_OTHER_CHANGES: Final = (
+    *([one] for one in ("cut", "empty", "allocate", "copy", "chmod", "utime", "xattr")),
+    ["link", "rename", "unlink"],
+)
+"""A seed has two of these beside its writes. With all at once a mount asks anew so often that no plant is found."""
+_ALLOCATIONS: Final = (0, 3, 16)
+"""Modes of fallocate(2): growth, a hole, zeros."""
 _SIZES: Final = (5, 5, 5, 140_000)
 """Of a write. The last one makes a block of its own."""
 _ALL: Final = 1 << 30
@@ -38,8 +46,8 @@ _ALL: Final = 1 << 30
 class _Programs:
     """Those of one mount that use one file."""
 
-    def __init__(self, world: World, mount: Mount, name: str, chance: Random) -> None:
-        self._world, self._vfs, self._chance = world, mount.vfs, chance
+    def __init__(self, world: World, mount: Mount, name: str, changes: list[str], chance: Random) -> None:
+        self._world, self._vfs, self._changes, self._chance = world, mount.vfs, changes, chance
         self.mount = mount
         self.name = name
         self._ino = InodeId(0)
@@ -67,7 +75,7 @@ class _Programs:
 
     async def _change_some(self, handle: Handle, pause_s: float) -> None:
         """One after the other, as under the kernel's lock of the inode."""
-        for act in self._chance.choices(_CHANGES, k=self._chance.randrange(3)):
+        for act in self._chance.choices(self._changes, k=self._chance.randrange(3)):
             await sleep(self._chance.uniform(0, pause_s))
             self._tell(act)
             with suppress(Exists, NotFound, Stale, Unavailable):
@@ -75,13 +83,19 @@ class _Programs:
 
     async def _change(self, handle: Handle, act: str) -> None:
         vfs, me, ino, number = self._vfs, caller(), self._ino, self._chance.randrange(0o777)
-        other_name = f"{self.name}-link".encode()
+        link, other_link = self._chance.sample([f"{self.name}-{one}".encode() for one in "12"], 2)
         if act in ("write", "append"):
             at = number if act == "write" else (await vfs.getattr(me, ino, handle)).size
             await vfs.write(me, handle, at, self._chance.randbytes(self._chance.choice(_SIZES)), append=act == "append")
             vfs._files.seal()  # as the mount's timer does, beside whatever comes next
         elif act == "cut":
             await vfs.setattr(me, ino, AttrUpdate(size=number), handle)
+        elif act == "empty":
+            await vfs.release((await vfs.open(me, ino, os.O_WRONLY | os.O_TRUNC)).handle)
+        elif act == "allocate":
+            await vfs.fallocate(me, handle, self._chance.choice(_ALLOCATIONS), number, 100)
+        elif act == "copy":
+            await vfs.copy_range(me, handle, 0, handle, 100 + number, 100)
         elif act == "chmod":
             await vfs.setattr(me, ino, AttrUpdate(mode=number), handle)
         elif act == "utime":
@@ -89,10 +103,12 @@ class _Programs:
         elif act == "xattr":
             await vfs.setxattr(me, ino, b"user.number", b"%d" % number, 0)
         elif act == "link":
-            await vfs.link(me, ino, ROOT, other_name)
+            await vfs.link(me, ino, ROOT, link)
+        elif act == "rename":
+            await self.mount.kernel.rename(vfs, ROOT, link, other_link)
         else:
-            await vfs.lookup(me, ROOT, other_name)
-            await vfs.unlink(me, ROOT, other_name)
+            await vfs.lookup(me, ROOT, link)
+            await vfs.unlink(me, ROOT, link)
 
     async def _look(self, handle: Handle, pause_s: float) -> None:
         for act in self._chance.choices(("stat", "stat", "lookup", "read"), k=self._chance.randrange(8)):
@@ -149,7 +165,8 @@ async def compare_attributes(simulation: Simulation) -> None:
     mounts = [Mount(world, number, completes=chance.random() < 0.5) for number in range(2)]
     for mount in mounts:
         await mount.start()
-    users = [_Programs(world, mount, name, chance) for mount in mounts for name in _NAMES]
+    changes = [*_WRITES, *chain(*chance.sample(_OTHER_CHANGES, 2))]
+    users = [_Programs(world, mount, name, changes, chance) for mount in mounts for name in _NAMES]
     for _ in range(_ROUNDS):
         for one in users:
             await world.run(one.mount.process, one.open())
