@@ -58,6 +58,15 @@ class Committing:
         assert all(value == key * 5000 for key, value in found)
         return [key for key, _ in found]
 
+    def found_after_power_cut(self, disk: SickDisk) -> list[bytes]:
+        """It is closed then, so that the disk can be unmounted whatever a test asserts."""
+        self.kill()
+        disk.cut_power()
+        self.open()
+        found = self.found()
+        self.engine.close()
+        return found
+
 
 def test_after_a_commit_that_failed_there_is_no_other(disk: SickDisk) -> None:
     store = Committing(disk.mount / "db")
@@ -118,11 +127,7 @@ def test_a_record_whose_sync_has_failed_is_on_disk_before_it_is_served(
     store.open()
     has_moved = (store.folder / LOG).stat().st_ino != place
     served = store.found()
-    store.kill()
-    disk.cut_power()
-    store.open()
-    found = store.found()
-    store.engine.close()
+    found = store.found_after_power_cut(disk)
     assert found == served
     assert (found[:3], len(found)) == (store.acknowledged, 4 if has_room else 3)
     assert has_moved == has_room, "the old place may be bad for good"
@@ -136,11 +141,7 @@ def test_a_store_whose_first_sync_has_failed_keeps_what_the_next_process_commits
     disk.heal()
     store.open()
     assert store.commit() is None
-    store.kill()
-    disk.cut_power()
-    store.open()
-    found = store.found()
-    store.engine.close()
+    found = store.found_after_power_cut(disk)
     assert found == store.acknowledged
 
 
@@ -156,9 +157,5 @@ def test_a_record_that_was_never_synced_is_on_disk_before_it_is_served(
     store.kill()
     store.open()
     served = store.found()
-    store.kill()
-    disk.cut_power()
-    store.open()
-    found = store.found()
-    store.engine.close()
+    found = store.found_after_power_cut(disk)
     assert (found, len(found)) == (served, 4)
