@@ -23,14 +23,20 @@ def detail(cluster: Cluster) -> str:
     return metadata(cluster).detail if cluster.alive() >= 0 else ""
 
 
+def all_alive_have_copies(cluster: Cluster) -> bool:
+    """The number of the living can still fall: a datanode that was killed between two heartbeats counts as alive until
+    its silence is long enough."""
+    metrics = requests.get(f"{cluster.url}metrics", timeout=DEADLINE_S).text
+    return f"\ndfs_metadata_copies {float(cluster.alive())}\n" in metrics
+
+
 def wait_copied(cluster: Cluster) -> None:
     """Until all that was done before now is on each of the datanodes."""
     now = time.time()
     logged = metadata(cluster).logged or 0
     wait_until(lambda: (metadata(cluster).copied_until or 0) > now, "the metadata is copied")
     wait_until(lambda: (metadata(cluster).stored or 0) >= logged, "LMDB has it, too")
-    whole = f"\ndfs_metadata_copies {float(cluster.alive())}\n"
-    wait_until(lambda: whole in requests.get(f"{cluster.url}metrics", timeout=DEADLINE_S).text, "all have it")
+    wait_until(lambda: all_alive_have_copies(cluster), "all have it")
 
 
 def lose_namenode(cluster: Cluster) -> None:
