@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
@@ -84,13 +85,16 @@ class File:
     """`attr`: as the namenode had it last; `fresh` False where it may have changed since then. `watched` False: the
     namenode has told of a change, and tells of no other, not even of the content, until it is asked again. `opens`: how
     often the namenode counts it as open for us; `closing`: how many more it is just told to count no longer. `receipt`:
-    the last one that it gave, see wire.Open, and when."""
+    the last one that it gave, see wire.Open, and when. `next_mark`: as `Invalidations.advance`."""
 
-    def __init__(self, ino: InodeId, attr: Attr) -> None:
+    def __init__(self, ino: InodeId, attr: Attr, next_mark: Callable[[], int]) -> None:
         self.ino = ino
         self.receipt = ""
         self.receipt_s = 0.0
         self.attr = attr
+        self._next_mark = next_mark
+        self._version_mark = next_mark()
+        """When the version in `attr` was learned."""
         self.fresh = True
         self.watched = True
         self.layouts = Layouts()
@@ -104,10 +108,19 @@ class File:
         self.last_loss: DfsError | None = None
         self.was_fenced = False
 
-    def learn(self, attr: Attr, *, fresh: bool) -> None:
-        """`fresh` False: it may have changed while the answer was on its way. Then attributes of a later content stay,
-        since a read that is under way goes by their size."""
-        if fresh or attr.version >= self.attr.version:
+    def is_overtaken(self, version: int, mark: int) -> bool:
+        """Whether a later content was learned while an answer with this version, asked for at the mark, was on its way.
+
+        One that was known before is gone: the namenode was restored, or has refused what this mount had completed.
+        """
+        return self.attr.version > version and self._version_mark > mark
+
+    def learn(self, attr: Attr, mark: int, *, fresh: bool) -> None:
+        """`fresh` False: it may have changed since the mark. Then attributes that have overtaken these stay, since a
+        read that is under way goes by their size."""
+        if fresh or not self.is_overtaken(attr.version, mark):
+            if attr.version != self.attr.version:
+                self._version_mark = self._next_mark()
             self.attr = attr
         self.fresh = fresh
         self.watched = self.watched or fresh

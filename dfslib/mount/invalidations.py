@@ -59,6 +59,11 @@ class Invalidations:
         """A mark: changes from here on are behind it."""
         return self._count
 
+    def advance(self) -> int:
+        """A mark that is later than all that were taken so far."""
+        self._count += 1
+        return self._count
+
     def changed(self, ino: InodeId) -> None:
         """Somebody, perhaps this mount, has changed the inode."""
         self._on_changed(ino)

@@ -165,7 +165,7 @@ class OpenFiles:
                 self._leaves.learn(answer.attr, wire.Content(answer.extents, answer.holders, answer.deferred))
         file = self._files.get(ino)
         if file is None:
-            file = self._files[ino] = File(ino, answer.attr)
+            file = self._files[ino] = File(ino, answer.attr, self._invalidations.advance)
             file.fresh = file.watched = not changed
             if self._on_disk.pop(ino, None) == answer.attr.version:
                 file.synced(file.begin_sync())
@@ -283,7 +283,7 @@ class OpenFiles:
         return self.present(file.attr) if file is not None and file.fresh else None
 
     def latest(self, attr: Attr) -> Attr:
-        """These from an answer, or those of a later content where the file is open and has heard of one."""
+        """These from an answer that was just learned, or those that have overtaken them where the file is open."""
         file = self._files.get(attr.ino)
         return file.attr if file is not None and file.attr.version > attr.version else attr
 
@@ -295,7 +295,7 @@ class OpenFiles:
     def _learn(self, file: File, attr: Attr, mark: int) -> None:
         if attr.version != file.attr.version:
             file.layouts.forget()  # in both cases: no later answer would tell that they are of another version
-        file.learn(attr, fresh=not self._invalidations.has_changed(file.ino, mark))
+        file.learn(attr, mark, fresh=not self._invalidations.has_changed(file.ino, mark))
 
     def changed_here(self, attr: Attr, mark: int) -> None:
         """This mount changed the content (not by a commit), and the answer said this."""
@@ -303,7 +303,7 @@ class OpenFiles:
         fresh = not self._invalidations.has_changed(ino, mark)
         self._invalidations.changed(ino)
         if (file := self._files.get(ino)) is not None:
-            file.learn(attr, fresh=fresh)
+            file.learn(attr, mark, fresh=fresh)
             file.layouts.forget()
         if fresh:
             self._tree.learn(attr)
@@ -315,12 +315,12 @@ class OpenFiles:
         if self._invalidations.has_changed(file.ino, mark):  # what is known by now may be from behind the commit
             file.fresh = False
             file.layouts.forget()
-        if answer.attr.version < file.attr.version:  # reads have had the batch's bytes over those of later changes
+        if file.is_overtaken(answer.attr.version, mark):  # reads have had the batch's bytes over those of later changes
             self.content_is_off(file)
         self._invalidations.changed(file.ino)
         if answer.attr.ctime_ns < file.attr.ctime_ns:  # it is that of the write now, and `present` has shown the later
             self._kernel.drop_attributes(file.ino)
-        file.learn(answer.attr, fresh=file.fresh)
+        file.learn(answer.attr, mark, fresh=file.fresh)
         if file.fresh:
             self._tree.learn(answer.attr)
         if not file.watched:  # the version may have content of others, too
@@ -361,13 +361,11 @@ class OpenFiles:
             self._kernel.doubt_end(file.ino)
 
     async def refresh(self, file: File) -> None:
-        while not file.fresh:
+        if not file.fresh:
             mark = self._invalidations.now()
             answer = await self._session.call(wire.GetAttr(file.ino))
             assert isinstance(answer, wire.Attributes)
             self._learn(file, answer.attr, mark)
-            if file.attr.version == answer.attr.version:  # else what was kept may be from before a restore
-                return
 
     # ------------------------------------------------------------------------------------------------- bytes
 

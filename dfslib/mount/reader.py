@@ -226,7 +226,7 @@ class Reader:
             answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
         assert isinstance(answer, wire.Layout)
         layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
-        if answer.version > file.attr.version and answer.size < file.attr.size:
+        if answer.size < file.attr.size and not file.is_overtaken(answer.version, mark):
             file.attr = replace(file.attr, size=answer.size)  # else what was just cut off would be a hole
         if self._invalidations.has_changed(file.ino, mark):
             return layout, told  # it may lack what was committed here, and is not in the overlay any more

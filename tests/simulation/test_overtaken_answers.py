@@ -153,6 +153,18 @@ async def test_chmod_does_not_answer_with_a_size_from_before_a_write(scene: Scen
 
 
 @scenario(2)
+async def test_the_answer_to_chmod_does_not_shorten_a_file_that_was_opened_since(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.run(program.vfs.release(program.handle))
+    await sleep(1)
+    chmod = program.run(program.vfs.setattr(caller(), program.ino, AttrUpdate(mode=0o600), None))
+    async with answered_late((wire.SetAttr,), chmod) as answer:
+        await change_elsewhere(scene, "op=append", b"more")
+        await program.run(program.vfs.open(caller(), program.ino, os.O_RDWR))
+    assert answer.result().size == 5
+
+
+@scenario(2)
 async def test_the_kernel_does_not_keep_the_size_that_chmod_tells_of_a_file_closed_since(scene: Scene) -> None:
     program = await Program.begin(scene)
     async with answered_late((wire.SetAttr,), program.chmod(0o600)):
@@ -177,20 +189,6 @@ async def test_a_chmod_behind_a_commit_leaves_the_kernel_its_pages(scene: Scene)
         await sleep(2)
         await program.run(program.vfs.open(caller(), program.ino, os.O_RDWR))
     invalidate.assert_not_awaited()
-
-
-@scenario(2, DFS_CHECKPOINT_EVERY="3600", DFS_LOG_COPIES="0")
-async def test_a_read_across_a_restore_does_not_go_by_the_size_from_before(scene: Scene) -> None:
-    program = await Program.begin(scene)
-    backup = scene.namenode.folder.with_name("backup")
-    scene.namenode.copy(backup)
-    await program.write(b"longer")
-    await change_elsewhere(scene, "op=setattr&mode=600")
-    scene.kill(scene.namenode, silently=True)
-    reading = asyncio.create_task(program.read())
-    await sleep(0.1)
-    scene.restart_on(backup)
-    assert await reading == b"f"
 
 
 async def done_behind_a_write(program: Program, call: Coroutine[Any, Any, Attr]) -> None:

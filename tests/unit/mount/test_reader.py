@@ -46,8 +46,10 @@ class Reading:
         no_session = cast(SessionClient, None)  # nothing here may ask the namenode
         cache = BlockCache(16 * MIB, self.source.begin)
         local = LocalBlocks((), time.monotonic, DISK, EXECUTOR)
-        self.reader = Reader(no_session, Parts(), Invalidations(), cache, local, 16 * MIB, 1.0, time.monotonic)
-        self.handle = OpenFile(File(InodeId(5), Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)))
+        invalidations = Invalidations()
+        self.reader = Reader(no_session, Parts(), invalidations, cache, local, 16 * MIB, 1.0, time.monotonic)
+        attr = Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)
+        self.handle = OpenFile(File(attr.ino, attr, invalidations.advance))
         self.file.layouts.learn_whole(KnownExtents(EXTENTS, {}, {DEFERRED: b""}))
 
     @property
