@@ -361,11 +361,13 @@ class OpenFiles:
             self._kernel.doubt_end(file.ino)
 
     async def refresh(self, file: File) -> None:
-        if not file.fresh:
+        while not file.fresh:
             mark = self._invalidations.now()
             answer = await self._session.call(wire.GetAttr(file.ino))
             assert isinstance(answer, wire.Attributes)
             self._learn(file, answer.attr, mark)
+            if file.attr.version == answer.attr.version:  # else what has overtaken it may be from before a restore
+                return
 
     # ------------------------------------------------------------------------------------------------- bytes
 

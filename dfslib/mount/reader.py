@@ -151,6 +151,9 @@ class Reader:
             if start >= (writer.size if writer is not None else file.attr.size):
                 return []
             layout, known_to = await self._layout(file, start)
+            if writer is not None and writer.appends_elsewhere:  # the layout has told of another end
+                await writer.flush()
+                layout, known_to = await self._layout(file, start)
             # Nothing awaits from here until all is collected: layout and overlay are of one moment.
             stop = min(end, known_to, writer.size if writer is not None else file.attr.size)
             written = list(writer.find(start, stop)) if writer is not None else []
@@ -226,8 +229,9 @@ class Reader:
             answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
         assert isinstance(answer, wire.Layout)
         layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
-        if answer.size < file.attr.size and not file.is_overtaken(answer.version, mark):
-            file.attr = replace(file.attr, size=answer.size)  # else what was just cut off would be a hole
+        has_gone_back = answer.version < file.attr.version
+        if (answer.size < file.attr.size or has_gone_back) and not file.is_overtaken(answer.version, mark):
+            file.attr = replace(file.attr, size=answer.size)  # else the read would end where this content does not
         if self._invalidations.has_changed(file.ino, mark):
             return layout, told  # it may lack what was committed here, and is not in the overlay any more
         if start == 0 and answer.size <= told.stop:

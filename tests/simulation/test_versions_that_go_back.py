@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from unittest.mock import patch
 
-from dfslib.mount.filesystem import LockOwner
+from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.wire import session as wire
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_overtaken_answers import Program, change_elsewhere
+from tests.simulation.test_overtaken_answers import Program, answered_late, change_elsewhere
 from tests.simulation.test_own_directories import own_directory
 
 T = TypeVar("T")
@@ -30,6 +30,10 @@ async def written_behind_a_backup(scene: Scene) -> tuple[Program, Path]:
     scene.namenode.copy(backup)
     await program.write(b"longer")
     return program, backup
+
+
+async def empty(program: Program) -> None:
+    await program.run(program.vfs.setattr(caller(), program.ino, AttrUpdate(size=0), program.handle))
 
 
 async def read_across(scene: Scene, program: Program, backup: Path) -> bytes:
@@ -51,6 +55,44 @@ async def test_a_read_that_waits_for_attributes_does_not_go_by_the_size_from_bef
 async def test_a_read_that_waits_for_the_layout_does_not_go_by_the_size_from_before(scene: Scene) -> None:
     program, backup = await written_behind_a_backup(scene)
     assert await read_across(scene, program, backup) == b"f"
+
+
+@_without_copies
+async def test_a_read_does_not_cut_a_longer_content_to_the_size_from_before(scene: Scene) -> None:
+    program, backup = await written_behind_a_backup(scene)
+    scene.namenode.copy(backup := backup.with_name("longer"))
+    await empty(program)
+    await program.write(b"ab")
+    assert await read_across(scene, program, backup) == b"longer"
+
+
+@_without_copies
+async def test_a_read_finds_no_hole_before_an_append_that_is_not_committed(scene: Scene) -> None:
+    program, backup = await written_behind_a_backup(scene)
+    await program.run(program.vfs.write(caller(), program.handle, 6, b"+", append=True))
+    assert await read_across(scene, program, backup) == b"f+"
+
+
+@_without_copies
+async def test_a_read_asks_again_where_what_has_overtaken_its_answer_is_gone(scene: Scene) -> None:
+    program, backup = await written_behind_a_backup(scene)
+    ask, may_ask = program.vfs._session.ask, asyncio.Event()
+
+    async def held(operation: wire.Operation, **options: Any) -> wire.Result:
+        if isinstance(operation, wire.GetAttr):
+            await may_ask.wait()
+        return await ask(operation, **options)
+
+    with patch.object(program.vfs._session, "ask", held):
+        async with answered_late((wire.SetAttr,), empty(program)):
+            await change_elsewhere(scene, "op=setattr&mode=600")
+            reading = asyncio.create_task(program.read())
+            await sleep(0.01)
+        scene.kill(scene.namenode, silently=True)
+        may_ask.set()
+        await sleep(0.1)
+        scene.restart_on(backup)
+        assert await reading == b"f"
 
 
 @_without_copies
