@@ -106,4 +106,4 @@ class Ahead:
         if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
             self._leaves.learn(attr, content)
         if attr.size <= _BYTES_MOST:
-            self._reader.expect(KnownExtents(content.extents, content.holders, content.deferred), attr.size)
+            self._reader.expect(KnownExtents(attr.size, content.extents, content.holders, content.deferred))

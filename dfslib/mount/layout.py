@@ -26,9 +26,11 @@ class KnownExtents:
     """Some extents of a file; what lies between them is zeros."""
 
     def __init__(
-        self, extents: Sequence[Extent], holders: Holders, deferred: Mapping[BlockId, bytes] | None = None
+        self, size: int, extents: Sequence[Extent], holders: Holders, deferred: Mapping[BlockId, bytes] | None = None
     ) -> None:
-        """`deferred`: blocks that the namenode has, with their bytes; b"" where it is to be asked for them."""
+        """`size`: of the file when it had these extents; its attributes may be of an earlier or a later moment.
+        `deferred`: blocks that the namenode has, with their bytes; b"" where it is to be asked for them."""
+        self.size: Final = size
         self._extents = sorted(extents, key=lambda extent: extent.offset)
         self._offsets = [extent.offset for extent in self._extents]
         self._holders = dict(holders)
@@ -53,15 +55,15 @@ class KnownExtents:
             if low < high:
                 yield Extent(low, high - low, extent.block, extent.block_offset + low - extent.offset)
 
-    def with_changes(self, extents: Sequence[Extent], holders: Holders) -> KnownExtents:
-        """This layout with `extents` laid over it."""
+    def with_changes(self, size: int, extents: Sequence[Extent], holders: Holders) -> KnownExtents:
+        """This layout with `extents` laid over it, by which the file has this size."""
         kept: list[Extent] = []
         for old in self._extents:
             parts = [old]
             for new in extents:
                 parts = [left for part in parts for left in _without(part, new.offset, new.end)]
             kept += parts
-        return KnownExtents([*kept, *extents], {**self._holders, **holders}, self._deferred)
+        return KnownExtents(size, [*kept, *extents], {**self._holders, **holders}, self._deferred)
 
 
 class Layouts:
@@ -96,19 +98,23 @@ class Layouts:
                 return known
         return None
 
+    def is_kept(self, layout: KnownExtents) -> bool:
+        """Whether it is still taken for right."""
+        return layout is self._whole or any(layout is kept for kept, _ in reversed(self._spans.values()))
+
     def start_for(self, position: int) -> int:
         """From where to ask for a position that is not known."""
         window = window_of(position)
         before = [range(start, end) for start, (_, end) in self._spans.items() if window <= start < end <= position]
         return start_behind(max(before, key=lambda span: span.stop), position) if before else window
 
-    def committed(self, extents: Sequence[Extent], holders: Holders) -> None:
-        """These extents lie over what was there."""
+    def committed(self, size: int, extents: Sequence[Extent], holders: Holders) -> None:
+        """These extents lie over what was there, and the file has this size."""
         whole = self._whole
         if whole is None or len(whole) > _EXTENTS_MAX or len(whole) * len(extents) > _WORK_MAX:
             self.forget()
         else:
-            self._whole = whole.with_changes(extents, holders)
+            self._whole = whole.with_changes(size, extents, holders)
 
 
 def window_of(position: int) -> int:

@@ -377,10 +377,7 @@ class OpenFiles:
         await self._session.until_settled(handle.file.ino)
         await self.refresh(handle.file)
         self.accesses.note(handle)
-        writer = self._writers.get(handle.file.ino)
-        if writer is not None and writer.appends_elsewhere:
-            await writer.flush()  # the namenode says where it is
-        return await self._reader.read(handle, writer, offset, size)
+        return await self._reader.read(handle, self._writers.get(handle.file.ino), offset, size)
 
     def begin_read(self, number: Handle, offset: int, size: int, done: ReadDone) -> bool:
         """As `FileSystem.begin_read`."""

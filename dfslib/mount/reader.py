@@ -7,9 +7,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Final
-
-from msgspec.structs import replace
+from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound, Unavailable
 from dfslib.model import Extent, InodeId
@@ -44,6 +42,13 @@ _PAUSE_MOST_S: Final = 2.0
 _ZEROS: Final = memoryview(bytes(1 << 20))
 
 
+class _Part(NamedTuple):
+    """Bytes of one content. `is_last`: they reach its end, and what lies behind them by now is of another."""
+
+    data: list[Buffer]
+    is_last: bool
+
+
 class Reader:
     def __init__(
         self, session: SessionClient, parts: Parts, invalidations: Invalidations, cache: BlockCache, local: LocalBlocks,
@@ -71,10 +76,10 @@ class Reader:
         position = offset
         while position < offset + size:  # a part ends where the layout that is known here does
             part = await self._wait_for_part(handle.file, writer, position, offset + size, window)
-            if not part:
+            parts += part.data
+            if part.is_last:
                 break
-            parts += part
-            position += sum(map(len, part))
+            position += sum(map(len, part.data))
         return parts
 
     def begin(self, handle: OpenFile, offset: int, size: int, done: ReadDone) -> bool:
@@ -124,9 +129,7 @@ class Reader:
             handle.ahead = extent.end + window
             self._prefetch(handle.file, extent.end, min(handle.file.attr.size, handle.ahead))
 
-    async def _wait_for_part(
-        self, file: File, writer: Writer | None, start: int, end: int, window: int
-    ) -> list[Buffer]:
+    async def _wait_for_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> _Part:
         """`_read_part`, again and again while the holders of a block are away."""
         deadline_s, pause_s = self._monotonic() + self._timeout_s, _PAUSE_FIRST_S
         try:
@@ -145,17 +148,23 @@ class Reader:
         except TimeoutError:
             raise InputOutput(reason) from None
 
-    async def _read_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> list[Buffer]:
+    async def _read_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> _Part:
         """Bytes from `start` on, at most up to `end`; none at the end of the file."""
         for attempt in range(_ATTEMPTS):
-            if start >= (writer.size if writer is not None else file.attr.size):
-                return []
+            if _is_behind_end(file, writer, start):
+                return _Part([], is_last=True)
             layout, known_to = await self._layout(file, start)
-            if writer is not None and writer.appends_elsewhere:  # the layout has told of another end
+            if writer is not None and (writer.appends_elsewhere(layout.size) or not file.layouts.is_kept(layout)):
+                # The overlay does not fit this layout. One from behind a flush has all that was written before this
+                # read began, and needs no overlay.
                 await writer.flush()
+                writer = None
                 layout, known_to = await self._layout(file, start)
-            # Nothing awaits from here until all is collected: layout and overlay are of one moment.
-            stop = min(end, known_to, writer.size if writer is not None else file.attr.size)
+            # Nothing awaits from here until all is collected: layout, size and overlay are of one moment.
+            size = writer.size_over(layout.size) if writer is not None else layout.size
+            if start >= size:
+                return _Part([], is_last=True)
+            stop = min(end, known_to, size)
             written = list(writer.find(start, stop)) if writer is not None else []
             wanted = [(gap, list(layout.find(*gap))) for gap in _gaps(written, start, stop)]
             try:
@@ -172,7 +181,8 @@ class Reader:
                     raise
                 continue
             self._prefetch(file, stop, min(file.attr.size, stop + window))
-            return [data for _, data in sorted([*written, *found], key=lambda part: part[0])]
+            in_order = sorted([*written, *found], key=lambda part: part[0])
+            return _Part([data for _, data in in_order], is_last=stop == size)
         raise AssertionError("unreachable")
 
     async def _has_moved(self, file: File, start: int, wanted: Sequence[tuple[tuple[int, int], list[Extent]]]) -> bool:
@@ -229,9 +239,6 @@ class Reader:
             answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
         assert isinstance(answer, wire.Layout)
         layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
-        has_gone_back = answer.version < file.attr.version
-        if (answer.size < file.attr.size or has_gone_back) and not file.is_overtaken(answer.version, mark):
-            file.attr = replace(file.attr, size=answer.size)  # else the read would end where this content does not
         if self._invalidations.has_changed(file.ino, mark):
             return layout, told  # it may lack what was committed here, and is not in the overlay any more
         if start == 0 and answer.size <= told.stop:
@@ -304,9 +311,9 @@ class Reader:
             layout, known_to = known
             self._begin_fetching(layout, start, min(end, known_to))
 
-    def expect(self, layout: KnownExtents, end: int) -> None:
+    def expect(self, layout: KnownExtents) -> None:
         """Have all of a file on its way that is not open."""
-        self._begin_fetching(layout, 0, end)
+        self._begin_fetching(layout, 0, layout.size)
 
     def _begin_fetching(self, layout: KnownExtents, start: int, end: int) -> None:
         for extent in layout.find(start, end):
@@ -322,6 +329,13 @@ class Reader:
                     upto = min(block_end, position + _FETCH)
                     piece = self._cache.start(extent.block, position, upto, layout.holders(extent.block), UNIT)
                 position = piece.start + piece.length
+
+
+def _is_behind_end(file: File, writer: Writer | None, position: int) -> bool:
+    """Whether the attributes tell that, so that no layout is needed."""
+    if writer is None:
+        return position >= file.attr.size
+    return position >= writer.size and not writer.appends_elsewhere(file.attr.size)
 
 
 def _is_in_order(handle: OpenFile, offset: int) -> bool:

@@ -98,7 +98,11 @@ class Writer:
     @property
     def size(self) -> int:
         """Of the file, with what was written here."""
-        return max([self.file.attr.size, *(batch.overlay.end for batch in self._batches())])
+        return self.size_over(self.file.attr.size)
+
+    def size_over(self, committed: int) -> int:
+        """Of a content of so many bytes, with what was written here."""
+        return max([committed, *(batch.overlay.end for batch in self._batches())])
 
     @property
     def pending_bytes(self) -> int:
@@ -119,11 +123,10 @@ class Writer:
     def idle(self) -> bool:
         return self._current is None and not self._queue
 
-    @property
-    def appends_elsewhere(self) -> bool:
-        """Whether others have changed the file since, so that what was appended here, and is not committed, goes
-        elsewhere than was believed."""
-        end = self.file.attr.size
+    def appends_elsewhere(self, committed: int) -> bool:
+        """Whether, behind a content of so many bytes, what was appended here and is not committed goes elsewhere than
+        was believed: others have changed the file since."""
+        end = committed
         for batch in self._batches():
             if batch.append and batch.base != end:
                 return True
@@ -333,7 +336,7 @@ class Writer:
         else:
             shift = answer.offset if batch.append else 0
             placed = [Extent(e.offset + shift, e.length, e.block, e.block_offset) for e in stored.extents]
-            file.layouts.committed(placed, {stored.ref.block: stored.ref.nodes})
+            file.layouts.committed(answer.attr.size, placed, {stored.ref.block: stored.ref.nodes})
         if batch.append and answer.offset != batch.base:
             self._move_appends(answer.attr.size)
             self._out.content_is_off(file)

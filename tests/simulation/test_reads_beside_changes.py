@@ -1,0 +1,130 @@
+"""A file changes while a mount reads it. The read gives one content, with what the mount had written before."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+from dfslib.mount.reader import _ATTEMPTS
+from dfslib.wire import session as wire
+from tests.simulation.kernel import caller
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+from tests.simulation.test_overtaken_answers import Program, change_elsewhere
+
+Step = Callable[[], Awaitable[object]]
+
+
+async def append(program: Program, data: bytes) -> None:
+    """It is not committed."""
+    end = (await program.stat()).size
+    await program.run(program.vfs.write(caller(), program.handle, end, data, append=True))
+
+
+async def appending(scene: Scene) -> Program:
+    """The namenode has b"longer", and the mount b"+" behind that."""
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    await append(program, b"+")
+    return program
+
+
+def beside_layouts(program: Program, steps: list[Step], *, is_made: bool) -> AbstractContextManager[object]:
+    """The next step happens while the mount waits for a layout. `is_made`: the namenode has made that before."""
+    session = program.vfs._session
+    call = session.call
+
+    async def slow(operation: wire.Operation, **options: Any) -> wire.Result:
+        step = steps.pop(0) if isinstance(operation, wire.GetLayout) and steps else None
+        if step is not None and not is_made:
+            await step()
+        answer = await call(operation, **options)
+        if step is not None and is_made:
+            await step()
+        return answer
+
+    return patch.object(session, "call", slow)
+
+
+async def grow(scene: Scene, program: Program) -> None:
+    await change_elsewhere(scene, "op=append", b"more")
+    await program.stat()
+
+
+@scenario(2)
+async def test_a_read_ends_at_the_end_that_it_has_reached(scene: Scene) -> None:
+    program = await appending(scene)
+    reader = program.vfs._files._reader
+    fetch = reader._fetch
+
+    async def slow(*arguments: Any) -> Any:
+        found = await fetch(*arguments)
+        await grow(scene, program)
+        return found
+
+    with patch.object(reader, "_fetch", slow):
+        assert await program.read() == b"longer+"
+
+
+@scenario(2)
+async def test_a_read_finds_no_hole_before_an_append_where_others_empty_the_file(scene: Scene) -> None:
+    program = await appending(scene)
+    with beside_layouts(program, [partial(change_elsewhere, scene, "op=truncate&size=0")], is_made=False):
+        assert await program.read() == b"+"
+
+
+@scenario(2)
+async def test_nor_where_both_do_it_again_and_again(scene: Scene) -> None:
+    program = await appending(scene)
+
+    async def both() -> None:
+        await append(program, b"-")
+        await change_elsewhere(scene, "op=truncate&size=0")
+
+    with beside_layouts(program, [both] * 100, is_made=False):
+        assert b"\0" not in await program.read()
+
+
+@scenario(2)
+async def test_a_read_does_not_cut_a_later_content_to_the_size_from_before(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+
+    async def replace() -> None:
+        await change_elsewhere(scene, "op=truncate&size=0")
+        await change_elsewhere(scene, "op=append", b"0123456789")
+
+    with beside_layouts(program, [replace], is_made=False):
+        assert await program.read() == b"0123456789"
+
+
+@scenario(2)
+async def test_a_read_has_no_zeros_up_to_a_size_that_has_overtaken_each_layout(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    with beside_layouts(program, [partial(grow, scene, program)] * 100, is_made=True):
+        assert (await program.read()).replace(b"more", b"") == b"longer"
+
+
+@scenario(2)
+async def test_a_read_has_a_write_that_is_committed_behind_its_last_layout(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    await program.write_without_sync(b"LONG")
+
+    async def commit() -> None:
+        await program.run(program.vfs.fsync(program.handle, data_only=False))
+
+    steps: list[Step] = [partial(change_elsewhere, scene, "op=append", b"more")] * (_ATTEMPTS - 1)
+    with beside_layouts(program, [*steps, commit], is_made=True):
+        assert (await program.read()).startswith(b"LONGer")
+
+
+@scenario(2)
+async def test_a_read_at_the_end_finds_an_append_that_goes_behind_those_of_others(scene: Scene) -> None:
+    program = await appending(scene)
+    await change_elsewhere(scene, "op=append", b"more")
+    assert b"".join(await program.run(program.vfs.read(program.handle, len(b"longermore"), 100))) == b"+"
