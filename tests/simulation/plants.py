@@ -18,6 +18,7 @@ from dfslib.mount.locks import Locks
 from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import SessionClient
+from dfslib.mount.writer import Writer
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.checkpoint import admission
 from dfslib.namenode.checkpoint.comparing import Comparing
@@ -178,6 +179,11 @@ def old_layout() -> None:
     Layouts.committed = lambda *_: None  # type: ignore[method-assign]
 
 
+def misplaced_append() -> None:
+    """A mount reads what it has appended where it took the end to be, whatever others have done since."""
+    Writer.appends_elsewhere = lambda *_: False  # type: ignore[method-assign]
+
+
 def unclaimed_locks() -> None:
     """A mount does not tell a namenode that has started which locks it holds."""
     Locks._claim = lambda *_: asyncio.sleep(0, result=True)  # type: ignore[method-assign]
@@ -223,6 +229,7 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "false-sync": false_sync,
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
+    "misplaced-append": misplaced_append,
     "old-layout": old_layout,
     "overtaken-commit": overtaken_commit,
     "overtaken-steps": overtaken_steps,

@@ -56,6 +56,7 @@ def test_new_seeds_find_nothing() -> None:
         ("contents", 5),
         ("late_changes", 15),
         ("attributes", 10),
+        ("reads", 10),
         ("failed_syncs", 10),
     ],
 )
