@@ -117,7 +117,7 @@ class File:
 
     def learn(self, attr: Attr, mark: int, *, fresh: bool) -> None:
         """`fresh` False: it may have changed since the mark. Then attributes that have overtaken these stay, since a
-        read that is under way goes by their size."""
+        read that has waited for them finds the end of the file by their size."""
         if fresh or not self.is_overtaken(attr.version, mark):
             if attr.version != self.attr.version:
                 self._version_mark = self._next_mark()

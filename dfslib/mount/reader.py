@@ -239,6 +239,8 @@ class Reader:
             answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
         assert isinstance(answer, wire.Layout)
         layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
+        if answer.version > file.attr.version:  # perhaps by this mount's own change, of which only its answer tells
+            file.fresh = False  # the next read is not to go by the size from before, or by spans that are kept
         if self._invalidations.has_changed(file.ino, mark):
             return layout, told  # it may lack what was committed here, and is not in the overlay any more
         if start == 0 and answer.size <= told.stop:

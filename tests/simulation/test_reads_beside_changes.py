@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from dfslib.mount.filesystem import AttrUpdate
+from dfslib.mount.layout import WINDOW
 from dfslib.mount.reader import _ATTEMPTS
 from dfslib.wire import session as wire
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_overtaken_answers import Program, change_elsewhere
+from tests.simulation.test_overtaken_answers import Program, answered_late, change_elsewhere
 
 Step = Callable[[], Awaitable[object]]
 
@@ -47,6 +49,15 @@ def beside_layouts(program: Program, steps: list[Step], *, is_made: bool) -> Abs
         return answer
 
     return patch.object(session, "call", slow)
+
+
+async def read_at(program: Program, offset: int) -> bytes:
+    return b"".join(await program.run(program.vfs.read(program.handle, offset, 100)))
+
+
+def resizing(program: Program, size: int) -> AbstractAsyncContextManager[object]:
+    call = program.vfs.setattr(caller(), program.ino, AttrUpdate(size=size), program.handle)
+    return answered_late((wire.SetAttr,), program.run(call))
 
 
 async def grow(scene: Scene, program: Program) -> None:
@@ -127,4 +138,24 @@ async def test_a_read_has_a_write_that_is_committed_behind_its_last_layout(scene
 async def test_a_read_at_the_end_finds_an_append_that_goes_behind_those_of_others(scene: Scene) -> None:
     program = await appending(scene)
     await change_elsewhere(scene, "op=append", b"more")
-    assert b"".join(await program.run(program.vfs.read(program.handle, len(b"longermore"), 100))) == b"+"
+    assert await read_at(program, len(b"longermore")) == b"+"
+
+
+@scenario(2)
+async def test_a_file_that_was_read_as_grown_does_not_end_where_it_did(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    async with resizing(program, 10):
+        assert await program.read() == b"longer" + bytes(4)
+        assert await read_at(program, 6) == bytes(4)
+
+
+@scenario(2)
+async def test_a_file_that_was_read_as_emptied_has_its_bytes_no_more(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.run(program.vfs.write(caller(), program.handle, WINDOW, b"far", append=False))
+    await program.write(b"longer")
+    assert (await program.read()).startswith(b"longer")
+    async with resizing(program, 0):
+        assert await read_at(program, WINDOW) == b""
+        assert await program.read() == b""
