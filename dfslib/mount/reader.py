@@ -154,6 +154,9 @@ class Reader:
             if _is_behind_end(file, writer, start):
                 return _Part([], is_last=True)
             layout, known_to = await self._layout(file, start)
+            if writer is not None and writer.is_committing and writer.appends_elsewhere(layout.size):
+                await writer.until_committed()  # that may be what has moved the end, and needs no datanode
+                layout, known_to = await self._layout(file, start)
             if writer is not None and (writer.appends_elsewhere(layout.size) or not file.layouts.is_kept(layout)):
                 # The overlay does not fit this layout. One from behind a flush has all that was written before this
                 # read began, and needs no overlay.

@@ -23,7 +23,7 @@ import asyncio
 import logging
 import mmap
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import dropwhile
 from typing import Final, NamedTuple
 
@@ -122,6 +122,11 @@ class Writer:
     @property
     def idle(self) -> bool:
         return self._current is None and not self._queue
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether the namenode was asked to commit a batch, and may have done so."""
+        return bool(self._queue) and self._queue[0].mark is not None
 
     def appends_elsewhere(self, committed: int) -> bool:
         """Whether, behind a content of so many bytes, what was appended here and is not committed goes elsewhere than
@@ -261,17 +266,23 @@ class Writer:
             self._current.sync = True
             self.commit_here()  # where it can, without a task
         self.seal()
-        waiting = [batch.outcome for batch in self._queue]
-        if waiting:
-            done, late = await asyncio.wait(waiting, timeout=self._out.timeout_s)
-            if (lost := next((loss for one in done if (loss := one.result()) is not None), None)) is not None:
-                return lost
-            if late:
-                reason = self._delivery.last_error or Unavailable(f"nothing was answered for {self._out.timeout_s:g} s")
-                raise Unavailable(f"not written yet: {reason.message}")
+        if self._queue and (lost := await self._wait_for(self._queue)) is not None:
+            return lost
         if sync and self.file.unsynced:
             await self._sync()
         return None
+
+    async def until_committed(self) -> None:
+        """Return when the batch of `is_committing` is committed or lost. Raises Unavailable, as `flush`."""
+        await self._wait_for([self._queue[0]])
+
+    async def _wait_for(self, batches: Iterable[Batch]) -> DfsError | None:
+        done, late = await asyncio.wait([batch.outcome for batch in batches], timeout=self._out.timeout_s)
+        lost = next((loss for one in done if (loss := one.result()) is not None), None)
+        if lost is None and late:
+            reason = self._delivery.last_error or Unavailable(f"nothing was answered for {self._out.timeout_s:g} s")
+            raise Unavailable(f"not written yet: {reason.message}")
+        return lost
 
     async def _sync(self) -> None:
         """Raises Unavailable."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial
@@ -159,3 +160,15 @@ async def test_a_file_that_was_read_as_emptied_has_its_bytes_no_more(scene: Scen
     async with resizing(program, 0):
         assert await read_at(program, WINDOW) == b""
         assert await program.read() == b""
+
+
+@scenario(2)
+async def test_a_read_needs_no_datanode_where_its_own_commit_has_moved_the_end(scene: Scene) -> None:
+    program = await appending(scene)
+    async with answered_late((wire.Write,), program.run(program.vfs._files.written(program.ino))):
+        for datanode in scene.datanodes:
+            scene.kill(datanode)
+        await append(program, b"x" * (wire.INLINE_MAX + 1))
+        reading = asyncio.create_task(program.read())
+        await asyncio.sleep(0.01)
+    assert (await reading).startswith(b"longer+x")
