@@ -1,11 +1,15 @@
-"""A namenode and its mounts lose each other, and find each other again within its grace: no session ends."""
+"""Answers are late, or a namenode and its mounts lose each other for less than its grace: no session ends."""
 
 from __future__ import annotations
 
 from asyncio import sleep
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
 from random import Random
-from typing import Final
+from typing import Any, Final
+from unittest.mock import patch
 
+from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
 from tests.simulation.scene import Scene
 
@@ -41,3 +45,16 @@ async def disturb(scene: Scene, mounts: list[Mount], chance: Random) -> None:
             scene.kill(scene.namenode)
             scene.namenode.start()
     scene.world.tell("everything is mended")
+
+
+def late_layouts(mount: Mount, chance: Random, pause: Callable[[], Awaitable[None]]) -> AbstractContextManager[object]:
+    """Other answers overtake half of the mount's layouts, as they do a long one."""
+    call = mount.vfs._session.call
+
+    async def late(operation: wire.Operation, **options: Any) -> wire.Result:
+        answer = await call(operation, **options)
+        if isinstance(operation, wire.GetLayout) and chance.random() < 0.5:
+            await pause()
+        return answer
+
+    return patch.object(mount.vfs._session, "call", late)

@@ -13,8 +13,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from random import Random
-from typing import Any, Final
-from unittest.mock import patch
+from typing import Final
 
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT, InodeId
@@ -22,9 +21,11 @@ from dfslib.mount.filesystem import AttrUpdate, Handle
 from dfslib.wire import session as wire
 from tests.simulation.clients import Broken, HttpFiles
 from tests.simulation.cluster import Mount, World
+from tests.simulation.disturbances import late_layouts
 from tests.simulation.kernel import caller
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
+from tests.stale import again_where_stale
 
 _NAME: Final = "file"
 _STEPS: Final = 40
@@ -69,28 +70,20 @@ class _Programs:
 
     def __init__(self, world: World, mount: Mount, lines: _Lines, chance: Random) -> None:
         self._world, self._vfs, self._lines, self._chance = world, mount.vfs, lines, chance
-        self._name = mount.name
+        self._mount, self._name = mount, mount.name
         self._pause_s = chance.choice((0.002, 0.01, 0.05))
         self._ino, self._handle = InodeId(0), Handle(0)
         self._appended = 0
 
     async def work(self) -> None:
-        self._ino = (await self._vfs.lookup(caller(), ROOT, _NAME.encode())).ino
-        self._handle = (await self._vfs.open(caller(), self._ino, os.O_RDWR)).handle
-        with patch.object(self._vfs._session, "call", self._late(self._vfs._session.call)):
+        await again_where_stale(self._open)
+        with late_layouts(self._mount, self._chance, self._pause):
             writing = asyncio.create_task(self._write())
             await asyncio.gather(writing, *(self._repeat(act, writing) for act in (self._read, self._read, self._stat)))
 
-    def _late(self, call: Callable[..., Awaitable[wire.Result]]) -> Callable[..., Awaitable[wire.Result]]:
-        """Other answers overtake a layout, as they do a long one."""
-
-        async def late(operation: wire.Operation, **options: Any) -> wire.Result:
-            answer = await call(operation, **options)
-            if isinstance(operation, wire.GetLayout) and self._chance.random() < 0.5:
-                await self._pause()
-            return answer
-
-        return late
+    async def _open(self) -> None:
+        self._ino = (await self._vfs.lookup(caller(), ROOT, _NAME.encode())).ino
+        self._handle = (await self._vfs.open(caller(), self._ino, os.O_RDWR)).handle
 
     async def _write(self) -> None:
         for _ in range(_STEPS):

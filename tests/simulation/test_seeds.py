@@ -57,6 +57,7 @@ def test_new_seeds_find_nothing() -> None:
         ("late_changes", 15),
         ("attributes", 10),
         ("reads", 10),
+        ("ranges", 10),
         ("failed_syncs", 10),
     ],
 )

@@ -21,6 +21,7 @@ from tests.simulation.opens import count_opens
 from tests.simulation.operators import Operator
 from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
+from tests.simulation.ranges import read_ranges
 from tests.simulation.reads import read_beside_changes
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
@@ -144,6 +145,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "late_changes": change_late,
     "attributes": compare_attributes,
     "reads": read_beside_changes,
+    "ranges": read_ranges,
     "failed_syncs": fail_syncs,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
