@@ -72,6 +72,8 @@ class Reader:
         Raises InputOutput where no datanode gives them, Unavailable without a namenode.
         """
         window = self._read_ahead(handle, offset, size)
+        if _is_behind_end(handle.file, writer, offset):  # only here: a part may tell of more than the attributes do
+            return []
         parts: list[Buffer] = []
         position = offset
         while position < offset + size:  # a part ends where the layout that is known here does
@@ -151,8 +153,6 @@ class Reader:
     async def _read_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> _Part:
         """Bytes from `start` on, at most up to `end`; none at the end of the file."""
         for attempt in range(_ATTEMPTS):
-            if _is_behind_end(file, writer, start):
-                return _Part([], is_last=True)
             layout, known_to = await self._layout(file, start)
             if writer is not None and writer.is_committing and writer.appends_elsewhere(layout.size):
                 await writer.until_committed()  # that may be what has moved the end, and needs no datanode

@@ -172,3 +172,12 @@ async def test_a_read_needs_no_datanode_where_its_own_commit_has_moved_the_end(s
         reading = asyncio.create_task(program.read())
         await asyncio.sleep(0.01)
     assert (await reading).startswith(b"longer+x")
+
+
+@scenario(2)
+async def test_a_read_does_not_end_within_an_append_that_crosses_into_the_next_window(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.run(program.vfs.write(caller(), program.handle, WINDOW - 10, b"old..", append=False))
+    await program.run(program.vfs.fsync(program.handle, data_only=False))
+    with beside_layouts(program, [partial(change_elsewhere, scene, "op=append", b"0123456789")], is_made=False):
+        assert await read_at(program, WINDOW - 10) == b"old..0123456789"
