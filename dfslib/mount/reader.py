@@ -153,10 +153,7 @@ class Reader:
     async def _read_part(self, file: File, writer: Writer | None, start: int, end: int, window: int) -> _Part:
         """Bytes from `start` on, at most up to `end`; none at the end of the file."""
         for attempt in range(_ATTEMPTS):
-            layout, known_to = await self._layout(file, start)
-            if writer is not None and writer.is_committing and writer.appends_elsewhere(layout.size):
-                await writer.until_committed()  # that may be what has moved the end, and needs no datanode
-                layout, known_to = await self._layout(file, start)
+            layout, known_to = await self._layout_behind_commits(file, writer, start)
             if writer is not None and (writer.appends_elsewhere(layout.size) or not file.layouts.is_kept(layout)):
                 # The overlay does not fit this layout. One from behind a flush has all that was written before this
                 # read began, and needs no overlay.
@@ -187,6 +184,18 @@ class Reader:
             in_order = sorted([*written, *found], key=lambda part: part[0])
             return _Part([data for _, data in in_order], is_last=stop == size)
         raise AssertionError("unreachable")
+
+    async def _layout_behind_commits(self, file: File, writer: Writer | None, start: int) -> tuple[KnownExtents, int]:
+        """As `_layout`. Where its end does not fit what was appended here, commits under way may have moved it. This
+        waits for those, which need no datanode, while a flush may."""
+        layout, known_to = await self._layout(file, start)
+        if writer is not None:
+            for _ in range(writer.sealed_batches):  # not for more: a program may append for ever
+                if not writer.is_committing or not writer.appends_elsewhere(layout.size):
+                    break
+                await writer.until_committed()
+                layout, known_to = await self._layout(file, start)
+        return layout, known_to
 
     async def _has_moved(self, file: File, start: int, wanted: Sequence[tuple[tuple[int, int], list[Extent]]]) -> bool:
         """Whether these bytes lie elsewhere by now."""

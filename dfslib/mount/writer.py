@@ -124,6 +124,11 @@ class Writer:
         return self._current is None and not self._queue
 
     @property
+    def sealed_batches(self) -> int:
+        """How many are on their way to be committed."""
+        return len(self._queue)
+
+    @property
     def is_committing(self) -> bool:
         """Whether the namenode was asked to commit a batch, and may have done so."""
         return bool(self._queue) and self._queue[0].mark is not None

@@ -12,6 +12,7 @@ from unittest.mock import patch
 from dfslib.mount.filesystem import AttrUpdate
 from dfslib.mount.layout import WINDOW
 from dfslib.mount.reader import _ATTEMPTS
+from dfslib.namenode.sessions.requests import Requests
 from dfslib.wire import session as wire
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
@@ -172,6 +173,31 @@ async def test_a_read_needs_no_datanode_where_its_own_commit_has_moved_the_end(s
         reading = asyncio.create_task(program.read())
         await asyncio.sleep(0.01)
     assert (await reading).startswith(b"longer+x")
+
+
+@scenario(2)
+async def test_nor_where_several_do_one_after_the_other(scene: Scene) -> None:
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    for datanode in scene.datanodes:
+        scene.kill(datanode, silently=True)
+    change = Requests.change
+
+    async def late(*arguments: Any) -> Any:
+        result = await change(*arguments)
+        await asyncio.sleep(0.5)
+        return result
+
+    async def seal() -> None:
+        program.vfs._files.seal()
+
+    with patch.object(Requests, "change", late):
+        for data in b"a", b"b", b"c":
+            await append(program, data)
+            await program.run(seal())
+        await append(program, b"x" * (wire.INLINE_MAX + 1))
+        with beside_layouts(program, [partial(asyncio.sleep, 0.05)] * 100, is_made=False):
+            assert (await program.read()).startswith(b"longerabcx")
 
 
 @scenario(2)
