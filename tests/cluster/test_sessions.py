@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import os
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from pathlib import Path
 
 import aiohttp
@@ -34,6 +35,14 @@ Outcome = wire.Result | str
 """What an operation came to, or the code of its error."""
 
 
+async def _keep_alive(socket: aiohttp.ClientWebSocketResponse) -> None:
+    """A client answers pings only while its test reads, and the namenode hangs up on one that is silent for 15 s."""
+    with suppress(ConnectionError):
+        while not socket.closed:
+            await asyncio.sleep(2)
+            await socket.pong()
+
+
 class Client:
     """Frames in and out; requests are numbered here, and pushes are kept in their order."""
 
@@ -48,6 +57,7 @@ class Client:
     async def connect(self, hello: bytes | None = None) -> wire.Welcome | wire.Failure:
         self.http = aiohttp.ClientSession()
         self.socket = await self.http.ws_connect(self.url.rstrip("/") + "/session", headers=authorization(self.token))
+        self._pongs = asyncio.create_task(_keep_alive(self.socket))
         await self.socket.send_bytes(hello or wire.encode(greeting("test", self.session)))
         first: wire.FromNamenode = wire.decode_from_namenode(await self.frame())
         assert isinstance(first, wire.Welcome | wire.Failure), first
@@ -63,6 +73,7 @@ class Client:
         return data
 
     async def close(self) -> None:
+        self._pongs.cancel()
         await self.socket.close()
         await self.http.close()
 
