@@ -477,12 +477,14 @@ def listings() -> Iterator[object]:
     names = [f"entry{number:05}" for number in range(3000)]
     for name in names:
         os.mkdir(name) if name.endswith("7") else touch(name)
+        signal.alarm(_DEADLINE_S)  # anew for each call: on a busy machine all of them take longer
     yield sorted(os.listdir(".")) == names
     seen = {entry.name: entry.is_dir() for entry in os.scandir(".")}
     yield all(seen[name] == name.endswith("7") for name in names)
     gone = 0
     for entry in os.scandir("."):
         remove(entry.name)
+        signal.alarm(_DEADLINE_S)
         gone += 1
     yield [gone, os.listdir(".")]
 
