@@ -12,11 +12,11 @@ from unittest.mock import patch
 from dfslib.mount.filesystem import AttrUpdate
 from dfslib.mount.layout import WINDOW
 from dfslib.mount.reader import _ATTEMPTS
-from dfslib.namenode.sessions.requests import Requests
 from dfslib.wire import session as wire
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.simulation.test_killed_programs import answered_late as all_answered_late
 from tests.simulation.test_overtaken_answers import Program, answered_late, change_elsewhere
 
 Step = Callable[[], Awaitable[object]]
@@ -181,17 +181,11 @@ async def test_nor_where_several_do_one_after_the_other(scene: Scene) -> None:
     await program.write(b"longer")
     for datanode in scene.datanodes:
         scene.kill(datanode, silently=True)
-    change = Requests.change
-
-    async def late(*arguments: Any) -> Any:
-        result = await change(*arguments)
-        await asyncio.sleep(0.5)
-        return result
 
     async def seal() -> None:
         program.vfs._files.seal()
 
-    with patch.object(Requests, "change", late):
+    with all_answered_late():
         for data in b"a", b"b", b"c":
             await append(program, data)
             await program.run(seal())
