@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import sleep
-from collections.abc import Callable, Coroutine
-from contextlib import AbstractContextManager
+from collections.abc import Coroutine
 from typing import Any
 from unittest.mock import patch
 
@@ -16,9 +15,9 @@ from dfslib.errors import NotFound
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Lock, LockKind, LockOwner
 from dfslib.namenode.sessions.leaves import Leaves
-from dfslib.namenode.sessions.requests import Requests
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
+from tests.simulation.held_changes import answered_late, done_late
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -44,30 +43,6 @@ async def kill_within(call: Coroutine[Any, Any, object]) -> None:
     await sleep(0.1)
     program.cancel()
     await sleep(0.01)
-
-
-def done_late(is_late: Callable[[wire.Operation], bool]) -> AbstractContextManager[object]:
-    """Such changes wait at the namenode, as they do for a recall."""
-    change = Requests.change
-
-    async def late(*arguments: Any) -> Any:
-        if is_late(arguments[-1]):
-            await sleep(0.6)
-        return await change(*arguments)
-
-    return patch.object(Requests, "change", late)
-
-
-def answered_late() -> AbstractContextManager[object]:
-    """Others see a change a second before the mount that has asked for it."""
-    change = Requests.change
-
-    async def late(*arguments: Any) -> Any:
-        answer = await change(*arguments)
-        await sleep(1)
-        return answer
-
-    return patch.object(Requests, "change", late)
 
 
 @scenario(1)

@@ -13,12 +13,12 @@ from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.engine import Writes
 from dfslib.namenode.metadata.listeners import Listeners
-from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import Session
 from dfslib.wire import session as wire
 from tests.simulation import threads
 from tests.simulation.clients import Missing, MountFiles, close
 from tests.simulation.cluster import Mount
+from tests.simulation.held_changes import answered_late
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -135,13 +135,6 @@ async def test_a_mount_hears_of_a_change_before_an_answer_shows_it(scene: Scene)
 
 @scenario(2)
 async def test_the_kernel_keeps_no_attributes_that_changed_while_the_file_was_created(scene: Scene) -> None:
-    change = Requests.change
-
-    async def answer_late(requests: Requests, session: Session, seq: int, operation: wire.Operation) -> wire.Result:
-        answer = await change(requests, session, seq, operation)
-        await sleep(3)
-        return answer
-
     async def change_mode() -> None:
         await sleep(1)
         assert (await scene.call("POST", "/fs/file?op=setattr&mode=600")).status < 300
@@ -149,7 +142,7 @@ async def test_the_kernel_keeps_no_attributes_that_changed_while_the_file_was_cr
     mount = Mount(scene.world, 0, completes=False)
     await mount.start()
     creating = mount.vfs.create(caller(), ROOT, b"file", 0o644, os.O_RDWR | os.O_CREAT)
-    with patch.object(Requests, "change", answer_late):
+    with answered_late(3):
         (attr, _), _ = await gather(scene.world.run(mount.process, creating), change_mode())
     with patch.object(mount.kernel, "invalidate_inode") as invalidate:
         await sleep(2)

@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import sleep
-from collections.abc import AsyncIterator, Coroutine
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import Coroutine
+from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar
 from unittest.mock import patch
 
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Handle
-from dfslib.namenode.sessions.requests import Requests
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
+from tests.simulation.held_changes import held, unanswered
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -59,27 +59,7 @@ class Program:
         await self.run(self.vfs.fsync(self.handle, data_only=False))
 
     def writing(self, data: bytes) -> AbstractAsyncContextManager[object]:
-        return answered_late((wire.Write, wire.Commit), self.write(data))
-
-
-@asynccontextmanager
-async def answered_late(kinds: tuple[type, ...], call: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.Task[T]]:
-    """The namenode does the call's change before the body, and answers behind it."""
-    change, is_done, may_answer = Requests.change, asyncio.Event(), asyncio.Event()
-
-    async def late(*arguments: Any) -> Any:
-        result = await change(*arguments)
-        if isinstance(arguments[-1], kinds):
-            is_done.set()
-            await may_answer.wait()
-        return result
-
-    with patch.object(Requests, "change", late):
-        calling = asyncio.create_task(call)
-        await is_done.wait()
-        yield calling
-        may_answer.set()
-        await calling
+        return unanswered((wire.Write, wire.Commit), self.write(data))
 
 
 async def change_elsewhere(scene: Scene, query: str, data: bytes = b"") -> None:
@@ -147,7 +127,7 @@ async def test_pages_read_from_an_overtaken_write_are_dropped(scene: Scene) -> N
 async def test_chmod_does_not_answer_with_a_size_from_before_a_write(scene: Scene) -> None:
     program = await Program.begin(scene)
     await program.write_without_sync(b"longer")
-    async with answered_late((wire.SetAttr,), program.chmod(0o600)) as chmod:
+    async with unanswered((wire.SetAttr,), program.chmod(0o600)) as chmod:
         await sleep(2)  # the mount's timer sends the write
     assert (chmod.result().size, chmod.result().mode) == (6, 0o600)
 
@@ -158,7 +138,7 @@ async def test_the_answer_to_chmod_does_not_shorten_a_file_that_was_opened_since
     await program.run(program.vfs.release(program.handle))
     await sleep(1)
     chmod = program.run(program.vfs.setattr(caller(), program.ino, AttrUpdate(mode=0o600), None))
-    async with answered_late((wire.SetAttr,), chmod) as answer:
+    async with unanswered((wire.SetAttr,), chmod) as answer:
         await change_elsewhere(scene, "op=append", b"more")
         await program.run(program.vfs.open(caller(), program.ino, os.O_RDWR))
     assert answer.result().size == 5
@@ -167,7 +147,7 @@ async def test_the_answer_to_chmod_does_not_shorten_a_file_that_was_opened_since
 @scenario(2)
 async def test_the_kernel_does_not_keep_the_size_that_chmod_tells_of_a_file_closed_since(scene: Scene) -> None:
     program = await Program.begin(scene)
-    async with answered_late((wire.SetAttr,), program.chmod(0o600)):
+    async with unanswered((wire.SetAttr,), program.chmod(0o600)):
         await program.write(b"longer")
         await program.run(program.vfs.release(program.handle))
         await sleep(1)
@@ -193,14 +173,8 @@ async def test_a_chmod_behind_a_commit_leaves_the_kernel_its_pages(scene: Scene)
 
 async def done_behind_a_write(program: Program, call: Coroutine[Any, Any, Attr]) -> None:
     """The change is asked for before a write and done behind it, and its answer comes first."""
-    may_go, change = asyncio.Event(), Requests.change
-
-    async def later(*arguments: Any) -> Any:
-        if isinstance(arguments[-1], wire.SetAttr | wire.Link):
-            await may_go.wait()
-        return await change(*arguments)
-
-    with patch.object(Requests, "change", later):
+    may_go = asyncio.Event()
+    with held(lambda operation: isinstance(operation, wire.SetAttr | wire.Link), before=may_go.wait):
         changing = asyncio.create_task(call)
         await sleep(0.1)
         async with program.writing(b"ab"):

@@ -28,7 +28,7 @@ three = scenario(3, 1, DFS_SUSPECT_AFTER=str(_SUSPECT_AFTER_S))
 
 
 @contextmanager
-def answered_late(datanode: Server) -> Iterator[None]:
+def hearing_late(datanode: Server) -> Iterator[None]:
     """The answers to its joins, reports and heartbeats are so late that readers come meanwhile."""
     ask = NamenodeClient._ask
 
@@ -69,7 +69,7 @@ async def test_between_its_join_and_its_report(scene: Scene) -> None:
         return await report(client, request)
 
     scene.kill(late)
-    with patch.object(NamenodeClient, "report", report_later), answered_late(late):
+    with patch.object(NamenodeClient, "report", report_later), hearing_late(late):
         late.start()
         await reports.wait()
         await change_key(scene)
@@ -88,7 +88,7 @@ async def test_while_the_namenode_takes_so_long_over_its_heartbeat_that_it_is_mi
             await sleep(_SUSPECT_AFTER_S + 2)
         await outcome(repair, node, *told)
 
-    with patch.object(Repair, "outcome", wait_for_the_disk), answered_late(late):
+    with patch.object(Repair, "outcome", wait_for_the_disk), hearing_late(late):
         await is_held.wait()
         await change_key(scene)
         await is_read_whenever_alive(scene, late)
@@ -109,7 +109,7 @@ async def test_while_the_answer_to_its_second_join_is_on_the_way(scene: Scene) -
     with patch.object(NamenodeClient, "heartbeat", fail_once):
         await fails.wait()
         await change_key(scene)
-        with answered_late(late):
+        with hearing_late(late):
             is_changed.set()
             await is_read_whenever_alive(scene, late)
 
@@ -134,7 +134,7 @@ async def test_before_a_join_arrives_that_it_has_given_up(scene: Scene) -> None:
         return await report(client, request)
 
     scene.kill(late)
-    with patch.object(NamenodeClient, "report", report_behind_it), answered_late(late):
+    with patch.object(NamenodeClient, "report", report_behind_it), hearing_late(late):
         with patch.object(aiohttp.ClientSession, "request", hold_up):
             late.start()
             await reports.wait()

@@ -13,11 +13,11 @@ from dfslib.mount.filesystem import AttrUpdate
 from dfslib.mount.layout import WINDOW
 from dfslib.mount.reader import _ATTEMPTS
 from dfslib.wire import session as wire
+from tests.simulation.held_changes import answered_late, unanswered
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_killed_programs import answered_late as all_answered_late
-from tests.simulation.test_overtaken_answers import Program, answered_late, change_elsewhere
+from tests.simulation.test_overtaken_answers import Program, change_elsewhere
 
 Step = Callable[[], Awaitable[object]]
 
@@ -59,7 +59,7 @@ async def read_at(program: Program, offset: int) -> bytes:
 
 def resizing(program: Program, size: int) -> AbstractAsyncContextManager[object]:
     call = program.vfs.setattr(caller(), program.ino, AttrUpdate(size=size), program.handle)
-    return answered_late((wire.SetAttr,), program.run(call))
+    return unanswered((wire.SetAttr,), program.run(call))
 
 
 async def grow(scene: Scene, program: Program) -> None:
@@ -166,7 +166,7 @@ async def test_a_file_that_was_read_as_emptied_has_its_bytes_no_more(scene: Scen
 @scenario(2)
 async def test_a_read_needs_no_datanode_where_its_own_commit_has_moved_the_end(scene: Scene) -> None:
     program = await appending(scene)
-    async with answered_late((wire.Write,), program.run(program.vfs._files.written(program.ino))):
+    async with unanswered((wire.Write,), program.run(program.vfs._files.written(program.ino))):
         for datanode in scene.datanodes:
             scene.kill(datanode)
         await append(program, b"x" * (wire.INLINE_MAX + 1))
@@ -185,7 +185,7 @@ async def test_nor_where_several_do_one_after_the_other(scene: Scene) -> None:
     async def seal() -> None:
         program.vfs._files.seal()
 
-    with all_answered_late():
+    with answered_late():
         for data in b"a", b"b", b"c":
             await append(program, data)
             await program.run(seal())

@@ -18,10 +18,11 @@ from dfslib.mount.session import SessionClient
 from dfslib.mount.vfs import VFS
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
+from tests.simulation.held_changes import answered_late, done_late
 from tests.simulation.kernel import EXCHANGE, caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_killed_programs import answered_late, done_late, mount_with_files
+from tests.simulation.test_killed_programs import mount_with_files
 
 
 async def exchange_twice(scene: Scene, slow: type[wire.Lookup | wire.Rename]) -> None:

@@ -12,10 +12,11 @@ from unittest.mock import patch
 
 from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.wire import session as wire
+from tests.simulation.held_changes import unanswered
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_overtaken_answers import Program, answered_late, change_elsewhere
+from tests.simulation.test_overtaken_answers import Program, change_elsewhere
 from tests.simulation.test_own_directories import own_directory
 
 T = TypeVar("T")
@@ -84,7 +85,7 @@ async def test_a_read_asks_again_where_what_has_overtaken_its_answer_is_gone(sce
         return await ask(operation, **options)
 
     with patch.object(program.vfs._session, "ask", held):
-        async with answered_late((wire.SetAttr,), empty(program)):
+        async with unanswered((wire.SetAttr,), empty(program)):
             await change_elsewhere(scene, "op=setattr&mode=600")
             reading = asyncio.create_task(program.read())
             await sleep(0.01)
