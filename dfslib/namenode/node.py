@@ -109,11 +109,15 @@ class NameNode:
             leave_group(given.folder, ports)
         is_serving = False
         """Nobody is answered before."""
+
+        def may_read() -> bool:
+            return not is_serving or came_within_lease(files.sessions.delegations.doubted_s) or given.may_answer()
+
         store = Store(
             given,
             None if leadership is None else leadership.disk_watch,
             cannot_commit=lambda reason: copies.keeper.ending.cannot_commit(reason),
-            may_read=lambda: not is_serving or came_within_lease() or given.may_answer(),
+            may_read=may_read,
             when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),
             on_stored=lambda: copies.sync_recent(),
         )

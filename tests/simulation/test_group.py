@@ -24,9 +24,9 @@ from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 
 
-async def members(scene: Scene) -> list[Server]:
-    """Who leads is the first, and all have caught up."""
-    await sleep(3)
+async def members(scene: Scene, after_s: float = 3) -> list[Server]:
+    """Who leads is the first. After the usual time all have caught up."""
+    await sleep(after_s)
     found = json.loads((await scene.call("GET", "/cluster/namenodes")).body)["namenodes"]
     return [scene.cluster.namenodes[one["id"] - 1] for one in sorted(found, key=lambda one: one["role"] != "leader")]
 

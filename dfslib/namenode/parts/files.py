@@ -60,6 +60,7 @@ class Files:
             clients.is_good,
             clients.heard_by,
             lambda: writer.room(2 * deferral.size_bytes),  # in blocks, and before that in copies of the metadata
+            given.may_answer,
         )
         readers = Readers(self.sessions, settings["DFS_GARBAGE_DELAY"], monotonic_s)
         collector = GarbageCollector(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -39,11 +40,15 @@ _DIRECTORIES_MAX: Final = 1 << 18
 
 
 class Delegations:
-    """`sessions`: by their ids. `monotonic`: seconds. Read by the thread that writes the metadata, too."""
+    """`sessions`: by their ids. `monotonic`: seconds. `may_answer`: no other namenode can lead the group at this
+    moment. Read by the thread that writes the metadata, too."""
 
-    def __init__(self, sessions: Mapping[str, Session], monotonic: Callable[[], float]) -> None:
+    def __init__(
+        self, sessions: Mapping[str, Session], monotonic: Callable[[], float], may_answer: Callable[[], bool]
+    ) -> None:
         self._sessions = sessions
         self._monotonic = monotonic
+        self._may_answer = may_answer
         self._holders: dict[InodeId, str] = {}
         self._resting: dict[InodeId, float] = {}
         """Until when."""
@@ -53,7 +58,11 @@ class Delegations:
         they have still to tell."""
         self._unsure_last_s = 0.0
         """None of them is waited for any longer, whatever it tells."""
+        self._has_given_up_on_unsure = False
         self._one_is_sure = asyncio.Event()
+        self.doubted_s = -math.inf
+        """When this namenode last went on without a mount while another one may have led. The mount may have told that
+        one, and then this store lacks what programs did before."""
         self.recalls = 0
         self.fences = 0
 
@@ -197,9 +206,13 @@ class Delegations:
     async def free(self, directories: Collection[InodeId] | None = None) -> None:
         """Return when none of these is anybody's; None: of all."""
         while self._unsure and (left_s := self._unsure_for_s()) > 0:
+            self._has_given_up_on_unsure = False
             with suppress(TimeoutError):
                 async with asyncio.timeout(left_s):
                     await self._one_is_sure.wait()
+        if self._unsure and not self._has_given_up_on_unsure:
+            self._has_given_up_on_unsure = True
+            self._give_up()
         asked = [one for one in (list(self._holders) if directories is None else directories) if one in self._holders]
         by_holder: dict[str, list[InodeId]] = {}
         for one in asked:
@@ -240,10 +253,12 @@ class Delegations:
     async def _wait_for_end(self, holder: str, directories: list[InodeId]) -> None:
         """The session has ended, and keeps them until that is committed, behind its last steps."""
         returning = [self._returning.setdefault(one, asyncio.Event()) for one in directories]
-        with suppress(TimeoutError):
+        try:
             async with asyncio.timeout(_TELLING_S):
                 for returned in returning:
                     await returned.wait()
+        except TimeoutError:
+            self._give_up()
         self._release(holder, directories)
 
     def _fence(self, session: Session, directories: list[InodeId]) -> None:
@@ -252,12 +267,18 @@ class Delegations:
         late = [one for one in directories if self._holders.get(one) == session.id]
         if not late:  # somebody else has waited for it, too
             return
+        self._give_up()
         self.fences += len(late)
         session.fences += len(late)
         log.warning(event("directories were not given back", mount=session.name, count=len(late)))
         self.gave_back(session, late)
         if session.connection is not None:  # so that it drops what it believes to be its own
             session.connection.cut_off(b"directories were not given back in time")
+
+    def _give_up(self) -> None:
+        """A mount was waited for in vain."""
+        if not self._may_answer():
+            self.doubted_s = self._monotonic()
 
 
 def told_in(result: wire.Result) -> list[InodeId]:

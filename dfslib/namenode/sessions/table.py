@@ -51,9 +51,10 @@ class Sessions:
         reading: Callable[[], str] = str,
         is_good: Callable[[Principal], bool] = lambda _: True,
         heard_by: HeardBy = lambda who, names, asked: names, room: Callable[[], int | None] = lambda: None,
+        may_answer: Callable[[], bool] = lambda: True,
     ) -> None:  # fmt: skip
         """`reading` gives the pass with which mounts read blocks. `is_good`: whether who mounts may still do so.
-        `heard_by`: see there. `room`: bytes, see reserves.py."""
+        `heard_by`: see there. `room`: bytes, see reserves.py. `may_answer`: see Delegations."""
         self._room = room
         self._heard_by = heard_by
         self._is_good = is_good
@@ -76,7 +77,7 @@ class Sessions:
         self._waiting_for_old = False
         self.locks = LockWaits(stamp)
         self.unsure_opens = UnsureOpens(monotonic)
-        self.delegations = Delegations(self._sessions, monotonic)
+        self.delegations = Delegations(self._sessions, monotonic, may_answer)
         self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight, executor)
 
     def load(self) -> None:
