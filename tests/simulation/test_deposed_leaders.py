@@ -12,20 +12,14 @@ from tests.simulation.cluster import Server
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_group import members
+from tests.simulation.test_group import deafen, members
 from tests.simulation.test_own_directories import own_directory
-
-
-def deafen(scene: Scene, leader: Server, others: list[Server]) -> None:
-    for other in others:
-        scene.world.network.cut(other.process, leader.process)
 
 
 async def remove_untold(scene: Scene) -> None:
     """The mount has removed /own/3, and no namenode hears of it until the network is mended."""
     own, _, directory = await own_directory(scene)
-    for namenode in scene.cluster.namenodes:
-        scene.world.network.cut(own.process, namenode.process)
+    scene.cluster.cut_off(own)
     await Program(scene.world, own, directory).remove(b"3")
 
 
@@ -51,7 +45,7 @@ async def test_a_leader_that_has_left_shows_no_name_that_a_mount_has_removed(sce
 
 
 @scenario(namenodes=3)
-async def test_a_leader_that_has_left_does_not_give_up_on_mounts_of_before(scene: Scene) -> None:
+async def test_a_leader_that_has_left_does_not_answer_without_mounts_of_before(scene: Scene) -> None:
     first, *_ = await members(scene)
     await remove_untold(scene)
     first.terminate(away_s=0.1)

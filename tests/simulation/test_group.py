@@ -31,6 +31,12 @@ async def members(scene: Scene, after_s: float = 3) -> list[Server]:
     return [scene.cluster.namenodes[one["id"] - 1] for one in sorted(found, key=lambda one: one["role"] != "leader")]
 
 
+def deafen(scene: Scene, leader: Server, others: list[Server]) -> None:
+    """They hear it, and it hears none of them."""
+    for other in others:
+        scene.world.network.cut(other.process, leader.process)
+
+
 @scenario(namenodes=3)
 async def test_a_leader_ends_what_it_has_begun_though_its_lease_is_out_for_a_moment(scene: Scene) -> None:
     leader, *others = await members(scene)
@@ -38,8 +44,7 @@ async def test_a_leader_ends_what_it_has_begun_though_its_lease_is_out_for_a_mom
     async def body() -> AsyncIterator[bytes]:
         yield b"con"
         await sleep(0.1)
-        for other in others:
-            scene.world.network.cut(other.process, leader.process)
+        deafen(scene, leader, others)
         scene.world.later((LEASE_S + ALONE_S) / 2, scene.world.network.mend)
         await sleep(LEASE_S + 0.05)
         yield b"tent"
@@ -295,8 +300,7 @@ async def test_a_change_that_the_next_leader_commits_is_not_said_to_have_changed
     leader, *others = await members(scene)
     await scene.write("/file", b"old")
     await sleep(2)
-    for other in others:
-        scene.world.network.cut(other.process, leader.process)
+    deafen(scene, leader, others)
     answer = await scene.call("POST", "/fs/file?op=append", b"+", server=leader)
     scene.world.network.mend()
     await sleep(15)
