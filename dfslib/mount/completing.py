@@ -120,6 +120,8 @@ class Completing:
                 answer = await ask(operation)
         if isinstance(operation, wire.Write | wire.Commit):
             self._steps.may_write = True  # there was room
+        for attr in _told_of(answer):
+            self._given.learn_version(attr)
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
             with self._loose.holding(operation.ino) if isinstance(operation, wire.Open) else nullcontext():
                 return replace(answer, attr=await self._now(answer.attr, ask, limit_s), extents=None)
@@ -453,11 +455,16 @@ class Completing:
         if (ino := self._given.find(request.parent, request.name)) is None:
             raise NotFound
         replaced = self._given.find(request.new_parent, request.new_name) if isinstance(request, wire.Rename) else None
-        self._run(request, ino, self._now_ns(directories), replaced or wire.NOTHING)
-        if not isinstance(request, wire.Rename):
-            self._given.lost_name(ino)
-        elif replaced is not None and replaced != ino and not request.exchange:
-            self._given.lost_name(replaced)
+        removed: InodeId | None = ino
+        if isinstance(request, wire.Rename):
+            removed = None if request.exchange or replaced == ino else replaced
+        version = 0
+        if removed is not None:
+            self._directories.require_quiet([removed])  # a write on its way gives it a version that is not known yet
+            version = self._given.version(removed)
+        self._run(request, ino, self._now_ns(directories), replaced or wire.NOTHING, version)
+        if removed is not None:
+            self._given.lost_name(removed)
         return wire.Done(list(map(self._given.attr, directories)))
 
     def _create(self, request: wire.Create) -> wire.Result:
@@ -472,19 +479,20 @@ class Completing:
         return wire.Attributes(attr, created=True, extents=[] if request.open else None, directories=after)
 
     def _run(
-        self, request: _Naming | wire.SetAttr, ino: InodeId, now_ns: int, replaced: InodeId = wire.NOTHING
-    ) -> Attr | None:
+        self, request: _Naming | wire.SetAttr, ino: InodeId, now_ns: int, replaced: InodeId = wire.NOTHING,
+        version: int = 0,
+    ) -> Attr | None:  # fmt: skip
         attr = self._given.run(request, ino, now_ns)
         if isinstance(request, _Naming):
             self._directories.expect(request)
-        self._note(request, ino, now_ns, replaced)
+        self._note(request, ino, now_ns, replaced, version)
         return attr
 
     def _note(
         self, request: _Naming | wire.SetAttr | wire.Open | wire.Write, ino: InodeId, now_ns: int,
-        replaced: InodeId = wire.NOTHING,
+        replaced: InodeId = wire.NOTHING, version: int = 0,
     ) -> None:  # fmt: skip
-        self._steps.add(wire.Step(request, now_ns, ino, replaced))
+        self._steps.add(wire.Step(request, now_ns, ino, replaced, version))
         self.completed += 1
 
     def disconnected(self) -> None:
@@ -501,6 +509,12 @@ async def _within(limit_s: float | None) -> AsyncIterator[None]:
             yield
     except TimeoutError:
         raise Unavailable(f"the namenode has not heard for {limit_s:g} s what was done before") from None
+
+
+def _told_of(answer: wire.Result) -> list[Attr]:
+    if isinstance(answer, wire.Entries):
+        return [entry.attr for entry in answer.entries]
+    return [answer.attr] if isinstance(answer, wire.Attributes) else []
 
 
 def _may_destroy(operation: wire.Operation) -> bool:

@@ -85,6 +85,10 @@ class GivenKeys:
             raise NotGiven
         return records.decode_attr(self._inode(ino))
 
+    def version(self, ino: InodeId) -> int:
+        """The latest one that this mount knows of. Raises NotGiven."""
+        return records.decode_attr(self._inode(ino)).version
+
     def is_unknown(self, directory: InodeId, name: bytes) -> bool:
         """Whether the directory is given, and only the namenode knows where the name leads."""
         missing = self._missing.get(directory)
@@ -135,6 +139,13 @@ class GivenKeys:
         """The namenode has said so, and this mount has done nothing to it since."""
         if attr.ino in self._own or attr.ino in self._names:
             self._attrs[attr.ino] = records.encode(attr)
+
+    def learn_version(self, attr: Attr) -> None:
+        """The namenode has said so at some time. Of others' files nothing else is kept up to date."""
+        if attr.ino not in self._own and (value := self._attrs.get(attr.ino)) is not None:
+            known = records.decode_attr(value)
+            if known.version < attr.version:
+                self._attrs[attr.ino] = records.encode(replace(known, version=attr.version))
 
     def clear(self) -> None:
         """All may be others', and the namenode may have forgotten whose the unused numbers are."""

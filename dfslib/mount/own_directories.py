@@ -199,7 +199,11 @@ class OwnDirectories:
         await self.let_go(directories)
 
     def others_changed(self, inodes: Sequence[InodeId]) -> None:
-        """No recall comes before a removed tree is reaped, nor before a change that this mount has abandoned."""
+        """No recall comes before a removed tree is reaped, nor before a change that this mount has abandoned. Nor
+        before others write a file that they have open: then its version is not known here any more."""
+        for ino in inodes:
+            if not self._given.has_names(ino):
+                self._given.forget(ino)
         if given := [ino for ino in inodes if self._given.has_names(ino)]:
             self.let_go(given)
 

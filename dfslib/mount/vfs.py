@@ -224,7 +224,7 @@ class VFS:
 
     def invalidated(self, push: wire.Invalidate) -> None:
         self._changes += 1
-        self._completing.others_changed(push.attributes)
+        self._completing.others_changed([*push.attributes, *push.contents])
         for ino in push.attributes:
             self._invalidations.changed_by_others(ino)
             self._files.attributes_changed(ino)

@@ -486,9 +486,13 @@ class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
     """What the mount has done. `ino`: what it has made, removed, renamed or changed. `replaced`: what had the new
-    name, or the file of which bytes are written over."""
+    name, or the file of which bytes are written over. `version`: of the file that it removes or replaces, if told."""
 
     operation: Create | Link | Unlink | Rmdir | Rename | SetAttr | Write | Open | Close
+    time_ns: Annotated[int, msgspec.Meta(ge=0)]
+    ino: Inode
+    replaced: Inode = NOTHING
+    version: int = 0
 
     @property
     def opens(self) -> int:
@@ -496,10 +500,6 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
         if isinstance(self.operation, Close):
             return -self.operation.count
         return isinstance(self.operation, Open) or (isinstance(self.operation, Create) and self.operation.open)
-
-    time_ns: Annotated[int, msgspec.Meta(ge=0)]
-    ino: Inode
-    replaced: Inode = NOTHING
 
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]

@@ -33,12 +33,13 @@ def operation_of(request: wire.Operation, ino: InodeId = wire.NOTHING) -> Operat
 class Step(NamedTuple):
     """`found`: where names have to lead, so that nothing is removed, moved or replaced that somebody else has put
     there; NOTHING where there must be none. `file`: what is changed of one; nobody can tell whether it is where
-    the file is gone."""
+    the file is gone. `version`: of the file that loses the last of those names, as the mount knew it, or 0."""
 
     operation: Operation
     time_ns: int
     found: Sequence[tuple[Named, InodeId]] = ()
     file: InodeId = wire.NOTHING
+    version: int = 0
 
 
 class Follow(Operation, frozen=True):
@@ -46,8 +47,10 @@ class Follow(Operation, frozen=True):
     which later steps depend. Raises Stale where others have changed what it was done to."""
 
     steps: Sequence[Step]
-    new: Sequence[tuple[Named, InodeId]] = ()
+    new: Sequence[tuple[Named, InodeId]]
     """Names of what is made by these steps."""
+    is_delegated: Callable[[InodeId], bool]
+    """Whether a directory is still the mount's."""
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if any(_leads_to(txn, name) == ino != wire.NOTHING for name, ino in self.new):
@@ -55,9 +58,7 @@ class Follow(Operation, frozen=True):
         for step in self.steps:
             if step.file != wire.NOTHING and records.find_attr(txn, step.file) is None:
                 continue
-            for name, ino in step.found:
-                if _leads_to(txn, name) != ino:
-                    raise Stale("somebody else has changed this name meanwhile")
+            self._require_as_found(txn, step)
             if step.found:  # it takes a name away: events tell of that alone, between the others
                 txn.end_step()
             step.operation.run(txn, clamped_time(step.time_ns))
@@ -65,16 +66,29 @@ class Follow(Operation, frozen=True):
                 txn.end_step()
         return Done(None)
 
+    def _require_as_found(self, txn: Txn, step: Step) -> None:
+        for name, ino in step.found:
+            if _leads_to(txn, name) != ino:
+                raise Stale("somebody else has changed this name meanwhile")
+        if step.version:
+            name, ino = step.found[-1]
+            # While the directory is the mount's, others write only what they have open, and that may lose its name.
+            # Afterwards they may have written by the name, which the step had taken from the file before.
+            if not self.is_delegated(name.parent) and records.get_attr(txn, ino).version != step.version:
+                raise Stale("somebody else has written this file meanwhile")
+
 
 def _leads_to(txn: Txn, name: Named) -> InodeId:
     dentry = records.get_dentry(txn, name.parent, name.name)
     return wire.NOTHING if dentry is None else dentry.ino
 
 
-def followed(steps: Sequence[wire.Step], new_block: Callable[[], BlockId]) -> Follow:
+def followed(
+    steps: Sequence[wire.Step], new_block: Callable[[], BlockId], is_delegated: Callable[[InodeId], bool]
+) -> Follow:
     """Those of them that change metadata. Raises as `operation_of`."""
     done = [_step(step, new_block) for step in steps if not isinstance(step.operation, wire.Open | wire.Close)]
-    return Follow(done, _new_names(steps))
+    return Follow(done, _new_names(steps), is_delegated)
 
 
 def _new_names(steps: Sequence[wire.Step]) -> list[tuple[Named, InodeId]]:
@@ -106,7 +120,7 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
         found = [(Named(request.parent, request.name), step.ino)]
     if isinstance(request, wire.Rename):
         found.append((Named(request.new_parent, request.new_name), step.replaced))
-    return Step(operation_of(request, step.ino), step.time_ns, found)
+    return Step(operation_of(request, step.ino), step.time_ns, found, version=step.version if found else 0)
 
 
 def write_of(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -84,7 +85,7 @@ class Delegated:
             return wire.Followed(self._deferral.has_room)
         session.untold = len(request.steps) + request.untold
         size = _size_of_bytes(request.steps)
-        operation = followed(request.steps, self._deferral.new_id)
+        operation = followed(request.steps, self._deferral.new_id, partial(self._sessions.delegations.has, session))
         made = self._claim(session, request.steps)
         opened = [step.ino for step in request.steps if step.opens > 0]
         for ino in opened:

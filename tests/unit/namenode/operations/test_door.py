@@ -65,7 +65,7 @@ EXAMPLES: dict[type[Operation], Operation] = {
     Punch: Punch(ByNumber(ONE), 2, 5),
     CopyRange: CopyRange(Range(ONE, 0, 4), OTHER, 0),
     Copy: Copy(Named(ROOT, b"one"), Named(ROOT, b"other")),
-    Follow: followed([wire.Step(wire.Unlink(ROOT, b"one"), 1, ONE)], lambda: BLOCK),
+    Follow: followed([wire.Step(wire.Unlink(ROOT, b"one"), 1, ONE)], lambda: BLOCK, lambda _: True),
 }
 
 

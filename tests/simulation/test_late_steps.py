@@ -1,0 +1,133 @@
+"""A mount has removed or replaced a file, and the namenode hears of that when the directory is not the mount's."""
+
+from __future__ import annotations
+
+import os
+from asyncio import sleep
+
+import pytest
+
+from dfslib.errors import Stale
+from dfslib.model import InodeId
+from dfslib.mount.vfs import VFS
+from dfslib.wire import session as wire
+from tests.simulation.cluster import Mount
+from tests.simulation.held_changes import unanswered
+from tests.simulation.kernel import caller
+from tests.simulation.own_directories import Program
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+from tests.simulation.test_own_directories import own_directory
+
+
+async def old_file(scene: Scene, *, looked_up: bool = True) -> tuple[Mount, Mount, InodeId, InodeId]:
+    """As `own_directory`, and the number of /own/3, which is older than the delegation. `looked_up`: by the mount."""
+    own, other, directory = await own_directory(scene)
+    await Program(scene.world, other, directory).replace(b"3", 2)
+    for mount in (other, own) if looked_up else (other,):
+        file = await scene.world.run(mount.process, mount.vfs.lookup(caller(), directory, b"3"))
+    await sleep(6)
+    for name in (b"a", b"b", b"c"):
+        await Program(scene.world, own, directory).make(name, 1)
+        await sleep(0.2)
+    return own, other, directory, file.ino
+
+
+async def write(vfs: VFS, file: InodeId) -> None:
+    """In place, by its number: that recalls no directory."""
+    opened = await vfs.open(caller(), file, os.O_WRONLY)
+    await vfs.write(caller(), opened.handle, 0, b"new", append=False)
+    await vfs.fsync(opened.handle, data_only=False)
+    await vfs.release(opened.handle)
+
+
+async def require_kept(scene: Scene, own: Mount, directory: InodeId) -> None:
+    """The mount returns: /own/3 stays as others have written it, and the mount's programs hear of their loss."""
+    scene.world.network.mend()
+    await sleep(15)
+    assert await scene.read("/own/3") == b"new"
+    opened = await scene.world.run(own.process, own.vfs.opendir(caller(), directory))
+    with pytest.raises(Stale):
+        await scene.world.run(own.process, own.vfs.fsyncdir(opened.handle))
+
+
+async def require_removed_across_a_restart(scene: Scene, own: Mount, directory: InodeId) -> None:
+    await Program(scene.world, own, directory).remove(b"3")
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await sleep(15)
+    assert not own.vfs._completing.losses
+    assert (await scene.call("GET", "/fs/own/3")).status == 404
+
+
+@scenario(1)
+async def test_a_late_removal_spares_a_file_that_was_put_meanwhile(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+    scene.cluster.cut_off(own)
+    await Program(scene.world, own, directory).remove(b"3")
+    await scene.write("/own/3", b"new")
+    await require_kept(scene, own, directory)
+
+
+@scenario(1)
+async def test_a_late_rename_replaces_no_file_that_another_mount_has_written_meanwhile(scene: Scene) -> None:
+    own, other, directory, file = await old_file(scene)
+    scene.cluster.cut_off(own)
+    await scene.world.run(own.process, own.vfs.rename(caller(), directory, b"a", directory, b"3", 0))
+    assert await Program(scene.world, other, directory).owner(b"a") == 1
+    await scene.world.run(other.process, write(other.vfs, file))
+    await require_kept(scene, own, directory)
+
+
+@scenario(1)
+async def test_the_next_namenode_spares_it_too(scene: Scene) -> None:
+    own, _, directory, _ = await old_file(scene)
+    scene.cluster.cut_off(own)
+    await Program(scene.world, own, directory).remove(b"3")
+    await scene.write("/own/3", b"new")
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    await require_kept(scene, own, directory)
+
+
+@scenario(1)
+async def test_what_the_mount_has_written_before_does_not_keep_a_file(scene: Scene) -> None:
+    own, _, directory, file = await old_file(scene)
+    await scene.world.run(own.process, write(own.vfs, file))
+    await require_removed_across_a_restart(scene, own, directory)
+
+
+@scenario(1)
+async def test_what_others_have_written_before_does_not_keep_a_file(scene: Scene) -> None:
+    own, other, directory, file = await old_file(scene)
+    await scene.world.run(other.process, write(other.vfs, file))
+    await sleep(0.1)
+    await require_removed_across_a_restart(scene, own, directory)
+
+
+@scenario(1)
+async def test_a_write_that_was_on_its_way_does_not_keep_a_file(scene: Scene) -> None:
+    own, _, directory, file = await old_file(scene)
+    async with unanswered((wire.Write, wire.Commit), scene.world.run(own.process, write(own.vfs, file))):
+        await require_removed_across_a_restart(scene, own, directory)
+
+
+@scenario(1)
+async def test_a_write_that_a_listing_has_shown_does_not_keep_a_file(scene: Scene) -> None:
+    own, other, directory, file = await old_file(scene, looked_up=False)
+    await scene.world.run(other.process, write(other.vfs, file))
+    opened = await scene.world.run(own.process, own.vfs.opendir(caller(), directory))
+    await scene.world.run(own.process, own.vfs.readdir(caller(), opened.handle, 0))
+    await require_removed_across_a_restart(scene, own, directory)
+
+
+@scenario(1)
+async def test_a_file_that_others_write_loses_its_name_while_the_directory_is_the_mounts(scene: Scene) -> None:
+    own, other, directory, file = await old_file(scene)
+    opened = await scene.world.run(other.process, other.vfs.open(caller(), file, os.O_WRONLY))
+    await Program(scene.world, own, directory).remove(b"3")
+    await scene.world.run(other.process, other.vfs.write(caller(), opened.handle, 0, b"new", append=False))
+    await scene.world.run(other.process, other.vfs.fsync(opened.handle, data_only=False))
+    await sleep(15)
+    assert not own.vfs._completing.losses
+    assert (await scene.call("GET", "/fs/own/3")).status == 404
