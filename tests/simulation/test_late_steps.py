@@ -1,13 +1,16 @@
-"""A mount has removed or replaced a file, and the namenode hears of that when the directory is not the mount's."""
+"""A mount has removed or replaced a file, and a namenode hears of that late: behind a fence, a restart or a stop."""
 
 from __future__ import annotations
 
 import os
-from asyncio import sleep
+from asyncio import Task, create_task, sleep
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import TypeVar
 
 import pytest
 
-from dfslib.errors import Stale
+from dfslib.errors import Exists, Stale
 from dfslib.model import InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.wire import session as wire
@@ -18,6 +21,9 @@ from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_own_directories import own_directory
+from tests.stale import again_where_stale
+
+T = TypeVar("T")
 
 
 async def old_file(scene: Scene, *, looked_up: bool = True) -> tuple[Mount, Mount, InodeId, InodeId]:
@@ -131,3 +137,43 @@ async def test_a_file_that_others_write_loses_its_name_while_the_directory_is_th
     await sleep(15)
     assert not own.vfs._completing.losses
     assert (await scene.call("GET", "/fs/own/3")).status == 404
+
+
+async def stop_during_a_recall(scene: Scene, asking: Task[T]) -> T:
+    """The mount that is waited for can be heard again just behind the signal, and tells the next namenode."""
+    await sleep(0.05)
+    assert not asking.done()
+    scene.namenode.terminate()
+    await sleep(0.05)
+    scene.world.network.mend()
+    answer = await asking
+    await sleep(15)
+    return answer
+
+
+@scenario(1)
+async def test_a_namenode_that_stops_does_not_answer_without_a_mount_that_it_has_sent_away(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+    scene.cluster.cut_off(own)
+    await Program(scene.world, own, directory).remove(b"3")
+    answer = await stop_during_a_recall(scene, create_task(scene.call("PUT", "/fs/own/3", b"new")))
+    assert answer.status == 503, answer
+    assert not own.vfs._completing.losses
+
+
+@scenario(1)
+async def test_a_program_on_another_mount_is_answered_by_the_next_namenode(scene: Scene) -> None:
+    """An upload keeps the namenode that stops for longer than it waits for the mount."""
+
+    async def slowly() -> AsyncIterator[bytes]:
+        yield b"a"
+        await sleep(3)
+
+    own, other, directory = await own_directory(scene)
+    uploading = create_task(scene.call("PUT", "/fs/slow", slowly()))
+    scene.cluster.cut_off(own)
+    await Program(scene.world, own, directory).make(b"lock", 1)
+    locking = again_where_stale(partial(Program(scene.world, other, directory).make, b"lock", 2))
+    with pytest.raises(Exists):
+        await stop_during_a_recall(scene, create_task(locking))
+    await uploading

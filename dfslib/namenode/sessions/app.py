@@ -19,6 +19,7 @@ from dfslib.errors import (
     NotPermitted,
     Stale,
     TooManyLocks,
+    Unavailable,
 )
 from dfslib.model import NAME_MAX, InodeId
 from dfslib.namenode.access.admission import payer_of, who_asks
@@ -262,7 +263,7 @@ class SessionRoutes:
 
     async def _take_later(self, session: Session, request: Request, directories: list[InodeId]) -> None:
         try:
-            with session.changing():
+            with session.changing(), suppress(Unavailable):  # then `_take` leaves it to the next namenode
                 await self._sessions.delegations.free(directories)
         finally:
             session.running.pop(request.seq, None)
@@ -290,12 +291,12 @@ class SessionRoutes:
             session.running.pop(seq, None)
 
     def _leaves_to_others(self, session: Session) -> bool:
-        """Where another namenode may lead, that one finds out whether the request was done: the mount asks there again.
-        Any answer from here would let it rely on what that one has changed."""
-        if self._may_answer():
+        """Where another namenode may lead, or this one stops, the next one finds out whether the request was done: the
+        mount asks there again. Any answer from here would let it rely on what that one has changed."""
+        if self._may_answer() and not self._sessions.delegations.is_stopping:
             return False
         if session.connection is not None:
-            session.connection.cut_off(b"another namenode leads")
+            session.connection.cut_off(b"this namenode answers no more")
         return True
 
 

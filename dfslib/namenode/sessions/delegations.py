@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from dfslib.errors import Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.sessions.session import WAITED_S, Session
 from dfslib.runtime.logs import event
@@ -63,6 +64,8 @@ class Delegations:
         self.doubted_s = -math.inf
         """When this namenode last went on without a mount while another one may have led. The mount may have told that
         one, and then this store lacks what programs did before."""
+        self.is_stopping = False
+        """This namenode has closed the mounts' connections: that one says nothing does not mean that it is gone."""
         self.recalls = 0
         self.fences = 0
 
@@ -204,15 +207,15 @@ class Delegations:
         return self.held_by_others(session, inodes)
 
     async def free(self, directories: Collection[InodeId] | None = None) -> None:
-        """Return when none of these is anybody's; None: of all."""
+        """Return when none of these is anybody's; None: of all. Raises Unavailable where this namenode stops."""
         while self._unsure and (left_s := self._unsure_for_s()) > 0:
             self._has_given_up_on_unsure = False
             with suppress(TimeoutError):
                 async with asyncio.timeout(left_s):
                     await self._one_is_sure.wait()
         if self._unsure and not self._has_given_up_on_unsure:
-            self._has_given_up_on_unsure = True
             self._give_up()
+            self._has_given_up_on_unsure = True
         asked = [one for one in (list(self._holders) if directories is None else directories) if one in self._holders]
         by_holder: dict[str, list[InodeId]] = {}
         for one in asked:
@@ -276,7 +279,9 @@ class Delegations:
             session.connection.cut_off(b"directories were not given back in time")
 
     def _give_up(self) -> None:
-        """A mount was waited for in vain."""
+        """A mount was waited for in vain, and others are to go on without it. Raises Unavailable where they may not."""
+        if self.is_stopping:
+            raise Unavailable("this namenode stops, and a mount may have more to tell the next one")
         if not self._may_answer():
             self.doubted_s = self._monotonic()
 

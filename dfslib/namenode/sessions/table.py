@@ -206,6 +206,7 @@ class Sessions:
 
     async def close_connections(self) -> None:
         """The namenode stops: mounts look for the next one."""
+        self.delegations.is_stopping = True
         connections = [session.connection for session in self.all() if session.connection is not None]
         await asyncio.gather(*(connection.close() for connection in connections), return_exceptions=True)
 
