@@ -11,7 +11,7 @@ from typing import TypeVar
 import pytest
 
 from dfslib.errors import Exists, Stale
-from dfslib.model import InodeId
+from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.wire import session as wire
 from tests.simulation.cluster import Mount
@@ -26,16 +26,21 @@ from tests.stale import again_where_stale
 T = TypeVar("T")
 
 
+async def take(scene: Scene, own: Mount, directory: InodeId) -> None:
+    """The mount makes the files a to c there, once others have left it alone for a while: then it is the mount's."""
+    await sleep(6)
+    for name in (b"a", b"b", b"c"):
+        await Program(scene.world, own, directory).make(name, 1)
+        await sleep(0.2)
+
+
 async def old_file(scene: Scene, *, looked_up: bool = True) -> tuple[Mount, Mount, InodeId, InodeId]:
     """As `own_directory`, and the number of /own/3, which is older than the delegation. `looked_up`: by the mount."""
     own, other, directory = await own_directory(scene)
     await Program(scene.world, other, directory).replace(b"3", 2)
     for mount in (other, own) if looked_up else (other,):
         file = await scene.world.run(mount.process, mount.vfs.lookup(caller(), directory, b"3"))
-    await sleep(6)
-    for name in (b"a", b"b", b"c"):
-        await Program(scene.world, own, directory).make(name, 1)
-        await sleep(0.2)
+    await take(scene, own, directory)
     return own, other, directory, file.ino
 
 
@@ -47,11 +52,11 @@ async def write(vfs: VFS, file: InodeId) -> None:
     await vfs.release(opened.handle)
 
 
-async def require_kept(scene: Scene, own: Mount, directory: InodeId) -> None:
-    """The mount returns: /own/3 stays as others have written it, and the mount's programs hear of their loss."""
+async def require_kept(scene: Scene, own: Mount, directory: InodeId, path: str = "/own/3") -> None:
+    """The mount returns: the file stays as others have written it, and the mount's programs hear of their loss."""
     scene.world.network.mend()
     await sleep(15)
-    assert await scene.read("/own/3") == b"new"
+    assert await scene.read(path) == b"new"
     opened = await scene.world.run(own.process, own.vfs.opendir(caller(), directory))
     with pytest.raises(Stale):
         await scene.world.run(own.process, own.vfs.fsyncdir(opened.handle))
@@ -94,6 +99,33 @@ async def test_the_next_namenode_spares_it_too(scene: Scene) -> None:
     scene.kill(scene.namenode)
     scene.namenode.start()
     await require_kept(scene, own, directory)
+
+
+@scenario(1)
+async def test_it_is_spared_where_it_was_moved_to_a_directory_that_nobody_has_asked_for(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+    trash = (await scene.world.run(own.process, own.vfs.mkdir(caller(), ROOT, b"trash", 0o777))).ino
+    await take(scene, own, trash)
+    scene.cluster.cut_off(own)
+    await scene.world.run(own.process, own.vfs.rename(caller(), directory, b"3", trash, b"3", 0))
+    await Program(scene.world, own, trash).remove(b"3")
+    await scene.write("/own/3", b"new")
+    await require_kept(scene, own, trash, "/trash/3")
+
+
+@scenario(1)
+async def test_a_file_that_others_write_loses_one_of_two_names(scene: Scene) -> None:
+    own, other, directory = await own_directory(scene)
+    file = (await scene.world.run(other.process, other.vfs.lookup(caller(), directory, b"3"))).ino
+    await scene.world.run(other.process, other.vfs.link(caller(), file, ROOT, b"live"))
+    await take(scene, own, directory)
+    scene.cluster.cut_off(own)
+    await Program(scene.world, own, directory).remove(b"3")
+    await scene.write("/own/3", b"new")
+    scene.world.network.mend()
+    await sleep(15)
+    assert not own.vfs._completing.losses
+    assert await scene.read("/live") == b"new"
 
 
 @scenario(1)

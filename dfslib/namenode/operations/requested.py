@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Stale
-from dfslib.model import BlockId, BlockRef, Extent, FileType, InodeId, clamped_time
+from dfslib.model import Attr, BlockId, BlockRef, Extent, FileType, InodeId, clamped_time
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.attrs import AttrChange
@@ -49,8 +49,8 @@ class Follow(Operation, frozen=True):
     steps: Sequence[Step]
     new: Sequence[tuple[Named, InodeId]]
     """Names of what is made by these steps."""
-    is_delegated: Callable[[InodeId], bool]
-    """Whether a directory is still the mount's."""
+    is_in_time: Callable[[InodeId], bool]
+    """Whether steps in a directory come before anybody else has gone on without them."""
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if any(_leads_to(txn, name) == ino != wire.NOTHING for name, ino in self.new):
@@ -72,10 +72,15 @@ class Follow(Operation, frozen=True):
                 raise Stale("somebody else has changed this name meanwhile")
         if step.version:
             name, ino = step.found[-1]
-            # While the directory is the mount's, others write only what they have open, and that may lose its name.
-            # Afterwards they may have written by the name, which the step had taken from the file before.
-            if not self.is_delegated(name.parent) and records.get_attr(txn, ino).version != step.version:
+            # In time, others have written only what they had open, and that may lose its name. Later they may have
+            # written by a name that the mount had taken from the file before.
+            if not self.is_in_time(name.parent) and _loses_other_bytes(records.get_attr(txn, ino), step.version):
                 raise Stale("somebody else has written this file meanwhile")
+
+
+def _loses_other_bytes(file: Attr, version: int) -> bool:
+    """Whether bytes that the mount has not known go with one of the file's names."""
+    return file.nlink == 1 and file.version != version
 
 
 def _leads_to(txn: Txn, name: Named) -> InodeId:
@@ -84,11 +89,11 @@ def _leads_to(txn: Txn, name: Named) -> InodeId:
 
 
 def followed(
-    steps: Sequence[wire.Step], new_block: Callable[[], BlockId], is_delegated: Callable[[InodeId], bool]
+    steps: Sequence[wire.Step], new_block: Callable[[], BlockId], is_in_time: Callable[[InodeId], bool]
 ) -> Follow:
     """Those of them that change metadata. Raises as `operation_of`."""
     done = [_step(step, new_block) for step in steps if not isinstance(step.operation, wire.Open | wire.Close)]
-    return Follow(done, _new_names(steps), is_delegated)
+    return Follow(done, _new_names(steps), is_in_time)
 
 
 def _new_names(steps: Sequence[wire.Step]) -> list[tuple[Named, InodeId]]:

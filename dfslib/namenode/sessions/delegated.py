@@ -85,7 +85,8 @@ class Delegated:
             return wire.Followed(self._deferral.has_room)
         session.untold = len(request.steps) + request.untold
         size = _size_of_bytes(request.steps)
-        operation = followed(request.steps, self._deferral.new_id, partial(self._sessions.delegations.has, session))
+        is_in_time = partial(self._sessions.delegations.is_in_time, session)
+        operation = followed(request.steps, self._deferral.new_id, is_in_time)
         made = self._claim(session, request.steps)
         opened = [step.ino for step in request.steps if step.opens > 0]
         for ino in opened:

@@ -181,11 +181,16 @@ class Delegations:
     def has(self, session: Session, directory: InodeId) -> bool:
         return self._holders.get(directory) == session.id
 
+    def is_in_time(self, session: Session, directory: InodeId) -> bool:
+        """Whether nobody has gone on without its steps there. Behind a fence that holds for none of its directories:
+        it may have moved a file there from the one that was taken."""
+        return self.has(session, directory) and not session.is_fenced
+
     def gave_back(self, session: Session, directories: Collection[InodeId]) -> None:
         """With all that the session has done there. ALL_OF_THEM among them stands for all."""
         if wire.ALL_OF_THEM in directories:
             self.is_sure(session.id)
-            session.untold = 0
+            session.untold, session.is_fenced = 0, False
             directories = list(self._holders)
         self._release(session.id, directories)
 
@@ -271,6 +276,7 @@ class Delegations:
         if not late:  # somebody else has waited for it, too
             return
         self._give_up()
+        session.is_fenced = True
         self.fences += len(late)
         session.fences += len(late)
         log.warning(event("directories were not given back", mount=session.name, count=len(late)))

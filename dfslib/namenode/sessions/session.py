@@ -95,6 +95,8 @@ class Session:
         """Numbers for what it makes itself, the last ones."""
         self.recalls = self.fences = 0
         """Directories of its own that others had it give back, and those that it did not give back in time."""
+        self.is_fenced = False
+        """Others have gone on without it, and it has not told all since."""
         self.untold = self.lost = 0
         """Steps that it is still to tell, and files with errors that nobody there knows of, as it said last."""
         self.following: set[asyncio.Future[object]] = set()
