@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+import redis
 
 from tests.cluster.real_cluster import MakeCluster, wait_until
 from tests.contract.databases import AS_USER, Postgres, RedisServer, run_tool
@@ -25,6 +26,9 @@ COMMITTING: Final = Path(__file__).with_name("committing.py")
 ROCKSDB: Final = pytest.param(
     "rocksdb", marks=pytest.mark.skipif(sys.version_info >= (3, 15), reason="needs rocksdict")
 )
+_GROWTH: Final = "auto-aof-rewrite-percentage"
+_GROWTH_PERCENT: Final = "50"
+"""Redis rewrites its files when they have grown by so much; 0: never."""
 
 
 class Embedded:
@@ -47,7 +51,7 @@ class Embedded:
 class Redis(Embedded):
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        settings = ["--auto-aof-rewrite-min-size", "200kb", "--auto-aof-rewrite-percentage", "50"]
+        settings = ["--auto-aof-rewrite-min-size", "200kb", f"--{_GROWTH}", _GROWTH_PERCENT]
         self._server = RedisServer(folder, *settings)
         self.place = self._server.url
 
@@ -58,7 +62,12 @@ class Redis(Embedded):
         self._server.stop()
 
     def check(self) -> None:
-        run("redis-check-aof appendonlydir/*.manifest", self._folder)
+        """While it rewrites none of its files, which it may begin as soon as it has started."""
+        with redis.Redis.from_url(self.place) as client:
+            client.config_set(_GROWTH, 0)
+            wait_until(lambda: not client.info("persistence")["aof_rewrite_in_progress"], "Redis ends its rewrite")
+            run("redis-check-aof appendonlydir/appendonly.aof.manifest", self._folder)
+            client.config_set(_GROWTH, _GROWTH_PERCENT)
 
 
 class PostgreSql(Embedded):
