@@ -9,18 +9,10 @@ from dfslib.namenode.group.raft.timing import ALONE_S, LEASE_S
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from tests.simulation.cluster import Server
-from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_group import deafen, members
-from tests.simulation.test_own_directories import own_directory
-
-
-async def remove_untold(scene: Scene) -> None:
-    """The mount has removed /own/3, and no namenode hears of it until the network is mended."""
-    own, _, directory = await own_directory(scene)
-    scene.cluster.cut_off(own)
-    await Program(scene.world, own, directory).remove(b"3")
+from tests.simulation.test_own_directories import own_directory, remove_untold
 
 
 async def ask_as_it_leaves(scene: Scene, leader: Server, other: Server) -> None:

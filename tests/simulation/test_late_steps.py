@@ -20,7 +20,8 @@ from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_own_directories import own_directory
+from tests.simulation.test_opens import restart
+from tests.simulation.test_own_directories import own_directory, remove_untold
 from tests.stale import again_where_stale
 
 T = TypeVar("T")
@@ -64,8 +65,7 @@ async def require_kept(scene: Scene, own: Mount, directory: InodeId, path: str =
 
 async def require_removed_across_a_restart(scene: Scene, own: Mount, directory: InodeId) -> None:
     await Program(scene.world, own, directory).remove(b"3")
-    scene.kill(scene.namenode)
-    scene.namenode.start()
+    restart(scene)
     await sleep(15)
     assert not own.vfs._completing.losses
     assert (await scene.call("GET", "/fs/own/3")).status == 404
@@ -73,9 +73,7 @@ async def require_removed_across_a_restart(scene: Scene, own: Mount, directory: 
 
 @scenario(1)
 async def test_a_late_removal_spares_a_file_that_was_put_meanwhile(scene: Scene) -> None:
-    own, _, directory = await own_directory(scene)
-    scene.cluster.cut_off(own)
-    await Program(scene.world, own, directory).remove(b"3")
+    own, directory = await remove_untold(scene)
     await scene.write("/own/3", b"new")
     await require_kept(scene, own, directory)
 
@@ -96,8 +94,7 @@ async def test_the_next_namenode_spares_it_too(scene: Scene) -> None:
     scene.cluster.cut_off(own)
     await Program(scene.world, own, directory).remove(b"3")
     await scene.write("/own/3", b"new")
-    scene.kill(scene.namenode)
-    scene.namenode.start()
+    restart(scene)
     await require_kept(scene, own, directory)
 
 
@@ -185,9 +182,7 @@ async def stop_during_a_recall(scene: Scene, asking: Task[T]) -> T:
 
 @scenario(1)
 async def test_a_namenode_that_stops_does_not_answer_without_a_mount_that_it_has_sent_away(scene: Scene) -> None:
-    own, _, directory = await own_directory(scene)
-    scene.cluster.cut_off(own)
-    await Program(scene.world, own, directory).remove(b"3")
+    own, _ = await remove_untold(scene)
     answer = await stop_during_a_recall(scene, create_task(scene.call("PUT", "/fs/own/3", b"new")))
     assert answer.status == 503, answer
     assert not own.vfs._completing.losses

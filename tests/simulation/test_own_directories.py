@@ -147,6 +147,14 @@ async def own_directory(scene: Scene) -> tuple[Mount, Mount, InodeId]:
     return own, other, directory
 
 
+async def remove_untold(scene: Scene) -> tuple[Mount, InodeId]:
+    """The mount has removed /own/3, and no namenode hears of it until the network is mended."""
+    own, _, directory = await own_directory(scene)
+    scene.cluster.cut_off(own)
+    await Program(scene.world, own, directory).remove(b"3")
+    return own, directory
+
+
 @scenario(1)
 async def test_a_directory_that_has_changed_places_with_another_one_is_asked_back(scene: Scene) -> None:
     world, (own, other, directory) = scene.world, await own_directory(scene)
