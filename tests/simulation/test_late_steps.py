@@ -14,12 +14,14 @@ from dfslib.errors import Exists, Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.wire import session as wire
+from tests.cluster.plain_http import Answer
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import unanswered
 from tests.simulation.kernel import caller
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.simulation.test_group import members
 from tests.simulation.test_opens import restart
 from tests.simulation.test_own_directories import own_directory, remove_untold
 from tests.stale import again_where_stale
@@ -204,3 +206,32 @@ async def test_a_program_on_another_mount_is_answered_by_the_next_namenode(scene
     with pytest.raises(Exists):
         await stop_during_a_recall(scene, create_task(locking))
     await uploading
+
+
+async def put_as_the_leader_leaves(scene: Scene) -> tuple[Mount, InodeId, Task[Answer]]:
+    """The leader waits for the mount when it is told to stop, and hands over only when it has answered."""
+    leader, *_ = await members(scene)
+    own, directory = await remove_untold(scene)
+    putting = create_task(scene.call("PUT", "/fs/own/3", b"new", server=leader))
+    await sleep(0.05)
+    assert not putting.done()
+    leader.terminate()
+    return own, directory, putting
+
+
+@scenario(1, namenodes=3)
+async def test_a_leader_that_stops_takes_the_removal_first_from_a_mount_that_returns_in_time(scene: Scene) -> None:
+    own, _, putting = await put_as_the_leader_leaves(scene)
+    await sleep(0.3)
+    scene.world.network.mend()
+    assert (await putting).status == 201
+    await sleep(15)
+    assert await scene.read("/own/3") == b"new"
+    assert not own.vfs._completing.losses
+
+
+@scenario(1, namenodes=3)
+async def test_a_put_that_a_leader_answers_as_it_stops_is_spared_by_a_mount_that_returns_late(scene: Scene) -> None:
+    own, directory, putting = await put_as_the_leader_leaves(scene)
+    assert (await putting).status == 200
+    await require_kept(scene, own, directory)
