@@ -41,6 +41,6 @@ class Forgetting:
         forgotten = [ino for ino in self._forgotten if ino not in self._tree and not self._kernel.knows(ino)]
         self._forgotten.clear()
         for ino in forgotten:
-            self._invalidations.changed_by_others(ino)
+            self._invalidations.forgotten(ino)
         if forgotten:
             await self._session.call(wire.Forget(forgotten))

@@ -50,6 +50,7 @@ class Invalidations:
         self._by_others: _LastChanges[InodeId] = _LastChanges()
         self._names: _LastChanges[tuple[InodeId, bytes]] = _LastChanges()
         self._renamed: _LastChanges[tuple[InodeId, bytes]] = _LastChanges()
+        self._forgotten: _LastChanges[InodeId] = _LastChanges()
         self._all_changed = 0
         self._recalled = 0
         self._name_changed = 0
@@ -75,9 +76,14 @@ class Invalidations:
         self._inodes.note(ino, self._count)
 
     def changed_by_others(self, ino: InodeId) -> None:
-        """The namenode said so; or it was told that this inode is not cached here any more, and says nothing."""
+        """The namenode said so."""
         self.changed(ino)
         self._by_others.note(ino, self._count)
+
+    def forgotten(self, ino: InodeId) -> None:
+        """The namenode is told that it is not cached here. It says nothing more of the inode, nor of names in it."""
+        self.changed_by_others(ino)
+        self._forgotten.note(ino, self._count)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
         """By others."""
@@ -118,9 +124,17 @@ class Invalidations:
         """By this mount, since the mark was taken. Where that is not known any more, `name_has_changed`."""
         return self._renamed.is_noted((parent, name), mark)
 
-    def any_name_has_changed(self, mark: int) -> bool:
-        """As `name_has_changed`, of all."""
-        return self._names_are_forgotten(mark) or self._name_changed > mark
+    def may_keep_name(self, parent: InodeId, name: bytes, mark: int) -> bool:
+        """Whether it is as the namenode told it behind the mark, there or missing, until that says otherwise."""
+        return self._hears_of_names(parent, mark) and not self.name_has_changed(parent, name, mark)
+
+    def may_keep_listing(self, directory: InodeId, mark: int) -> bool:
+        """As `may_keep_name`, of all names."""
+        has_changed = self._names_are_forgotten(mark) or self._name_changed > mark
+        return self._hears_of_names(directory, mark) and not has_changed
+
+    def _hears_of_names(self, directory: InodeId, mark: int) -> bool:
+        return self.may_rely(mark) and self._forgotten.floor <= mark and not self._forgotten.is_noted(directory, mark)
 
     def _names_are_forgotten(self, mark: int) -> bool:
         return self._names.floor > mark or self._renamed.floor > mark

@@ -194,7 +194,7 @@ class Lookups:
             try:
                 answer = await self._session.call(wire.Lookup(parent, name, file=True))
             except NotFound:
-                if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(parent, name, mark):
+                if self._invalidations.may_keep_name(parent, name, mark):
                     self._tree.missing(parent, name, seen)
                 raise
             assert isinstance(answer, wire.Attributes)
@@ -254,7 +254,7 @@ class Lookups:
             self._listings[directory] = listing
             if len(self._listings) > _LISTINGS:
                 self._listings.pop(next(iter(self._listings)))
-        elif self._invalidations.may_rely(listing.mark) and not self._invalidations.any_name_has_changed(listing.mark):
+        elif self._invalidations.may_keep_listing(directory, listing.mark):
             self._tree.listed(directory, listing.names, listing.seen)
 
     async def files_behind(self, directory: InodeId, name: bytes, limit: int) -> wire.Entries:
@@ -346,7 +346,7 @@ class Lookups:
 
     def made(self, name: Name, ino: InodeId, mark: int) -> None:
         """This mount has made the name lead there, unless others have made it otherwise since."""
-        if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(*name, mark):
+        if self._invalidations.may_keep_name(*name, mark):
             self._tree.enter(*name, ino)
 
     def leads_to(self, name: Name) -> InodeId | None:
@@ -358,7 +358,7 @@ class Lookups:
 
     def removed(self, parent: InodeId, name: bytes, mark: int) -> None:
         """This mount has done so, asked after the mark was taken."""
-        if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(parent, name, mark):
+        if self._invalidations.may_keep_name(parent, name, mark):
             self._tree.removed(parent, name)
 
     def staleness(self, caller: Caller, ino: InodeId) -> Callable[[], bool]:
@@ -411,5 +411,5 @@ class Lookups:
 
     def _enter(self, parent: InodeId, name: bytes, ino: InodeId, mark: int, seen: int) -> None:
         """A name was asked for after the marks were taken, and leads there."""
-        if self._invalidations.may_rely(mark) and not self._invalidations.name_has_changed(parent, name, mark):
+        if self._invalidations.may_keep_name(parent, name, mark):
             self._tree.enter(parent, name, ino, seen)
