@@ -101,8 +101,9 @@ class ChangingNames:
         mark = self._invalidations.now()
         moved = {source: self._lookups.leads_to(source) for source in moves}
         await self._change_names(operation, old, new)
+        is_unheard = self._invalidations.was_any_forgotten((directory for directory, _ in moves), mark)
         for source, target in moves.items():
-            if (ino := moved[source]) is None or self._invalidations.name_has_changed(*source, mark):
+            if (ino := moved[source]) is None or is_unheard or self._invalidations.name_has_changed(*source, mark):
                 self._tree.forget()  # attributes of what was moved are others now, and nobody knows whose
             else:
                 self._lookups.made(target, ino, mark)

@@ -411,6 +411,10 @@ class Completing:
         self._contents.written(before, offset, request.pieces, attr)
         return wire.Attributes(attr, offset=offset, synced=True)
 
+    def is_asking_for(self, directory: InodeId) -> bool:
+        """Whether the namenode is still to answer if it is this mount's."""
+        return directory in self._directories.asking
+
     def is_own(self, ino: InodeId) -> bool:
         """Whether nobody else has seen it, nor sees it before this mount has told all that was done to it."""
         return self._given.is_own(ino) and self._session.has_leave

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from array import array
 from collections.abc import Awaitable, Callable
+from itertools import chain
 from typing import Final
 
 from dfslib.errors import BadHandle, InvalidArgument
 from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.mount.filesystem import DirectoryEntry, Handle
+from dfslib.mount.invalidations import Invalidations
 
 _PAGE_FIRST: Final = 64
 _PAGE_MOST: Final = 2048
@@ -48,12 +50,14 @@ class _Names:
 
 
 class OpenDirectory:
-    """`changes`: counts what may make fetched entries wrong; entries from before a change are fetched again."""
+    """`changes`: counts what may make fetched entries wrong; entries from before a change are fetched again. So are
+    those of which no change is heard any more, as `invalidations` says."""
 
-    def __init__(self, ino: InodeId, fetch: Fetch, changes: Callable[[], int]) -> None:
+    def __init__(self, ino: InodeId, fetch: Fetch, changes: Callable[[], int], invalidations: Invalidations) -> None:
         self.ino = ino
         self._fetch = fetch
         self._changes = changes
+        self._invalidations = invalidations
         self._names = _Names()
         self._page: list[Entry] = []
         self._page_at = 0
@@ -62,6 +66,8 @@ class OpenDirectory:
         """The last of the page's names that the mount has forgotten."""
         self._more = True
         self._fetched_at = -1
+        self._mark = 0
+        """Of the invalidations, from before the page was asked for."""
         self._limit = _PAGE_FIRST
         self._turn = asyncio.Lock()
 
@@ -72,6 +78,7 @@ class OpenDirectory:
     def begin_with(self, entries: list[Entry]) -> None:
         """As `begin`: these are all."""
         self._page, self._more, self._fetched_at = entries, False, self._changes()
+        self._mark = self._invalidations.now()
 
     async def read(self, cookie: int, own: Attr) -> list[DirectoryEntry]:
         """Some entries behind the cookie, none at the end. `own`: the directory's attributes. Raises
@@ -114,17 +121,19 @@ class OpenDirectory:
         offset = place - self._page_at
         if 0 <= offset < len(self._page) and self._page[offset].name <= self._forgotten:
             self._fetched_at = -1
-        if self._fetched_at == self._changes() and offset >= 0 and (offset < len(self._page) or not self._more):
-            return self._page[offset:]
-        return None
+        if self._fetched_at != self._changes() or offset < 0 or (offset >= len(self._page) and self._more):
+            return None
+        entries = self._page[offset : offset + _ANSWER]
+        inodes = chain([self.ino], (entry.attr.ino for entry in entries))
+        return None if self._invalidations.was_any_forgotten(inodes, self._mark) else entries
 
     async def _fetch_from(self, place: int) -> list[Entry]:
-        changes = self._changes()
+        changes, mark = self._changes(), self._invalidations.now()
         self._limit = min(_PAGE_MOST, self._limit * 4) if self._fetched_at == changes else _PAGE_FIRST
         after = self._names.last_before(place)
         entries, more = await self._fetch(self.ino, after, self._limit)
         self._page, self._page_at, self._more, self._fetched_at = entries, place, more, changes
-        self._forgotten = b""
+        self._forgotten, self._mark = b"", mark
         return entries
 
 

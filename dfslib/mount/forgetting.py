@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from dfslib.model import InodeId
@@ -17,8 +18,11 @@ _TOLD_AT: Final = 1000
 
 class Forgetting:
     def __init__(
-        self, session: SessionClient, tree: KnownTree, kernel: KernelCache, invalidations: Invalidations, tasks: Tasks
-    ) -> None:
+        self, session: SessionClient, tree: KnownTree, kernel: KernelCache, invalidations: Invalidations, tasks: Tasks,
+        is_in_use: Callable[[InodeId], bool],
+    ) -> None:  # fmt: skip
+        """`is_in_use`: by this mount, whatever the kernel knows. The namenode is told of such an inode later."""
+        self._is_in_use = is_in_use
         self._session = session
         self._tree = tree
         self._kernel = kernel
@@ -38,8 +42,9 @@ class Forgetting:
 
     async def tell(self) -> None:
         """From here on the namenode does not tell of changes of these: an answer on its way is old when it comes."""
-        forgotten = [ino for ino in self._forgotten if ino not in self._tree and not self._kernel.knows(ino)]
-        self._forgotten.clear()
+        unknown = [ino for ino in self._forgotten if ino not in self._tree and not self._kernel.knows(ino)]
+        self._forgotten = set(filter(self._is_in_use, unknown))
+        forgotten = [ino for ino in unknown if ino not in self._forgotten]
         for ino in forgotten:
             self._invalidations.forgotten(ino)
         if forgotten:

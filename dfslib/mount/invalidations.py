@@ -7,7 +7,7 @@ before may still come behind. So whoever wants to keep an answer takes a mark be
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Final, Generic, TypeVar
 
 from dfslib.model import InodeId
@@ -53,6 +53,7 @@ class Invalidations:
         self._forgotten: _LastChanges[InodeId] = _LastChanges()
         self._all_changed = 0
         self._recalled = 0
+        self._last_forgotten = 0
         self._name_changed = 0
         """When others changed one last."""
 
@@ -84,6 +85,13 @@ class Invalidations:
         """The namenode is told that it is not cached here. It says nothing more of the inode, nor of names in it."""
         self.changed_by_others(ino)
         self._forgotten.note(ino, self._count)
+        self._last_forgotten = self._count
+
+    def was_any_forgotten(self, inodes: Iterable[InodeId], mark: int) -> bool:
+        """Whether one of them may have been, since the mark was taken."""
+        if self._last_forgotten <= mark:
+            return False
+        return self._forgotten.floor > mark or any(self._forgotten.is_noted(ino, mark) for ino in inodes)
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
         """By others."""
@@ -134,7 +142,7 @@ class Invalidations:
         return self._hears_of_names(directory, mark) and not has_changed
 
     def _hears_of_names(self, directory: InodeId, mark: int) -> bool:
-        return self.may_rely(mark) and self._forgotten.floor <= mark and not self._forgotten.is_noted(directory, mark)
+        return self.may_rely(mark) and not self.was_any_forgotten([directory], mark)
 
     def _names_are_forgotten(self, mark: int) -> bool:
         return self._names.floor > mark or self._renamed.floor > mark

@@ -350,10 +350,11 @@ class Lookups:
             self._tree.enter(*name, ino)
 
     def leads_to(self, name: Name) -> InodeId | None:
-        """None where that is not sure: the kernel may have kept a name that others have changed."""
+        """None where that is not sure: the kernel may have kept a name that others have changed, and of a directory
+        that it does not know no change may have been heard."""
         if (ino := self._tree.find(*name)) is not None:
             return ino
-        ino = self._names.find(*name)
+        ino = self._names.find(*name) if self._kernel.knows(name[0]) else None
         return None if ino is None or self._names.are_suspect(ino) else ino
 
     def removed(self, parent: InodeId, name: bytes, mark: int) -> None:

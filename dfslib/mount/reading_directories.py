@@ -9,25 +9,28 @@ from dfslib.errors import NotFound, Stale
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.directories import OpenDirectories, OpenDirectory
 from dfslib.mount.filesystem import Caller, DirectoryEntry, Handle, Opened
+from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.lookups import Lookups
 from dfslib.mount.names import Names
 from dfslib.mount.retries import OPEN_S, Retries
 
 
 class ReadingDirectories:
-    """`changes`: as directories.OpenDirectory."""
+    """`changes`, `invalidations`: as directories.OpenDirectory."""
 
     def __init__(
-        self, directories: OpenDirectories, lookups: Lookups, names: Names, retries: Retries, changes: Callable[[], int]
-    ) -> None:
+        self, directories: OpenDirectories, lookups: Lookups, names: Names, retries: Retries,
+        changes: Callable[[], int], invalidations: Invalidations,
+    ) -> None:  # fmt: skip
         self._directories = directories
         self._lookups = lookups
         self._names = names
         self._retries = retries
         self._changes = changes
+        self._invalidations = invalidations
 
     async def open(self, caller: Caller, ino: InodeId) -> Opened:
-        directory = OpenDirectory(ino, self._lookups.entries, self._changes)
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
         since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
         await directory.begin()  # when that is answered, all is heard of that others did before
         if self._names.are_suspect(ino, since_s=since_s, asked=asked) and self._retries.refuse(caller, ino, OPEN_S):
@@ -40,7 +43,7 @@ class ReadingDirectories:
         since_s = self._retries.since_s(caller, ino)
         if self._names.are_suspect(ino, since_s=since_s) or (entries := self._lookups.known_entries(ino)) is None:
             return None
-        directory = OpenDirectory(ino, self._lookups.entries, self._changes)
+        directory = OpenDirectory(ino, self._lookups.entries, self._changes, self._invalidations)
         directory.begin_with(entries)
         self._retries.done(caller)
         return Opened(self._directories.add(directory))

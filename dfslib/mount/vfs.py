@@ -139,7 +139,10 @@ class VFS:
             options.unchanging,
         )  # fmt: skip
         self._retries = Retries(clock.monotonic_s, self._files.release)
-        self._forgetting = Forgetting(self._session, self._tree, self._kernel, self._invalidations, self._tasks)
+        self._forgetting = Forgetting(
+            self._session, self._tree, self._kernel, self._invalidations, self._tasks,
+            lambda ino: self._files.is_open(ino) or self._completing.is_asking_for(ino),
+        )  # fmt: skip
         self._lookups = Lookups(
             self._session, self._files, self._open_directories, self._tree, self._leaves, self._invalidations,
             self._kernel, self._retries, self._forgetting,
@@ -150,8 +153,9 @@ class VFS:
             ahead, self._passthrough, self._tasks,
         )  # fmt: skip
         self._reading_directories = ReadingDirectories(
-            self._open_directories, self._lookups, self._names, self._retries, lambda: self._changes
-        )
+            self._open_directories, self._lookups, self._names, self._retries, lambda: self._changes,
+            self._invalidations,
+        )  # fmt: skip
         self._strange = StrangeDirectories(self._session, self._tree, self._files, self._invalidations, self._kernel)
         self._xattrs = Xattrs(self._lookups.attribute)
         self._attributes = ChangingAttributes(

@@ -52,6 +52,7 @@ from dfslib.mount.filesystem import (
     Space,
 )
 from dfslib.mount.held_locks import Holder
+from dfslib.mount.invalidations import Invalidations
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
@@ -561,7 +562,7 @@ class ExportedFiles:
         async def fetch(_: InodeId, after: bytes, limit: int) -> tuple[list[Entry], bool]:
             return self._listed(place, after, limit) or await self._list(place, after, limit)
 
-        directory = OpenDirectory(ino, fetch, lambda: self._changes)
+        directory = OpenDirectory(ino, fetch, lambda: self._changes, Invalidations())  # nothing is forgotten here
         await directory.begin()
         return Opened(Handle(FIRST_EXPORT_INODE | self._directories.add(directory)))
 

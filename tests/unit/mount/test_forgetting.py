@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
@@ -12,13 +13,14 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import Handle
+from dfslib.mount.filesystem import AttrUpdate, Handle
 from dfslib.mount.fuse_notify import KernelNotifier
 from dfslib.mount.vfs import VFS
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
+from tests.deadline import until
 from tests.unit.mount.in_process import InProcess
-from tests.unit.mount.test_leaves import PROGRAM, with_mounts, write
+from tests.unit.mount.test_leaves import PROGRAM, find, with_mounts, write
 
 
 def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_names_there() -> None:
@@ -45,21 +47,21 @@ def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_na
         with_mounts(2, run)
 
 
-async def forget(vfs: VFS, directory: InodeId) -> None:
-    """The namenode is told so, also while a program works there: fusepy's kernel is taken to know nothing."""
+async def forget(vfs: VFS, ino: InodeId) -> None:
+    """That happens also while a program uses it: with fusepy the kernel is taken to know nothing."""
     vfs._tree.forget()
-    vfs.forget(directory)
+    vfs.forget(ino)
     await vfs._forgetting.tell()
 
 
-def forgotten_before_the_answer(vfs: VFS, directory: InodeId) -> AbstractContextManager[object]:
-    """The namenode does a request for names, and hears that the directory is forgotten. Only then the answer comes."""
+def forgotten_before_the_answer(vfs: VFS, ino: InodeId) -> AbstractContextManager[object]:
+    """The namenode does a request for names, and hears that the inode is forgotten. Only then the answer comes."""
     call = vfs._session.call
 
     async def answer_late(operation: wire.Operation, **options: Any) -> wire.Result:
         answer = await call(operation, **options)
         if isinstance(operation, wire.ReadDirectory | wire.Lookup | wire.Create):
-            await forget(vfs, directory)
+            await forget(vfs, ino)
         return answer
 
     return patch.object(vfs._session, "call", answer_late)
@@ -114,3 +116,108 @@ def test_an_empty_listing_is_not_kept_either() -> None:
         assert not one.is_missing(PROGRAM, directory, b"x")
 
     with_mounts(2, run)
+
+
+@pytest.mark.parametrize("is_rewound", [False, True])
+def test_an_open_directory_that_was_forgotten_shows_new_names(is_rewound: bool) -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
+        handle = (await one.opendir(PROGRAM, directory)).handle
+        if is_rewound:
+            assert await names(one, handle) == []
+        await forget(one, directory)
+        await other.mkdir(PROGRAM, directory, b"x", 0o755)
+        assert await names(one, handle) == [b"x"]
+
+    with_mounts(2, run)
+
+
+def test_an_open_directory_shows_new_attributes_of_an_entry_that_was_forgotten() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        ino = await write(other, b"x", b"")
+        with forgotten_before_the_answer(one, ino):
+            handle = (await one.opendir(PROGRAM, ROOT)).handle
+        await other.setattr(PROGRAM, ino, AttrUpdate(mode=0o600), None)
+        assert [entry.attr.mode for entry in await one.readdir(PROGRAM, handle, 2)] == [0o600]
+
+    with_mounts(2, run)
+
+
+def test_a_rename_does_not_know_what_it_has_moved_out_of_a_directory_that_was_forgotten_meanwhile() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
+        _, new = [(await other.symlink(PROGRAM, directory, name, name)).ino for name in (b"x", b"new")]
+        await one.lookup(PROGRAM, ROOT, b"d")
+        await one.lookup(PROGRAM, directory, b"x")
+        call = one._session.call
+
+        async def do_late(operation: wire.Operation, **options: Any) -> wire.Result:
+            if isinstance(operation, wire.Rename):
+                await one._forgetting.tell()  # the rename itself has taken the directory's last name from the tree
+                await other.rename(PROGRAM, directory, b"new", directory, b"x", 0)
+            return await call(operation, **options)
+
+        with patch.object(one._session, "call", do_late):
+            await one.rename(PROGRAM, directory, b"x", ROOT, b"moved", 0)
+        assert one._tree.find(ROOT, b"moved") in (None, new)
+
+    with_mounts(2, run)
+
+
+def test_a_rename_does_not_go_by_a_name_that_was_given_in_a_forgotten_directory() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
+        _, new = [(await other.symlink(PROGRAM, directory, name, name)).ino for name in (b"x", b"new")]
+        await one.lookup(PROGRAM, ROOT, b"d")
+        with forgotten_before_the_answer(one, directory):
+            await one.lookup(PROGRAM, directory, b"x")
+        await other.rename(PROGRAM, directory, b"new", directory, b"x", 0)
+        await one.rename(PROGRAM, directory, b"x", directory, b"moved", 0)
+        assert one._tree.find(directory, b"moved") in (None, new)
+
+    with_mounts(2, run)
+
+
+def test_a_file_that_was_opened_without_asking_is_forgotten_only_when_it_is_closed() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        ino = await write(other, b"x", b"old")
+        await one.lookup(PROGRAM, ROOT, b"x")
+        handle = await find(one, ino)
+        await forget(one, ino)
+        await write(other, b"x", b"newer")
+        await one._session.ask(wire.Forget([]))  # answered behind what is pushed
+        assert b"".join(await one.read(handle, 0, 100)) == b"newer"
+        await forget(one, ino)
+        mark = one._invalidations.now()
+        await one.release(handle)
+        await until(lambda: not one._files.is_open(ino))
+        await one._forgetting.tell()
+        assert one._invalidations.was_any_forgotten([ino], mark)
+
+    with_mounts(2, run)
+
+
+def test_a_directory_is_not_forgotten_while_the_mount_asks_for_it() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        other._session.completing = other._files.completing = None
+        directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
+        await one.lookup(PROGRAM, ROOT, b"d")
+        ask, own = one._session.ask, one._completing._directories
+
+        async def answer_late(operation: wire.Operation, **options: Any) -> wire.Result:
+            answer = await ask(operation, **options)
+            if isinstance(operation, wire.Delegate):
+                one._tree.changed(directory)
+                await one._forgetting.tell()
+            return answer
+
+        with patch.object(one._session, "ask", answer_late):
+            own.will_change(directory)
+            await asyncio.gather(*own.asking.values())
+        assert one._completing._given.has_names(directory)
+        await one.getattr(PROGRAM, directory, None)
+        await other.setattr(PROGRAM, directory, AttrUpdate(mode=0o700), None)
+        await ask(wire.Forget([]))  # answered behind what is pushed
+        assert (await one.getattr(PROGRAM, directory, None)).mode == 0o700
+
+    with_mounts(2, run, completes=True)
