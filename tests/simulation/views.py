@@ -16,12 +16,13 @@ from typing import Final
 
 from dfslib.errors import Exists, NotFound, Stale, Unavailable
 from dfslib.model import ROOT, Attr, InodeId
+from dfslib.mount import forgetting
 from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.mount.names import Name
 from tests.simulation.clients import Broken
 from tests.simulation.cluster import Mount
 from tests.simulation.disturbances import GRACE_S, disturb
-from tests.simulation.kernel import EXCHANGE, caller
+from tests.simulation.kernel import EXCHANGE, Kernel, caller
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
 
@@ -34,6 +35,8 @@ _ROUNDS: Final = 12
 _CALLS: Final = 4
 """Of a program in a round. They are few, since a later change corrects what a mount knows."""
 _SIZE_MAX: Final = 8
+_FORGETFUL: Final = 0.4
+"""The part of all seeds in which mounts are made forgetful."""
 
 
 class Programs:
@@ -194,9 +197,19 @@ def _shown(attr: Attr) -> str:
     return f"inode {attr.ino}, mode {attr.mode}, {attr.nlink} links, {attr.size} bytes"
 
 
+def _make_forgetful() -> None:
+    """As with fusepy, the kernel is taken to know nothing. And the namenode hears at once of what a mount forgets, so
+    that this crosses other requests."""
+    Kernel.knows = lambda self, ino: False  # type: ignore[method-assign]
+    vars(forgetting)["_TOLD_AT"] = 1
+
+
 async def compare_views(simulation: Simulation) -> None:
     """One seed. Raises Broken."""
     world, chance = simulation.world, simulation.chance("views")
+    if simulation.chance("forgetful").random() < _FORGETFUL:
+        world.tell("mounts are forgetful")
+        _make_forgetful()
     scene = await Scene.begin(world, 1, 1, {"DFS_SESSION_GRACE": str(GRACE_S)})
     mounts = [Mount(world, number, completes=one) for number, one in enumerate(chance.choice(_MOUNTS))]
     for mount in mounts:
