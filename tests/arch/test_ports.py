@@ -7,8 +7,11 @@ client are free.
 from __future__ import annotations
 
 import ast
+import random
 from collections.abc import Iterator
 from pathlib import Path
+
+import pytest
 
 DFSLIB = Path(__file__).resolve().parents[2] / "dfslib"
 FREE = ("cli", "client")
@@ -24,10 +27,10 @@ SOURCES = {
         "time_ns",
     },
     "datetime": {"now", "today", "utcnow"},
-    "random": {"SystemRandom", "choice", "randbytes", "randint", "random", "randrange", "sample", "shuffle", "uniform"},
+    "random": set(random.__all__) - {"Random"},
     "secrets": {"choice", "randbits", "token_bytes", "token_hex", "token_urlsafe"},
     "uuid": {"uuid1", "uuid4"},
-    "os": {"RWF_NOWAIT", "fdatasync", "fstatvfs", "fsync", "statvfs", "sync", "urandom"},
+    "os": {"RWF_NOWAIT", "fdatasync", "fstatvfs", "fsync", "getrandom", "statvfs", "sync", "urandom"},
     "shutil": {"disk_usage"},
     "dfslib.runtime.linux_calls": {"read_without_waiting"},
     "dfslib.runtime.system": {"CHANCE", "CLOCK", "DISK", "EXECUTOR", "SYSTEM", "SystemDisk", "SystemExecutor"},
@@ -56,9 +59,13 @@ def servers_and_mount() -> Iterator[tuple[str, ast.Module]]:
 
 def uses(module: ast.Module) -> Iterator[str]:
     """What a module takes from the system, as `time.monotonic`."""
+    imports = (node for node in ast.walk(module) if isinstance(node, ast.Import | ast.ImportFrom))
+    renamed = {one.asname: one.name for node in imports for one in node.names if one.asname}
     for node in ast.walk(module):
         match node:
-            case ast.Attribute(ast.Name(source), name) if name in SOURCES.get(source, ()):
+            case ast.Attribute(ast.Name(owner) | ast.Attribute(_, owner), name) if name in SOURCES.get(
+                source := renamed.get(owner, owner), ()
+            ):
                 yield f"{source}.{name}"
             case ast.ImportFrom(str(source), names):
                 yield from (f"{source}.{one.name}" for one in names if one.name in SOURCES.get(source, ()))
@@ -99,3 +106,18 @@ def test_ports_are_handed_in() -> None:
     taken = {name: found for name, module in servers_and_mount() if (found := set(uses(module)))}
     del taken[OF_THE_SYSTEM]
     assert taken == {name: {f"dfslib.runtime.system.{port}" for port in ports} for name, ports in COMPOSED_IN.items()}
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import time; time.time()",
+        "import time as clock; clock.time()",
+        "from time import monotonic as now",
+        "import datetime; datetime.datetime.now()",
+        "import random; random.getrandbits(8)",
+        "import os; os.getrandom(8)",
+    ],
+)
+def test_what_is_taken_from_the_system_is_found(source: str) -> None:
+    assert list(uses(ast.parse(source)))
