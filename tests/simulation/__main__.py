@@ -30,14 +30,14 @@ _TOLD_EVERY: Final = 100
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=10, help="how many, one after the other")
+    parser.add_argument("--seeds", type=_count, default=10, help="how many, one after the other")
     parser.add_argument("--first", type=int, help="the first one; by default any")
     parser.add_argument("--seed", type=int, help="only this one, with all that happens in it")
     parser.add_argument("--seconds", type=float, default=1e9, help="begin no other seed after this time")
     parser.add_argument("--stuck", type=float, default=STUCK_S, help="end a seed after so many true seconds")
-    parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="so many side by side")
+    parser.add_argument("--jobs", type=_count, default=len(os.sched_getaffinity(0)), help="so many side by side")
     parser.add_argument("--trial", choices=list(TRIALS), default="any", help="of which kind (trial.py)")
-    parser.add_argument("--plant", choices=sorted(PLANTS), help="a fault to be found: succeeds where one seed finds it")
+    parser.add_argument("--plant", choices=sorted(PLANTS), help="a fault to be found: the run has to fail")
     parser.add_argument("--scenarios", action="store_true", help="for scenario.py")
     chosen = parser.parse_args()
     prepare()
@@ -49,6 +49,12 @@ def main() -> int:
     first = random.randrange(_SEEDS) if chosen.first is None else chosen.first
     seeds = range(first, first + chosen.seeds)
     return _Runs(seeds, chosen.trial, chosen.plant, time.monotonic() + chosen.seconds, chosen.stuck).run(chosen.jobs)
+
+
+def _count(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is no number from 1 on")
+    return int(text)
 
 
 class _Runs:
@@ -65,7 +71,8 @@ class _Runs:
         self._done = 0
         self._failed: list[int] = []
         self._unjudged: list[int] = []
-        """Those that the timer or a signal has ended: they have not passed, and have found no plant."""
+        """Those that have not passed, and have found no plant: the timer or a signal has ended them, or they fail
+        without the plant, too."""
         self._traces = Path(tempfile.mkdtemp(prefix="dfs-traces-"))
 
     def run(self, jobs: int) -> int:
@@ -80,10 +87,9 @@ class _Runs:
         if not self._failed and not self._unjudged:
             self._traces.rmdir()
         self._tell()
-        if self._plant is None:
-            return 1 if self._failed or self._unjudged else 0
-        print(f"the plant {self._plant} is {'found' if self._failed else 'not found'}")
-        return 0 if self._failed else 1
+        if self._plant is not None:
+            print(f"the plant {self._plant} is {'found' if self._failed else 'not found'}")
+        return 1 if self._failed or self._unjudged else 0
 
     def _tell(self) -> None:
         passed_s = time.monotonic() - self._began_s
@@ -111,12 +117,23 @@ class _Runs:
             if self._done % _TOLD_EVERY == 0:
                 self._tell()
             return
-        (self._failed if status == BROKEN else self._unjudged).append(seed)
+        is_beside_plant = status == BROKEN and self._plant is not None and self._fails_without_plant(seed)
+        (self._failed if status == BROKEN and not is_beside_plant else self._unjudged).append(seed)
         print("\n".join(trace.read_text().splitlines()[-_LAST_LINES:]))
         plant = f" --plant {self._plant}" if self._plant else ""
         how = "FAILED" if status == BROKEN else f"ENDED WITHOUT A VERDICT (status {status})"
+        how += ", ALSO WITHOUT THE PLANT," if is_beside_plant else ""
         print(f"SEED {seed} {how} after {self._done} seeds; all of its trace: {trace}; again:")
         print(f"    {' '.join(command_of('tests.simulation'))} --trial {self._trial} --seed {seed}{plant}", flush=True)
+
+    def _fails_without_plant(self, seed: int) -> bool:
+        sys.stdout.flush()
+        if not (process := os.fork()):
+            with Path(os.devnull).open("w") as trace:
+                _run(seed, self._trial, None, trace, self._stuck_s)
+        _, status = os.waitpid(process, 0)
+        clear_away(process)
+        return status != 0
 
 
 def _run(seed: int, trial: str, plant: str | None, trace: TextIO, stuck_s: float) -> NoReturn:

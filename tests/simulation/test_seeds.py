@@ -73,8 +73,9 @@ def test_a_planted_fault_is_found(tmp_path: Path) -> None:
     done = subprocess.run(
         command, capture_output=True, text=True, timeout=10 * DEADLINE_S, env=os.environ | {"TMPDIR": str(tmp_path)}
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.returncode == 1, done.stdout + done.stderr
     assert "have taken turns" in done.stdout
+    assert done.stdout.endswith("the plant second-clone is found\n")
 
 
 def test_a_seed_that_the_timer_ends_has_found_no_plant(tmp_path: Path) -> None:
