@@ -82,6 +82,7 @@ class Orders:
         """The connection ends, or the namenode does: nothing is lost, and no call fails."""
         working = await self._begin(mount, program)
         if self._chance.random() < 0.5:
+            self._world.tell(f"the connections of {mount.name} are reset")
             self._world.network.reset(mount.process)
         else:
             (namenode := self._chance.choice(self._cluster.namenodes)).kill()

@@ -19,6 +19,7 @@ from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import Writer
+from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.checkpoint import admission
 from dfslib.namenode.checkpoint.comparing import Comparing
@@ -30,32 +31,24 @@ from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.local_log import LocalLog
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import Session
 from dfslib.runtime.shared_syncs import FilesystemSync
-from dfslib.runtime.tasks import settle
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.session import Attributes, GaveBack, Invalidate
+from tests.simulation.ports import DiskPort
 
 _DROPPED: Final = 5
 """One push of so many."""
 
 
 def early_answer() -> None:
-    """Transactions are answered when they have run, before they are durable."""
-    run = LmdbEngine._run
-
-    def answered(engine: LmdbEngine, draft: Any, request: Any) -> Any:
-        outcome = run(engine, draft, request)
-        request.future.get_loop().call_soon_threadsafe(settle, request.future, *outcome)
-        return outcome
-
-    LmdbEngine._run = answered  # type: ignore[method-assign,assignment]
+    """Transactions are answered when the logs have them, before they are durable. Only logs sync by `sync_data`."""
+    DiskPort.sync_data = lambda self, fd: None  # type: ignore[method-assign]
 
 
 def dropped_push() -> None:
@@ -81,13 +74,13 @@ def put_leak() -> None:
 
 
 def lost_ledger() -> None:
-    """Who writes a block is counted in two steps, between which others count."""
+    """Deferred bytes are counted, and the result takes the place of all that was admitted while it was awaited."""
 
-    def hold(in_flight: InFlight, block: BlockId) -> None:
-        count = in_flight._writers[block]
-        asyncio.get_running_loop().call_soon(in_flight._writers.__setitem__, block, count + 1)
+    async def count(deferral: Deferral) -> None:
+        size = await deferral._engine.transact(_count_bytes)
+        deferral._counted = _Counted(size, deferral._settled + deferral._open, deferral._moved)
 
-    InFlight.hold = hold  # type: ignore[method-assign,assignment]
+    Deferral._count = count  # type: ignore[method-assign,assignment]
 
 
 def false_sync() -> None:

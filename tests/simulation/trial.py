@@ -15,6 +15,7 @@ from tests.simulation.copies import Copies
 from tests.simulation.failed_syncs import fail_syncs
 from tests.simulation.faults import Faults
 from tests.simulation.late_changes import change_late
+from tests.simulation.ledger import watch_ledger
 from tests.simulation.locks import contend
 from tests.simulation.marks import leave_marks
 from tests.simulation.opens import count_opens
@@ -58,6 +59,7 @@ class Trial:
         settings = {**_SETTINGS, "DFS_REPLICATION": replication}
         mounts = self._simulation.chance("mounts").choices((True, False), k=2)
         cluster = Cluster(world, chance.choice(self._namenodes), chance.choice((3, 4)), mounts, settings)
+        miscounts = watch_ledger(world)
         for server in cluster.servers:
             server.start()
         clients = [HttpFiles(world, number) for number in range(2)]
@@ -115,7 +117,7 @@ class Trial:
         if chance.random() < _COPIES:
             await copies.start_clone(operator)
             await self._read_all(world, workload, operator)
-        if wrong := workload.check():
+        if wrong := [*workload.check(), *miscounts[:1]]:
             raise Broken("\n".join(wrong))
 
     async def _read_all(self, world: World, workload: Workload, operator: HttpFiles) -> None:
