@@ -143,11 +143,17 @@ def test_an_open_directory_shows_new_attributes_of_an_entry_that_was_forgotten()
     with_mounts(2, run)
 
 
+async def directory_with_two_names(one: VFS, other: VFS) -> tuple[InodeId, InodeId]:
+    """The other mount makes d/x and d/new, and this one finds d. Returns the inodes of d and of d/new."""
+    directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
+    _, new = [(await other.symlink(PROGRAM, directory, name, name)).ino for name in (b"x", b"new")]
+    await one.lookup(PROGRAM, ROOT, b"d")
+    return directory, new
+
+
 def test_a_rename_does_not_know_what_it_has_moved_out_of_a_directory_that_was_forgotten_meanwhile() -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
-        directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
-        _, new = [(await other.symlink(PROGRAM, directory, name, name)).ino for name in (b"x", b"new")]
-        await one.lookup(PROGRAM, ROOT, b"d")
+        directory, new = await directory_with_two_names(one, other)
         await one.lookup(PROGRAM, directory, b"x")
         call = one._session.call
 
@@ -166,9 +172,7 @@ def test_a_rename_does_not_know_what_it_has_moved_out_of_a_directory_that_was_fo
 
 def test_a_rename_does_not_go_by_a_name_that_was_given_in_a_forgotten_directory() -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
-        directory = (await other.mkdir(PROGRAM, ROOT, b"d", 0o755)).ino
-        _, new = [(await other.symlink(PROGRAM, directory, name, name)).ino for name in (b"x", b"new")]
-        await one.lookup(PROGRAM, ROOT, b"d")
+        directory, new = await directory_with_two_names(one, other)
         with forgotten_before_the_answer(one, directory):
             await one.lookup(PROGRAM, directory, b"x")
         await other.rename(PROGRAM, directory, b"new", directory, b"x", 0)
