@@ -107,13 +107,13 @@ class _Forgotten:
         self._monotonic = monotonic
         self._led_to: OrderedDict[Name, tuple[InodeId, float]] = OrderedDict()
         """With the time until which that counts; the first ones first."""
-        self._names: dict[InodeId, Name] = {}
+        self._names: dict[InodeId, tuple[Name, ...]] = {}
 
     def add(self, name: Name, ino: InodeId) -> None:
         self._expire()
         self._take(name)
         self._led_to[name] = ino, self._monotonic() + _FORGOTTEN_S
-        self._names[ino] = name
+        self._names[ino] = (*self._names.get(ino, ()), name)
 
     def pop(self, name: Name) -> InodeId | None:
         """Where it led."""
@@ -121,9 +121,9 @@ class _Forgotten:
         return self._take(name)
 
     def of(self, ino: InodeId) -> Sequence[Name]:
-        """Its last one, if any."""
+        """The first ones first."""
         self._expire()
-        return (self._names[ino],) if ino in self._names else ()
+        return self._names.get(ino, ())
 
     def find(self, name: Name) -> InodeId | None:
         """Where it led."""
@@ -132,8 +132,8 @@ class _Forgotten:
 
     def _take(self, name: Name) -> InodeId | None:
         ino, _ = self._led_to.pop(name, (None, 0.0))
-        if ino is not None and self._names.get(ino) == name:
-            del self._names[ino]
+        if ino is not None and len(names := self._names.pop(ino)) > 1:
+            self._names[ino] = tuple(one for one in names if one != name)
         return ino
 
     def _expire(self) -> None:
@@ -221,7 +221,7 @@ class Names:
         return self._names.get(ino, ())
 
     def _recent_names(self, ino: InodeId) -> Sequence[Name]:
-        """As `of`, with the one that was forgotten a moment ago."""
+        """As `of`, with those that were forgotten a moment ago."""
         return (*self.of(ino), *self._forgotten.of(ino))
 
     def path_to(self, ino: InodeId) -> str:
@@ -274,7 +274,8 @@ class Names:
         pending: list[tuple[InodeId, dict[InodeId, Name]]] = [(directory, {})]
         while pending:
             ino, below = pending.pop()
-            names = {*(self.of(ino) or self._forgotten.of(ino)), *self._changed_names(ino, settled)}
+            # The kernel has one dentry for a directory.
+            names = {*(self.of(ino) or self._forgotten.of(ino)[-1:]), *self._changed_names(ino, settled)}
             if not names:
                 if ino != ROOT and now_s < self._all_until_s:
                     return []  # its name may have been given to another one while nobody told of that
@@ -333,7 +334,7 @@ class Names:
     def is_moving(self, ino: InodeId, asked: Asked) -> bool:
         """Whether a program may have come to it by such a name."""
         return bool(self._moving) and any(
-            self._loses_name(one) and (one not in asked or len(self.of(one)) > 1)
+            self._loses_name(one) and (one not in asked or len({*self._recent_names(one)}) > 1)
             for one in self._on_ways_to(ino, asked)
         )
 

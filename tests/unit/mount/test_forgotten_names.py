@@ -37,3 +37,26 @@ def test_a_call_waits_for_longer_than_its_way_is_remembered() -> None:
     now_s = 60.0
     assert names.are_suspect(FILE, since_s=0)
     assert not names.are_suspect(BESIDE, since_s=0)
+
+
+@pytest.mark.parametrize("name", [b"file", b"link"])
+@pytest.mark.parametrize("is_asked", [False, True])
+def test_each_name_of_a_file_may_be_moving(name: bytes, is_asked: bool) -> None:
+    """Seed 3074251718 of `late_changes`."""
+    names = Names(lambda: 0.0, lambda ino: ino == DIRECTORY)
+    with names.moving([(DIRECTORY, name)], [None]):
+        names.learn(DIRECTORY, b"file", FILE)
+        names.learn(DIRECTORY, b"link", FILE)
+        names.forget_below(DIRECTORY)
+        assert names.is_moving(FILE, {FILE: (ROOT, b"third")} if is_asked else {})
+
+
+@pytest.mark.parametrize("changed", [b"directory", b"beside"])
+def test_each_way_to_a_file_may_be_suspect(changed: bytes) -> None:
+    names = Names(lambda: 0.0, lambda ino: ino != FILE)
+    for name, directory in ((b"directory", DIRECTORY), (b"beside", BESIDE)):
+        names.learn(ROOT, name, directory)
+        names.learn(directory, b"file", FILE)
+        names.forget_below(directory)
+    names.changed(ROOT, changed)
+    assert names.are_suspect(FILE)
