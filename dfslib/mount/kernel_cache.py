@@ -89,7 +89,8 @@ class KernelCache:
         if not self._notifier.can_expire or not self.names.are_all:
             return False
         for _ in range(2):  # who looks again after that is known at the namenode
-            await self._notifier.expire(self.names.forget_below(directory), [directory])
+            with self.names.forgetting_below(directory) as names:
+                await self._notifier.expire(names, [directory])
         return True
 
     def drop_attributes(self, ino: InodeId) -> None:

@@ -101,19 +101,40 @@ class _Settled:
 
 
 class _Forgotten:
-    """Names that were forgotten a moment ago: a program may have passed one just before."""
+    """Names that the kernel is being told to forget, or was a moment ago: a program may have passed one just before."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
-        self._led_to: OrderedDict[Name, tuple[InodeId, float]] = OrderedDict()
-        """With the time until which that counts; the first ones first."""
+        self._led_to: dict[Name, InodeId] = {}
         self._names: dict[InodeId, tuple[Name, ...]] = {}
+        self._untold: Counter[Name] = Counter()
+        """How many notifications of each are under way."""
+        self._until_s: OrderedDict[Name, float] = OrderedDict()
+        """How long the others count; the first ones first."""
+        self._last_until_s = 0.0
 
-    def add(self, name: Name, ino: InodeId) -> None:
+    @contextmanager
+    def telling(self, led_to: Mapping[Name, InodeId]) -> Iterator[None]:
+        """Inside, the kernel is told of these names. Their time begins behind that."""
         self._expire()
-        self._take(name)
-        self._led_to[name] = ino, self._monotonic() + _FORGOTTEN_S
-        self._names[ino] = (*self._names.get(ino, ()), name)
+        for name, ino in led_to.items():
+            self._take(name)
+            self._led_to[name] = ino
+            self._names[ino] = (*self._names.get(ino, ()), name)
+        names = Counter(led_to.keys())
+        self._untold += names
+        try:
+            yield
+        finally:
+            self._untold -= names
+            self._last_until_s = self._monotonic() + _FORGOTTEN_S
+            for name in names:
+                if name in self._led_to and name not in self._untold:
+                    self._until_s[name] = self._last_until_s
+
+    def were_any(self, since_s: float) -> bool:
+        """Whether there are such names, or may have been since that time."""
+        return bool(self._untold) or min(self._monotonic(), since_s) < self._last_until_s
 
     def pop(self, name: Name) -> InodeId | None:
         """Where it led."""
@@ -128,16 +149,17 @@ class _Forgotten:
     def find(self, name: Name) -> InodeId | None:
         """Where it led."""
         self._expire()
-        return self._led_to[name][0] if name in self._led_to else None
+        return self._led_to.get(name)
 
     def _take(self, name: Name) -> InodeId | None:
-        ino, _ = self._led_to.pop(name, (None, 0.0))
+        self._until_s.pop(name, None)
+        ino = self._led_to.pop(name, None)
         if ino is not None and len(names := self._names.pop(ino)) > 1:
             self._names[ino] = tuple(one for one in names if one != name)
         return ino
 
     def _expire(self) -> None:
-        while self._led_to and self._led_to[first := next(iter(self._led_to))][1] <= self._monotonic():
+        while self._until_s and self._until_s[first := next(iter(self._until_s))] <= self._monotonic():
             self._take(first)
 
 
@@ -170,7 +192,6 @@ class Names:
         self._moving: Counter[Name | InodeId] = Counter()
         """Names that this mount is changing, and the inodes that they led to when it began."""
         self._all_until_s = 0.0
-        self._forgot_until_s = 0.0
         self._forgotten = _Forgotten(monotonic)
 
     # What the kernel knows.
@@ -233,19 +254,20 @@ class Names:
         top = "" if ino == ROOT else f"<{ino}>"
         return "/".join([top, *map(os.fsdecode, reversed(way.values()))]) or "/"
 
-    def forget_below(self, directory: InodeId) -> list[Name]:
-        """The kernel is to look up those in a directory before it uses them again: others are going to change them."""
-        names = [(directory, name) for name in self._below.get(directory, ())]
-        for one in names:
-            self._forgotten.add(one, self._leads_to[one])
-            self.remove(*one)
-            self._on_forgotten(*one)
-        self._forgot_until_s = self._monotonic() + _FORGOTTEN_S
-        return names
+    @contextmanager
+    def forgetting_below(self, directory: InodeId) -> Iterator[list[Name]]:
+        """Inside, the kernel is told to look up these names in a directory before it uses them again: others are going
+        to change them. It keeps them for as long as a change of this mount has the directory's lock."""
+        led_to = {(directory, name): self._leads_to[directory, name] for name in self._below.get(directory, ())}
+        for name in led_to:
+            self.remove(*name)
+            self._on_forgotten(*name)
+        with self._forgotten.telling(led_to):
+            yield list(led_to)
 
     def may_have_forgotten(self, ino: InodeId, since_s: float) -> bool:
         """Whether a program may have come here by a name that was forgotten lately."""
-        return min(self._monotonic(), since_s) < self._forgot_until_s and not self.leads_to(ino, self.find)
+        return self._forgotten.were_any(since_s) and not self.leads_to(ino, self.find)
 
     def leads_to(self, ino: InodeId, find: Callable[[InodeId, bytes], InodeId | None]) -> bool:
         """Whether the kernel came to it by one way only, of which others have changed nothing, and on which each name

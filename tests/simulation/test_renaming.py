@@ -70,9 +70,10 @@ async def test_a_name_from_before_an_exchange_is_not_believed_behind_it(scene: S
 
 
 def forget(mount: Mount, directory: InodeId) -> None:
-    """Another mount is given the directory. Linux keeps its names until a rename there lets go of its lock."""
+    """Another mount is to be given the directory. A rename there has the dentries already."""
     mount.vfs._tree.forget_names(directory)
-    mount.vfs._names.forget_below(directory)
+    with mount.vfs._names.forgetting_below(directory):
+        pass
 
 
 async def read_on(scene: Scene, mount: Mount, directory: InodeId, name: bytes) -> bytes:
@@ -109,6 +110,26 @@ async def test_a_name_that_is_forgotten_before_its_rename_is_not_opened_once_it_
     forget(mount, directory)
     await sleep(_FORGOTTEN_S - 0.5)
     await open_behind_others(scene, mount, directory, reads_first=False)
+
+
+@scenario(1)
+async def test_a_name_is_not_opened_once_it_has_gone_however_long_the_kernel_takes_to_forget_it(scene: Scene) -> None:
+    """It drops no name in a directory while a rename lasts there."""
+    mount, directory = await mount_with_files(scene, "ax")
+    world, vfs, read = scene.world, mount.vfs, partial(read_on, scene, mount, directory, b"a")
+    assert await read() == b"a"
+    await sleep(10)  # its leave is over, so nothing is recalled
+    with answered_late(2 * _FORGOTTEN_S):
+        renaming = world.start(mount.process, mount.kernel.rename(vfs, directory, b"x", b"y"))
+        await sleep(0.3)
+        vfs._tree.forget_names(directory)
+        forgetting = world.start(mount.process, vfs._kernel.forget_directory(directory))
+        await sleep(_FORGOTTEN_S + 1)
+        assert (await scene.call("POST", "/fs/d/a?op=rename&to=/d/b")).status < 300
+        with pytest.raises(NotFound):
+            await read()
+        assert not forgetting.done()
+        await asyncio.gather(renaming, forgetting)
 
 
 async def open_target_that_has_gone_on(scene: Scene, flags: int = 0, *, is_forgotten: bool = False) -> None:

@@ -10,6 +10,12 @@ from dfslib.mount.names import Names
 DIRECTORY, FILE, BESIDE = InodeId(5), InodeId(6), InodeId(7)
 
 
+def forget_below(names: Names, directory: InodeId) -> None:
+    """The kernel does so at once."""
+    with names.forgetting_below(directory):
+        pass
+
+
 @pytest.mark.parametrize(("later_s", "is_suspect"), [(0.1, True), (60, False)])
 @pytest.mark.parametrize("changed", [(DIRECTORY, b"file"), (ROOT, b"directory")])
 def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspect: bool) -> None:
@@ -18,7 +24,7 @@ def test_what_it_led_to(changed: tuple[InodeId, bytes], later_s: float, is_suspe
     names.learn(ROOT, b"directory", DIRECTORY)
     names.learn(DIRECTORY, b"file", FILE)
     names.learn(ROOT, b"beside", BESIDE)
-    names.forget_below(DIRECTORY)
+    forget_below(names, DIRECTORY)
     assert not names.are_suspect(FILE)
     now_s = later_s
     names.changed(*changed)
@@ -32,7 +38,7 @@ def test_a_call_waits_for_longer_than_its_way_is_remembered() -> None:
     names.learn(ROOT, b"directory", DIRECTORY)
     names.learn(DIRECTORY, b"file", FILE)
     names.learn(ROOT, b"beside", BESIDE)
-    names.forget_below(DIRECTORY)
+    forget_below(names, DIRECTORY)
     names.dropped(names.changed(ROOT, b"directory"))
     now_s = 60.0
     assert names.are_suspect(FILE, since_s=0)
@@ -47,7 +53,7 @@ def test_each_name_of_a_file_may_be_moving(name: bytes, is_asked: bool) -> None:
     with names.moving([(DIRECTORY, name)], [None]):
         names.learn(DIRECTORY, b"file", FILE)
         names.learn(DIRECTORY, b"link", FILE)
-        names.forget_below(DIRECTORY)
+        forget_below(names, DIRECTORY)
         assert names.is_moving(FILE, {FILE: (ROOT, b"third")} if is_asked else {})
 
 
@@ -57,6 +63,6 @@ def test_each_way_to_a_file_may_be_suspect(changed: bytes) -> None:
     for name, directory in ((b"directory", DIRECTORY), (b"beside", BESIDE)):
         names.learn(ROOT, name, directory)
         names.learn(directory, b"file", FILE)
-        names.forget_below(directory)
+        forget_below(names, directory)
     names.changed(ROOT, changed)
     assert names.are_suspect(FILE)

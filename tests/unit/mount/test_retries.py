@@ -242,7 +242,8 @@ def test_a_way_leads_through_a_name_just_forgotten_and_later_ends_below_it(clock
     names = Names(clock, is_directory)
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
-    names.forget_below(ROOT)
+    with names.forgetting_below(ROOT):
+        pass
     assert names.ways_to(E) == [[((D, b"e"), E), ((ROOT, b"d"), D)]]
     clock.now_s += 60
     assert names.ways_to(E) == [[((D, b"e"), E)]]
