@@ -125,7 +125,14 @@ def test_a_datanode_is_drained_stopped_and_forgotten(make_cluster: MakeCluster) 
     waited = ask(cluster.url, "drain", "--wait", leaving.url, timeout=DEADLINE_S)
     assert (waited.returncode, waited.stderr) == (0, b"")
     assert b"safe to remove" in waited.stdout
-    assert b"draining, safe to remove" in ask(cluster.url, "status").stdout
+
+    def is_counted() -> bool:
+        """While the namenode counts anew, the datanode is "draining" and no more."""
+        shown = ask(cluster.url, "status").stdout
+        assert b"to move" not in shown
+        return b"draining, safe to remove" in shown
+
+    wait_until(is_counted, "the status says so, too")
     again = ask(cluster.url, "drain", leaving.url)
     assert b"safe to remove" in again.stdout
     assert leaving.stop() == 0
