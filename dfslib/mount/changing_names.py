@@ -78,11 +78,11 @@ class ChangingNames:
 
     async def unlink(self, parent: InodeId, name: bytes) -> None:
         await self._change_names(wire.Unlink(parent, name), (parent, name))
-        self._names.remove(parent, name)
+        self._names.unlinked((parent, name))
 
     async def rmdir(self, parent: InodeId, name: bytes) -> None:
         (removed,) = await self._change_names(wire.Rmdir(parent, name), (parent, name))
-        self._names.remove(parent, name)
+        self._names.unlinked((parent, name))
         if removed is not None:
             self._tree.forget_names(removed)
 

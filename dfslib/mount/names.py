@@ -242,7 +242,7 @@ class Names:
         return self._names.get(ino, ())
 
     def _recent_names(self, ino: InodeId) -> Sequence[Name]:
-        """As `of`, with those that were forgotten a moment ago."""
+        """As `of`, with those that were forgotten a moment ago. One that was learnt again is there twice."""
         return (*self.of(ino), *self._forgotten.of(ino))
 
     def path_to(self, ino: InodeId) -> str:
@@ -316,10 +316,15 @@ class Names:
                 self._names[ino] = tuple(one for one in names if one != (parent, name))
         return ino
 
-    def renamed(self, name: Name) -> InodeId | None:
-        """As `remove`, of both names of a rename: the kernel keeps no dentry by them that it had."""
-        self._pending_drops.pop(name, None)
+    def unlinked(self, name: Name) -> InodeId | None:
+        """As `remove`, of a name that this mount has taken away, also one that was forgotten a moment ago."""
+        self._forgotten.pop(name)
         return self.remove(*name)
+
+    def renamed(self, name: Name) -> InodeId | None:
+        """As `unlinked`, of both names of a rename: the kernel keeps no dentry by them that it had."""
+        self._pending_drops.pop(name, None)
+        return self.unlinked(name)
 
     def forget(self, ino: InodeId) -> None:
         """The kernel knows the inode no more, nor any of its names."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.names import Names
+from dfslib.mount.names import Name, Names
 
 DIRECTORY, FILE, BESIDE = InodeId(5), InodeId(6), InodeId(7)
 
@@ -66,3 +68,15 @@ def test_each_way_to_a_file_may_be_suspect(changed: bytes) -> None:
         forget_below(names, directory)
     names.changed(ROOT, changed)
     assert names.are_suspect(FILE)
+
+
+@pytest.mark.parametrize("take", [Names.renamed, Names.unlinked])
+def test_a_name_that_this_mount_has_taken_counts_no_more(take: Callable[[Names, Name], object]) -> None:
+    """Else a second attempt by the file's only name is refused, and the program sees ESTALE."""
+    names, old, new = Names(lambda: 0.0, lambda ino: ino == DIRECTORY), (DIRECTORY, b"old"), (DIRECTORY, b"new")
+    names.learn(*old, FILE)
+    forget_below(names, DIRECTORY)
+    take(names, old)
+    names.learn(*new, FILE)
+    with names.moving([new], [FILE]):
+        assert not names.is_moving(FILE, {FILE: new})
