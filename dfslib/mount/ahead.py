@@ -106,4 +106,5 @@ class Ahead:
         if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
             self._leaves.learn(attr, content)
         if attr.size <= _BYTES_MOST:
-            self._reader.expect(KnownExtents(attr.size, content.extents, content.holders, content.deferred))
+            layout = KnownExtents(attr.size, attr.version, content.extents, content.holders, content.deferred)
+            self._reader.expect(layout)

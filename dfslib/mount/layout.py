@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
-from dfslib.model import BLOCK_SIZE, BlockId, Extent, NodeId
+from dfslib.model import BLOCK_SIZE, Attr, BlockId, Extent, NodeId
 
 Holders = Mapping[BlockId, Sequence[NodeId]]
 
@@ -26,11 +26,13 @@ class KnownExtents:
     """Some extents of a file; what lies between them is zeros."""
 
     def __init__(
-        self, size: int, extents: Sequence[Extent], holders: Holders, deferred: Mapping[BlockId, bytes] | None = None
-    ) -> None:
-        """`size`: of the file when it had these extents; its attributes may be of an earlier or a later moment.
-        `deferred`: blocks that the namenode has, with their bytes; b"" where it is to be asked for them."""
+        self, size: int, version: int, extents: Sequence[Extent], holders: Holders,
+        deferred: Mapping[BlockId, bytes] | None = None,
+    ) -> None:  # fmt: skip
+        """`size`, `version`: of the file when it had these extents; its attributes may be of an earlier or a later
+        moment. `deferred`: blocks that the namenode has, with their bytes; b"" where it is to be asked for them."""
         self.size: Final = size
+        self.version: Final = version
         self._extents = sorted(extents, key=lambda extent: extent.offset)
         self._offsets = [extent.offset for extent in self._extents]
         self._holders = dict(holders)
@@ -55,15 +57,15 @@ class KnownExtents:
             if low < high:
                 yield Extent(low, high - low, extent.block, extent.block_offset + low - extent.offset)
 
-    def with_changes(self, size: int, extents: Sequence[Extent], holders: Holders) -> KnownExtents:
-        """This layout with `extents` laid over it, by which the file has this size."""
+    def with_changes(self, attr: Attr, extents: Sequence[Extent], holders: Holders) -> KnownExtents:
+        """This layout with `extents` laid over it, by which the file has these attributes."""
         kept: list[Extent] = []
         for old in self._extents:
             parts = [old]
             for new in extents:
                 parts = [left for part in parts for left in _without(part, new.offset, new.end)]
             kept += parts
-        return KnownExtents(size, [*kept, *extents], {**self._holders, **holders}, self._deferred)
+        return KnownExtents(attr.size, attr.version, [*kept, *extents], {**self._holders, **holders}, self._deferred)
 
 
 class Layouts:
@@ -108,13 +110,13 @@ class Layouts:
         before = [range(start, end) for start, (_, end) in self._spans.items() if window <= start < end <= position]
         return start_behind(max(before, key=lambda span: span.stop), position) if before else window
 
-    def committed(self, size: int, extents: Sequence[Extent], holders: Holders) -> None:
-        """These extents lie over what was there, and the file has this size."""
+    def committed(self, attr: Attr, extents: Sequence[Extent], holders: Holders) -> None:
+        """These extents lie over what was there, and the file has these attributes."""
         whole = self._whole
         if whole is None or len(whole) > _EXTENTS_MAX or len(whole) * len(extents) > _WORK_MAX:
             self.forget()
         else:
-            self._whole = whole.with_changes(size, extents, holders)
+            self._whole = whole.with_changes(attr, extents, holders)
 
 
 def window_of(position: int) -> int:

@@ -227,7 +227,7 @@ class Passthrough:
         """The blocks whose bytes are those of the file, in order, where a datanode of this host has all of them."""
         blocks: list[WholeBlock] = []
         holders: set[NodeId] = set()
-        layout, known_to, position = KnownExtents(0, [], {}), 0, 0
+        layout, known_to, position = KnownExtents(0, 0, [], {}), 0, 0
         while position < size:
             if position >= known_to:
                 known_to = position + WINDOW

@@ -154,7 +154,7 @@ class Reader:
         """Bytes from `start` on, at most up to `end`; none at the end of the file."""
         for attempt in range(_ATTEMPTS):
             layout, known_to = await self._layout_behind_commits(file, writer, start)
-            if writer is not None and (writer.appends_elsewhere(layout.size) or not file.layouts.is_kept(layout)):
+            if writer is not None and not (writer.fits(layout) and file.layouts.is_kept(layout)):
                 # The overlay does not fit this layout. One from behind a flush has all that was written before this
                 # read began, and needs no overlay.
                 await writer.flush()
@@ -186,12 +186,12 @@ class Reader:
         raise AssertionError("unreachable")
 
     async def _layout_behind_commits(self, file: File, writer: Writer | None, start: int) -> tuple[KnownExtents, int]:
-        """As `_layout`. Where its end does not fit what was appended here, commits under way may have moved it. This
+        """As `_layout`. Where it does not fit what was appended here, commits under way may be the reason. This
         waits for those, which need no datanode, while a flush may."""
         layout, known_to = await self._layout(file, start)
         if writer is not None:
             for _ in range(writer.sealed_batches):  # not for more: a program may append for ever
-                if not writer.is_committing or not writer.appends_elsewhere(layout.size):
+                if not writer.is_committing or writer.fits(layout):
                     break
                 await writer.until_committed()
                 layout, known_to = await self._layout(file, start)

@@ -36,6 +36,7 @@ from dfslib.mount.delivery import Delivered, Delivery, Generations
 from dfslib.mount.file import File, Loss, OpenFile
 from dfslib.mount.filesystem import Buffer
 from dfslib.mount.invalidations import Invalidations
+from dfslib.mount.layout import KnownExtents
 from dfslib.mount.session import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -132,6 +133,13 @@ class Writer:
     def is_committing(self) -> bool:
         """Whether the namenode was asked to commit a batch, and may have done so."""
         return bool(self._queue) and self._queue[0].mark is not None
+
+    def fits(self, layout: KnownExtents) -> bool:
+        """Whether what was appended here and is not committed may be laid over it. One of another version than a commit
+        under way has begun with may have those bytes already, whatever its size: others may have cut the file."""
+        if self.is_committing and (first := self._queue[0]).append and first.attempts.version != layout.version:
+            return False
+        return not self.appends_elsewhere(layout.size)
 
     def appends_elsewhere(self, committed: int) -> bool:
         """Whether, behind a content of so many bytes, what was appended here and is not committed goes elsewhere than
@@ -352,7 +360,7 @@ class Writer:
         else:
             shift = answer.offset if batch.append else 0
             placed = [Extent(e.offset + shift, e.length, e.block, e.block_offset) for e in stored.extents]
-            file.layouts.committed(answer.attr.size, placed, {stored.ref.block: stored.ref.nodes})
+            file.layouts.committed(answer.attr, placed, {stored.ref.block: stored.ref.nodes})
         if batch.append and answer.offset != batch.base:
             self._move_appends(answer.attr.size)
             self._out.content_is_off(file)

@@ -194,6 +194,35 @@ async def test_nor_where_several_do_one_after_the_other(scene: Scene) -> None:
             assert (await program.read()).startswith(b"longerabcx")
 
 
+async def read_beside_commit(scene: Scene, *, before: Step, behind: Step) -> bytes:
+    """The mount appends b"second" to b"longer", and reads before it has the answer. Others act around the commit."""
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    await append(program, b"second")
+    await before()
+    async with unanswered((wire.Write,), program.run(program.vfs._files.written(program.ino))):
+        await behind()
+        reading = asyncio.create_task(program.read())
+        await asyncio.sleep(0.1)
+    return await reading
+
+
+@scenario(2)
+async def test_an_append_is_read_once_where_it_has_given_an_emptied_file_its_old_size(scene: Scene) -> None:
+    """Seed 7000216 of `reads`."""
+    empty = partial(change_elsewhere, scene, "op=truncate&size=0")
+    assert await read_beside_commit(scene, before=empty, behind=partial(asyncio.sleep, 0)) == b"second"
+
+
+@scenario(2)
+async def test_an_append_is_not_read_behind_a_later_content_of_the_old_size(scene: Scene) -> None:
+    async def replace() -> None:
+        await change_elsewhere(scene, "op=truncate&size=0")
+        await change_elsewhere(scene, "op=append", b"others")
+
+    assert await read_beside_commit(scene, before=partial(asyncio.sleep, 0), behind=replace) == b"others"
+
+
 @scenario(2)
 async def test_a_read_does_not_end_within_an_append_that_crosses_into_the_next_window(scene: Scene) -> None:
     program = await Program.begin(scene)

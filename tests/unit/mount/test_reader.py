@@ -50,7 +50,7 @@ class Reading:
         self.reader = Reader(no_session, Parts(), invalidations, cache, local, 16 * MIB, 1.0, time.monotonic)
         attr = Attr(InodeId(5), FileType.FILE, 0o644, size=SIZE)
         self.handle = OpenFile(File(attr.ino, attr, invalidations.advance))
-        self.file.layouts.learn_whole(KnownExtents(SIZE, EXTENTS, {}, {DEFERRED: b""}))
+        self.file.layouts.learn_whole(KnownExtents(SIZE, attr.version, EXTENTS, {}, {DEFERRED: b""}))
 
     @property
     def file(self) -> File:
