@@ -32,6 +32,7 @@ _STEPS: Final = 40
 """Of each writer."""
 _EMPTIES: Final = 0.2
 """Of a writer's steps, in the seeds that have such."""
+_RECORD: Final = 16
 _ALL: Final = 1 << 30
 
 
@@ -41,11 +42,14 @@ class _Lines:
     def __init__(self, chance: Random) -> None:
         self._chance = chance
         self.is_emptied = chance.random() < 0.5
+        self._are_alike = chance.random() < 0.5
+        """In length, as records are: then different contents have the same size."""
         self._written: dict[bytes, tuple[str, int]] = {}
 
     def make(self, writer: str, number: int) -> bytes:
         length = self._chance.randrange(20) + (wire.INLINE_MAX if self._chance.random() < 0.05 else 0)
-        line = f"{writer} {number} {'.' * length}\n".encode()
+        text = f"{writer} {number} "
+        line = f"{text.ljust(_RECORD, '.') if self._are_alike else text + '.' * length}\n".encode()
         self._written[line] = writer, number
         return line
 
