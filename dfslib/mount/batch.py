@@ -13,8 +13,8 @@ from dfslib.wire.session import INLINE_MAX, Piece
 
 
 class Attempts:
-    """To append, in sessions that were lost: of none is it known whether it was done. `lost`: how the namenode knows
-    them. `since_s`, `since_ns`: when the first one was made, on both clocks, 0 before; `version`: of the file then."""
+    """To append: of none is it known whether it was done. `lost`: how the namenode knows those in sessions that were
+    lost. `since_s`, `since_ns`: when the first one was made, on both clocks, 0 before; `version`: of the file then."""
 
     def __init__(self) -> None:
         self.lost: list[str] = []

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Protocol
 
 from dfslib.errors import BlockGone, ChecksumMismatch, ConditionFailed, DfsError, InputOutput, LockLost, SessionLost
 from dfslib.model import BlockRef, Extent, InodeId, NodeId, parse_block
-from dfslib.mount.batch import Batch
+from dfslib.mount.batch import Attempts, Batch
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.file import File
 from dfslib.mount.grants import Grants
@@ -97,6 +97,8 @@ class Delivery:
                 raise InputOutput("the session was lost, and whether bytes were appended is not known") from None
             except BlockGone as error:
                 self.last_error = error
+                if not batch.attempts.lost:  # none can have been done: reads need not wait while it is stored again
+                    batch.mark, batch.attempts = None, Attempts()
                 continue
             except DfsError as error:
                 if not error.retryable and not isinstance(error, InputOutput | ChecksumMismatch):

@@ -35,12 +35,13 @@ class Parts:
 
     def layout(self, answer: wire.Layout | wire.Attributes) -> KnownExtents:
         """As the namenode has told it."""
-        file, extents = answer if isinstance(answer, wire.Layout) else answer.attr, answer.extents or []
+        told = answer if isinstance(answer, wire.Layout) else answer.attr
+        size, version, extents = told.size, told.version, answer.extents or []
         if not answer.passes:
-            return KnownExtents(file.size, file.version, extents, answer.holders, answer.deferred)
+            return KnownExtents(size, version, extents, answer.holders, answer.deferred)
         own = [self._own(*pair) for pair in zip(extents, answer.passes, strict=True)]
         holders = {new.block: answer.holders.get(old.block, ()) for old, new in zip(extents, own, strict=True)}
-        return KnownExtents(file.size, file.version, own, holders, answer.deferred)
+        return KnownExtents(size, version, own, holders, answer.deferred)
 
     def _own(self, extent: Extent, shown: str) -> Extent:
         if not shown:  # the namenode has it

@@ -9,11 +9,12 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from dfslib.errors import BlockGone
 from dfslib.mount.filesystem import AttrUpdate
 from dfslib.mount.layout import WINDOW
 from dfslib.mount.reader import _ATTEMPTS
 from dfslib.wire import session as wire
-from tests.simulation.held_changes import answered_late, unanswered
+from tests.simulation.held_changes import answered_late, held, unanswered
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -26,6 +27,11 @@ async def append(program: Program, data: bytes) -> None:
     """It is not committed."""
     end = (await program.stat()).size
     await program.run(program.vfs.write(caller(), program.handle, end, data, append=True))
+
+
+async def seal(program: Program) -> None:
+    """What it has written is on its way."""
+    program.vfs._files.seal()
 
 
 async def appending(scene: Scene) -> Program:
@@ -181,14 +187,10 @@ async def test_nor_where_several_do_one_after_the_other(scene: Scene) -> None:
     await program.write(b"longer")
     for datanode in scene.datanodes:
         scene.kill(datanode, silently=True)
-
-    async def seal() -> None:
-        program.vfs._files.seal()
-
     with answered_late():
         for data in b"a", b"b", b"c":
             await append(program, data)
-            await program.run(seal())
+            await program.run(seal(program))
         await append(program, b"x" * (wire.INLINE_MAX + 1))
         with beside_layouts(program, [partial(asyncio.sleep, 0.05)] * 100, is_made=False):
             assert (await program.read()).startswith(b"longerabcx")
@@ -221,6 +223,26 @@ async def test_an_append_is_not_read_behind_a_later_content_of_the_old_size(scen
         await change_elsewhere(scene, "op=append", b"others")
 
     assert await read_beside_commit(scene, before=partial(asyncio.sleep, 0), behind=replace) == b"others"
+
+
+@scenario(2)
+async def test_a_read_does_not_wait_for_an_append_whose_commit_was_refused(scene: Scene) -> None:
+    """Its block has to be stored again, and no datanode is there."""
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    await append(program, b"x" * (wire.INLINE_MAX + 1))
+
+    async def lose_block() -> None:
+        for datanode in scene.datanodes:
+            scene.kill(datanode)
+        raise BlockGone
+
+    with held(lambda operation: isinstance(operation, wire.Commit), before=lose_block):
+        await program.run(seal(program))
+        await asyncio.sleep(1)
+    for size in 0, 6:
+        await change_elsewhere(scene, f"op=truncate&size={size}")
+    assert await read_at(program, 6) == b"x" * 100
 
 
 @scenario(2)
