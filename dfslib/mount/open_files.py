@@ -282,6 +282,11 @@ class OpenFiles:
         file = self._files.get(ino)
         return self.present(file.attr) if file is not None and file.fresh else None
 
+    def unsure_of_size(self, ino: InodeId) -> Writer | None:
+        """Its writer, where only the answer to a commit can tell whether the known size has an append of this mount."""
+        writer = self._writers.get(ino)
+        return writer if writer is not None and writer.may_be_in(writer.file.attr.version) else None
+
     def latest(self, attr: Attr) -> Attr:
         """These from an answer that was just learned, or those that have overtaken them where the file is open."""
         file = self._files.get(attr.ino)
@@ -296,6 +301,8 @@ class OpenFiles:
         if attr.version != file.attr.version:
             file.layouts.forget()  # in both cases: no later answer would tell that they are of another version
         file.learn(attr, mark, fresh=not self._invalidations.has_changed(file.ino, mark))
+        if (writer := self._writers.get(file.ino)) is not None:
+            writer.follow_end()
 
     def changed_here(self, attr: Attr, mark: int) -> None:
         """This mount changed the content (not by a commit), and the answer said this."""

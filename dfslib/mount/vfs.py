@@ -318,10 +318,14 @@ class VFS:
 
     async def getattr(self, caller: Caller, ino: InodeId, handle: Handle | None) -> Attr:
         with self._retries.waiting(caller):
+            attr = await self._lookups.getattr(caller, ino)
+            if (writer := self._files.unsure_of_size(ino)) is None:
+                return attr
+            await writer.until_committed()
             return await self._lookups.getattr(caller, ino)
 
     def find_attr(self, ino: InodeId) -> Attr | None:
-        return self._lookups.find_attr(ino)
+        return None if self._files.unsure_of_size(ino) else self._lookups.find_attr(ino)
 
     async def setattr(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
         self._passthrough.check(ino, writes=update.size is not None)

@@ -134,12 +134,18 @@ class Writer:
         """Whether the namenode was asked to commit a batch, and may have done so."""
         return bool(self._queue) and self._queue[0].mark is not None
 
+    @property
+    def _is_committing_append(self) -> bool:
+        return self.is_committing and self._queue[0].append
+
+    def may_be_in(self, version: int) -> bool:
+        """Whether a content may have the append that is being committed. Only the version from before the commit surely
+        lacks it. The size does not tell, since others may have cut the file."""
+        return self._is_committing_append and self._queue[0].attempts.version != version
+
     def fits(self, layout: KnownExtents) -> bool:
-        """Whether what was appended here and is not committed may be laid over it. One of another version than a commit
-        under way has begun with may have those bytes already, whatever its size: others may have cut the file."""
-        if self.is_committing and (first := self._queue[0]).append and first.attempts.version != layout.version:
-            return False
-        return not self.appends_elsewhere(layout.size)
+        """Whether what was appended here and is not committed may be laid over it."""
+        return not self.may_be_in(layout.version) and not self.appends_elsewhere(layout.size)
 
     def appends_elsewhere(self, committed: int) -> bool:
         """Whether, behind a content of so many bytes, what was appended here and is not committed goes elsewhere than
@@ -362,11 +368,15 @@ class Writer:
             placed = [Extent(e.offset + shift, e.length, e.block, e.block_offset) for e in stored.extents]
             file.layouts.committed(answer.attr, placed, {stored.ref.block: stored.ref.nodes})
         if batch.append and answer.offset != batch.base:
-            self._move_appends(answer.attr.size)
             self._out.content_is_off(file)
+        self.follow_end()
 
-    def _move_appends(self, end: int) -> None:
-        """Others have appended as well: what is appended after this goes behind that."""
+    def follow_end(self) -> None:
+        """The file has new attributes: what was appended here goes behind their size, unless it may be within that."""
+        end = self.file.attr.size
+        if self._is_committing_append or not self.appends_elsewhere(end):
+            return
+        self._out.content_is_off(self.file)
         for batch in self._batches():
             if batch.append:
                 batch.move_to(end)
