@@ -21,6 +21,8 @@ class Attempts:
         self.since_s = 0.0
         self.since_ns = 0
         self.version = 0
+        self.refused: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        """Done when it is known after all that none was."""
 
     def begin(self, now_s: float, now_ns: int, version: int) -> None:
         if not self.since_ns:

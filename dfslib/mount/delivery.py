@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
 from dfslib.errors import BlockGone, ChecksumMismatch, ConditionFailed, DfsError, InputOutput, LockLost, SessionLost
 from dfslib.model import BlockRef, Extent, InodeId, NodeId, parse_block
-from dfslib.mount.batch import Attempts, Batch
+from dfslib.mount.batch import Batch
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.file import File
 from dfslib.mount.grants import Grants
@@ -69,11 +70,11 @@ class Generations(Protocol):
 
 
 class Delivery:
-    """Of one file's batches."""
+    """Of one file's batches. `refused` is told of one that is surely not committed, and has to be stored again."""
 
     def __init__(
         self, file: File, locks: Generations, clock: Clock, session: SessionClient, datanodes: Datanodes,
-        invalidations: Invalidations,
+        invalidations: Invalidations, refused: Callable[[Batch], None],
     ) -> None:  # fmt: skip
         self._file = file
         self._ino = file.ino
@@ -82,6 +83,7 @@ class Delivery:
         self._session = session
         self._datanodes = datanodes
         self._invalidations = invalidations
+        self._refused = refused
         self._grants = Grants(file.ino, session, datanodes)
         self.last_error: DfsError | None = None
         """Why something is still not written."""
@@ -97,8 +99,8 @@ class Delivery:
                 raise InputOutput("the session was lost, and whether bytes were appended is not known") from None
             except BlockGone as error:
                 self.last_error = error
-                if not batch.attempts.lost:  # none can have been done: reads need not wait while it is stored again
-                    batch.mark, batch.attempts = None, Attempts()
+                if not batch.attempts.lost:
+                    self._refused(batch)
                 continue
             except DfsError as error:
                 if not error.retryable and not isinstance(error, InputOutput | ChecksumMismatch):

@@ -193,7 +193,7 @@ class Reader:
             for _ in range(writer.sealed_batches):  # not for more: a program may append for ever
                 if not writer.is_committing or writer.fits(layout):
                     break
-                await writer.until_committed()
+                await writer.until_answered()
                 layout, known_to = await self._layout(file, start)
         return layout, known_to
 

@@ -321,7 +321,7 @@ class VFS:
             attr = await self._lookups.getattr(caller, ino)
             if (writer := self._files.unsure_of_size(ino)) is None:
                 return attr
-            await writer.until_committed()
+            await writer.until_answered()
             return await self._lookups.getattr(caller, ino)
 
     def find_attr(self, ino: InodeId) -> Attr | None:

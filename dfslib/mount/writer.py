@@ -25,11 +25,11 @@ import mmap
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import dropwhile
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from dfslib.errors import DfsError, FileTooLarge, InputOutput, Unavailable
 from dfslib.model import FILE_SIZE_MAX, Extent, InodeId
-from dfslib.mount.batch import Batch
+from dfslib.mount.batch import Attempts, Batch
 from dfslib.mount.budget import Budget
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.delivery import Delivered, Delivery, Generations
@@ -90,7 +90,7 @@ class Writer:
         self.file = file
         self._out = outlets
         self._delivery = Delivery(
-            file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes, outlets.invalidations
+            file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes, outlets.invalidations, self._refused
         )
         self._current: Batch | None = None
         self._queue: deque[Batch] = deque()
@@ -291,17 +291,23 @@ class Writer:
             await self._sync()
         return None
 
-    async def until_committed(self) -> None:
-        """Return when the batch of `is_committing` is committed or lost. Raises Unavailable, as `flush`."""
-        await self._wait_for([self._queue[0]])
+    async def until_answered(self) -> None:
+        """Return when the batch of `is_committing` is committed, refused or lost. Raises Unavailable, as `flush`."""
+        ends: list[asyncio.Future[Any]] = [self._queue[0].outcome, self._queue[0].attempts.refused]
+        done, _ = await asyncio.wait(ends, timeout=self._out.timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        if not done:
+            raise self._not_written()
 
     async def _wait_for(self, batches: Iterable[Batch]) -> DfsError | None:
         done, late = await asyncio.wait([batch.outcome for batch in batches], timeout=self._out.timeout_s)
         lost = next((loss for one in done if (loss := one.result()) is not None), None)
         if lost is None and late:
-            reason = self._delivery.last_error or Unavailable(f"nothing was answered for {self._out.timeout_s:g} s")
-            raise Unavailable(f"not written yet: {reason.message}")
+            raise self._not_written()
         return lost
+
+    def _not_written(self) -> Unavailable:
+        reason = self._delivery.last_error or Unavailable(f"nothing was answered for {self._out.timeout_s:g} s")
+        return Unavailable(f"not written yet: {reason.message}")
 
     async def _sync(self) -> None:
         """Raises Unavailable."""
@@ -355,6 +361,12 @@ class Writer:
         self._out.content_is_off(self.file)
         self._out.lost(error)
         self._out.budget.give(size_bytes)  # last: whoever waits for room is to see that
+
+    def _refused(self, batch: Batch) -> None:
+        """Its commit is under way no more: `stat` and reads need not wait for the datanodes that are to store it."""
+        batch.attempts.refused.set_result(None)
+        batch.mark, batch.attempts = None, Attempts()
+        self.follow_end()
 
     def _committed(self, batch: Batch, delivered: Delivered) -> None:
         file, answer, stored = self.file, delivered.answer, delivered.stored

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+from dfslib.errors import BlockGone
 from dfslib.wire import session as wire
-from tests.simulation.held_changes import done_late, unanswered
+from tests.simulation.held_changes import done_late, held, unanswered
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
-from tests.simulation.test_overtaken_answers import change_elsewhere
-from tests.simulation.test_reads_beside_changes import appending, seal
+from tests.simulation.test_overtaken_answers import Program, change_elsewhere
+from tests.simulation.test_reads_beside_changes import append, appending, seal
 
 
 @scenario(2)
@@ -41,3 +42,24 @@ async def test_an_append_whose_answer_is_late_counts_once(scene: Scene) -> None:
         await asyncio.sleep(0.1)
         assert program.vfs.find_attr(program.ino) is None
     assert (await stat).size == 6
+
+
+@scenario(2)
+async def test_who_waits_for_a_commit_goes_on_when_it_is_refused(scene: Scene) -> None:
+    """Its block has to be stored again, and no datanode is there."""
+    program, size = await Program.begin(scene), wire.INLINE_MAX + 1
+    await append(program, b"x" * size)
+
+    async def lose_block() -> None:
+        await asyncio.sleep(2)
+        for datanode in scene.datanodes:
+            scene.kill(datanode)
+        raise BlockGone
+
+    with held(lambda operation: isinstance(operation, wire.Commit), before=lose_block):
+        await program.run(seal(program))
+        await asyncio.sleep(0.5)
+        for end in 0, 10:
+            await change_elsewhere(scene, f"op=truncate&size={end}")
+        attr, read = await asyncio.gather(program.stat(), program.read())
+    assert (attr.size, read) == (10 + size, bytes(10) + b"x" * 90)
