@@ -319,10 +319,13 @@ class VFS:
     async def getattr(self, caller: Caller, ino: InodeId, handle: Handle | None) -> Attr:
         with self._retries.waiting(caller):
             attr = await self._lookups.getattr(caller, ino)
-            if (writer := self._files.unsure_of_size(ino)) is None:
-                return attr
-            await writer.until_answered()
-            return await self._lookups.getattr(caller, ino)
+            if (writer := self._files.unsure_of_size(ino)) is not None:
+                for _ in range(writer.sealed_batches):  # not for more: a program may append for ever
+                    await writer.until_answered()
+                    attr = await self._lookups.getattr(caller, ino)
+                    if self._files.unsure_of_size(ino) is not writer:
+                        break
+            return attr
 
     def find_attr(self, ino: InodeId) -> Attr | None:
         return None if self._files.unsure_of_size(ino) else self._lookups.find_attr(ino)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 from dfslib.errors import BlockGone
+from dfslib.model import Attr, InodeId
+from dfslib.mount.filesystem import Caller
 from dfslib.wire import session as wire
 from tests.simulation.held_changes import done_late, held, unanswered
 from tests.simulation.scenario import scenario
@@ -63,3 +66,21 @@ async def test_who_waits_for_a_commit_goes_on_when_it_is_refused(scene: Scene) -
             await change_elsewhere(scene, f"op=truncate&size={end}")
         attr, read = await asyncio.gather(program.stat(), program.read())
     assert (attr.size, read) == (10 + size, bytes(10) + b"x" * 90)
+
+
+@scenario(2)
+async def test_stat_waits_for_each_commit_that_others_overtake(scene: Scene) -> None:
+    program = await appending(scene)
+    ask, sizes = program.vfs._lookups.getattr, [200, 100]
+
+    async def ask_behind_a_change(asking: Caller, ino: InodeId) -> Attr:
+        if sizes:
+            await change_elsewhere(scene, f"op=truncate&size={sizes.pop()}")
+        return await ask(asking, ino)
+
+    with done_late(lambda operation: isinstance(operation, wire.Write)):
+        await program.run(seal(program))
+        await append(program, b"+")
+        await program.run(seal(program))
+        with patch.object(program.vfs._lookups, "getattr", ask_behind_a_change):
+            assert (await program.stat()).size == 201
