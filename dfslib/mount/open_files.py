@@ -312,6 +312,8 @@ class OpenFiles:
         if (file := self._files.get(ino)) is not None:
             file.learn(attr, mark, fresh=fresh)
             file.layouts.forget()
+        if (writer := self._writers.get(ino)) is not None:
+            writer.follow_end()
         if fresh:
             self._tree.learn(attr)
             self._kernel.changed_here(ino, attr.version)

@@ -7,9 +7,10 @@ from unittest.mock import patch
 
 from dfslib.errors import BlockGone
 from dfslib.model import Attr, InodeId
-from dfslib.mount.filesystem import Caller
+from dfslib.mount.filesystem import AttrUpdate, Caller
 from dfslib.wire import session as wire
 from tests.simulation.held_changes import done_late, held, unanswered
+from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_overtaken_answers import Program, change_elsewhere
@@ -84,3 +85,17 @@ async def test_stat_waits_for_each_commit_that_others_overtake(scene: Scene) -> 
         await program.run(seal(program))
         with patch.object(program.vfs._lookups, "getattr", ask_behind_a_change):
             assert (await program.stat()).size == 201
+
+
+@scenario(2)
+async def test_an_append_counts_behind_a_truncate_of_its_own_mount_that_is_answered_later(scene: Scene) -> None:
+    """The kernel lets it through where the program that has asked for the truncate is killed."""
+    program = await Program.begin(scene)
+    await program.write(b"longer")
+    truncate = program.vfs.setattr(caller(), program.ino, AttrUpdate(size=2), program.handle)
+    with done_late(lambda operation: isinstance(operation, wire.SetAttr)):
+        truncating = asyncio.create_task(program.run(truncate))
+        await asyncio.sleep(0.3)
+        await append(program, b"+")
+        await truncating
+    assert ((await program.stat()).size, await program.read()) == (3, b"lo+")
