@@ -189,10 +189,9 @@ class Reader:
         """As `_layout`. Where it does not fit what was appended here, commits under way may be the reason. This
         waits for those, which need no datanode, while a flush may."""
         layout, known_to = await self._layout(file, start)
-        if writer is not None:
-            for _ in range(writer.sealed_batches):  # not for more: a program may append for ever
-                if not writer.is_committing or writer.fits(layout):
-                    break
+        if writer is not None and writer.is_committing:
+            last = writer.last_outcome
+            while not last.done() and writer.is_committing and not writer.fits(layout):
                 await writer.until_answered()
                 layout, known_to = await self._layout(file, start)
         return layout, known_to

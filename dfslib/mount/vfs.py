@@ -320,11 +320,10 @@ class VFS:
         with self._retries.waiting(caller):
             attr = await self._lookups.getattr(caller, ino)
             if (writer := self._files.unsure_of_size(ino)) is not None:
-                for _ in range(writer.sealed_batches):  # not for more: a program may append for ever
+                last = writer.last_outcome
+                while not last.done() and self._files.unsure_of_size(ino) is writer:
                     await writer.until_answered()
                     attr = await self._lookups.getattr(caller, ino)
-                    if self._files.unsure_of_size(ino) is not writer:
-                        break
             return attr
 
     def find_attr(self, ino: InodeId) -> Attr | None:

@@ -125,9 +125,10 @@ class Writer:
         return self._current is None and not self._queue
 
     @property
-    def sealed_batches(self) -> int:
-        """How many are on their way to be committed."""
-        return len(self._queue)
+    def last_outcome(self) -> asyncio.Future[DfsError | None]:
+        """Of the batch that was sealed last; there is one while `is_committing`. Who waits for commits waits for none
+        behind it: a program may append for ever."""
+        return self._queue[-1].outcome
 
     @property
     def is_committing(self) -> bool:

@@ -69,22 +69,28 @@ async def test_who_waits_for_a_commit_goes_on_when_it_is_refused(scene: Scene) -
     assert (attr.size, read) == (10 + size, bytes(10) + b"x" * 90)
 
 
+async def size_behind_truncates(scene: Scene, program: Program, *sizes: int) -> int:
+    """Of one stat(2). Before each time that it asks for the attributes, others give the file the next of these."""
+    ask, left = program.vfs._lookups.getattr, list(sizes)
+
+    async def ask_behind_a_change(asking: Caller, ino: InodeId) -> Attr:
+        if left:
+            await asyncio.sleep(0.2)  # a commit is under way by then
+            await change_elsewhere(scene, f"op=truncate&size={left.pop(0)}")
+        return await ask(asking, ino)
+
+    with patch.object(program.vfs._lookups, "getattr", ask_behind_a_change):
+        return (await program.stat()).size
+
+
 @scenario(2)
 async def test_stat_waits_for_each_commit_that_others_overtake(scene: Scene) -> None:
     program = await appending(scene)
-    ask, sizes = program.vfs._lookups.getattr, [200, 100]
-
-    async def ask_behind_a_change(asking: Caller, ino: InodeId) -> Attr:
-        if sizes:
-            await change_elsewhere(scene, f"op=truncate&size={sizes.pop()}")
-        return await ask(asking, ino)
-
     with done_late(lambda operation: isinstance(operation, wire.Write)):
         await program.run(seal(program))
         await append(program, b"+")
         await program.run(seal(program))
-        with patch.object(program.vfs._lookups, "getattr", ask_behind_a_change):
-            assert (await program.stat()).size == 201
+        assert await size_behind_truncates(scene, program, 100, 200) == 201
 
 
 @scenario(2)
@@ -99,3 +105,18 @@ async def test_an_append_counts_behind_a_truncate_of_its_own_mount_that_is_answe
         await append(program, b"+")
         await truncating
     assert ((await program.stat()).size, await program.read()) == (3, b"lo+")
+
+
+@scenario(2)
+async def test_stat_waits_for_the_commit_behind_a_refused_one(scene: Scene) -> None:
+    program, size, refusals = await Program.begin(scene), wire.INLINE_MAX + 1, [BlockGone()]
+    await append(program, b"x" * size)
+
+    async def refuse_once() -> None:
+        await asyncio.sleep(2)
+        if refusals:
+            raise refusals.pop()
+
+    with held(lambda operation: isinstance(operation, wire.Commit), before=refuse_once):
+        await program.run(seal(program))
+        assert await size_behind_truncates(scene, program, 10, 10 * size) == 11 * size
