@@ -6,6 +6,7 @@ import asyncio
 import gc
 import os
 import subprocess
+import sys
 from contextvars import copy_context
 from pathlib import Path
 from typing import Final
@@ -85,6 +86,26 @@ def test_a_seed_that_the_timer_ends_has_found_no_plant(tmp_path: Path) -> None:
     )
     assert done.returncode == 1, done.stdout + done.stderr
     assert done.stdout.endswith("0 failed, 2 without a verdict\nthe plant second-clone is not found\n")
+
+
+_WITH_A_TRIAL_THAT_FAILS: Final = """
+from tests.simulation.__main__ import TRIALS, main
+
+async def fail(simulation):
+    raise AssertionError
+
+TRIALS["any"] = fail
+raise SystemExit(main())
+"""
+
+
+def test_a_seed_that_fails_anyway_has_found_no_plant(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", _WITH_A_TRIAL_THAT_FAILS, "--plant", "second-clone", "--seeds", "1"]
+    environment = os.environ | {"TMPDIR": str(tmp_path), "PYTHONPATH": str(Path(__file__).parents[2])}
+    done = subprocess.run(command, capture_output=True, text=True, timeout=10 * DEADLINE_S, env=environment)
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert "FAILED, ALSO WITHOUT THE PLANT" in done.stdout
+    assert done.stdout.endswith("the plant second-clone is not found\n")
 
 
 @scenario(1)
