@@ -1,4 +1,4 @@
-"""`python -m bench.restore FILE`: the CPU time in which a checkpoint is checked, and fills an empty store.
+"""`python -m bench.restore FILE`: the time in which a checkpoint is checked, and fills an empty store.
 
 Where the file is missing it is made, of the files of `bench.scale`: so two builds can be given the same one.
 """
@@ -49,14 +49,14 @@ def measure(folder: Path, path: Path) -> None:
     recent = Recent(folder / "recent", SYSTEM.disk, SYSTEM.executor)
     engine.journal(Journal(time.time_ns, recent, SYSTEM.executor).committed)
     gc.freeze()  # as a server does
-    began_s = time.process_time()
+    began_s = time.perf_counter()
     backup = examine(path)
-    checked_s = time.process_time()
+    checked_s = time.perf_counter()
     asyncio.run(recover_from(engine, backup, [], time.time_ns(), lambda _: None))
-    ended_s = time.process_time()
+    ended_s = time.perf_counter()
     engine.close()
     print(
-        f"checked in {checked_s - began_s:.2f} s, written in {ended_s - checked_s:.2f} s of CPU time: "
+        f"checked in {checked_s - began_s:.2f} s, written in {ended_s - checked_s:.2f} s: "
         f"{backup.files / (ended_s - began_s):,.0f} files/s; {(folder / DATA).stat().st_size >> 20} MiB"
     )
 

@@ -16,7 +16,8 @@ import pytest
 
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
-from dfslib.namenode.checkpoint.format import Encoder, Header, check_records, read_header, read_records
+from dfslib.namenode.checkpoint.checking import check_records
+from dfslib.namenode.checkpoint.format import Encoder, Header, read_header, read_records
 from dfslib.namenode.namespace import keys
 from dfslib.wire import session as wire
 from tests.children import child

@@ -10,9 +10,9 @@ import lmdb
 import pytest
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, Writes
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, Summed, Writes
 from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
+from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.lmdb_txn import APPENDED_KEYS, LmdbTxn
@@ -29,6 +29,13 @@ def many(kind: bytes) -> dict[bytes, bytes | None]:
 
 def commit(engine: LmdbEngine, writes: Writes) -> None:
     asyncio.run(engine.transact(lambda txn: txn.write_all(writes)))
+
+
+def summed(writes: Writes) -> Summed:
+    digest = Digest()
+    for key, value in writes.items():
+        digest.change(key, None, value)
+    return Summed(writes, digest.value)
 
 
 @pytest.mark.parametrize("first", [{}, {CHECKSUMS: b""}], ids=["plain", "with checksums"])
@@ -79,5 +86,30 @@ def test_another_namenode_repeats_them(tmp_path: Path) -> None:
         other.open()
         with closing(LmdbEngine(tmp_path / "leader", SYSTEM, agree=other.repeat)) as engine:
             for writes in ({CHECKSUMS: b""}, many(b"a"), many(b"b")):
-                commit(engine, writes)
+                asyncio.run(engine.transact(summed(writes)))
             assert (other.history, other.doubts) == (engine.history, 0)
+
+
+@pytest.mark.parametrize("writes", [{b"a": b"1"}, many(b"a")], ids=["one", "many"])
+def test_new_keys_whose_sum_is_told_are_not_hashed(tmp_path: Path, writes: Writes) -> None:
+    told = Summed(writes, b"sixteen bytes, 1")
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        asyncio.run(engine.transact(told))
+        assert engine.history.head.digest == told.digest
+
+
+@pytest.mark.parametrize("other", [{}, {b"a00007": b"old"}, {b"b": b"another"}], ids=["alone", "among", "beside"])
+@pytest.mark.parametrize("when", ["store", "memtable", "before in the commit", "behind in the commit"])
+def test_a_told_sum_leads_to_the_store_s(tmp_path: Path, other: Writes, when: str) -> None:
+    transactions = [summed(other), summed(many(b"a"))]
+
+    async def together() -> None:
+        await asyncio.gather(*map(engine.transact, reversed(transactions) if "behind" in when else transactions))
+
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        commit(engine, {CHECKSUMS: b"", **(other if when == "store" else {})})
+        commit(engine, other if when == "memtable" else {})
+        if "commit" not in when:
+            del transactions[0]
+        asyncio.run(together())
+        assert engine.read(scan_digest) == engine.history.head.digest

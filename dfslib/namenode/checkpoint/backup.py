@@ -18,8 +18,10 @@ from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.model import InodeId
 from dfslib.namenode.checkpoint.branches import Branch, described, is_past
 from dfslib.namenode.checkpoint.chains import Chain
+from dfslib.namenode.checkpoint.checking import check_records
 from dfslib.namenode.checkpoint.fetching import Fetched, address_here
-from dfslib.namenode.checkpoint.format import Damaged, Header, check_records, name_of, read_header
+from dfslib.namenode.checkpoint.format import Damaged, Header, name_of, read_header
+from dfslib.namenode.checkpoint.frame_sums import FrameSum, sums_by_children
 from dfslib.namenode.checkpoint.opening import Joiner, Opening
 from dfslib.namenode.checkpoint.restoring import NotAsWritten, apply, clear, mark
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
@@ -33,6 +35,8 @@ _EPOCHS_SKIPPED: Final = 100
 """Restores since the backup, of which no datanode that has come may tell."""
 _INODES_A_SECOND: Final = 1000
 """That may have been made since the backup: more than any namenode makes for hours."""
+_TOLD: Final = (keys.CLUSTER, keys.TOTALS)
+"""The keys that say what a backup is."""
 
 
 class Backup(NamedTuple):
@@ -42,6 +46,7 @@ class Backup(NamedTuple):
     size: int
     header: Header
     files: int
+    sums: list[FrameSum]
 
 
 def examine(path: Path) -> Backup:
@@ -50,12 +55,13 @@ def examine(path: Path) -> Backup:
         header = read_header(file)
         if not name_of(header).is_checkpoint:
             raise Damaged("it has the changes of some seconds only, and no whole metadata")
-        found = check_records(file, header, (keys.CLUSTER, keys.TOTALS))
+        sums = check_records(file, header, sums_by_children(path, _TOLD), _TOLD)
         size = file.tell()
+    found = {key: value for one in sums for key, value in one.found.items()}
     if keys.CLUSTER not in found:
         raise Damaged("it names no cluster")
     totals = msgspec.msgpack.decode(found[keys.TOTALS], type=Totals) if keys.TOTALS in found else Totals()
-    return Backup(path, size, header, totals.files)
+    return Backup(path, size, header, totals.files, sums)
 
 
 def members_for(header: Header, opening: Opening) -> list[Joiner]:
@@ -102,7 +108,8 @@ async def recover_from(
     epoch = max(header.epoch + _EPOCHS_SKIPPED, 1 + max([0, *told, *(joiner.epoch for joiner in members)]))
     level = max([header.level, *(joiner.level for joiner in members)])
     name = name_of(header)
-    fetched = Fetched(Chain(name, ()), [header], [backup.path], header.epoch, [(name, address_here(backup.path))])
+    copies = [(name, address_here(backup.path))]
+    fetched = Fetched(Chain(name, ()), [header], [backup.path], header.epoch, copies, backup.sums)
     await mark(engine, header.cluster_id)
     await clear(engine)
     try:

@@ -13,14 +13,14 @@ from __future__ import annotations
 import re
 import struct
 import zlib
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import BinaryIO, Final, NamedTuple, TypeVar
 
 import msgspec
 from crc32c import crc32c
 
 from dfslib.namenode.metadata.history import History, Lineage, Run
-from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, Digest, decode_lineage, decode_runs
+from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage, decode_runs
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, LevelNumber
 from dfslib.wire.positions import Position
 from dfslib.wire.undecodable import UNDECODABLE
@@ -53,6 +53,14 @@ Record = tuple[bytes, bytes]
 """A key and its value."""
 Commit = tuple[int, list[tuple[bytes, bytes | None]]]
 """A commit's number, and the keys that it changed; None for one that was deleted."""
+
+
+class Frame(NamedTuple):
+    """One whose payload is as its checksum says."""
+
+    kind: bytes
+    checksum: int
+    payload: bytes
 
 
 class Damaged(Exception):
@@ -190,7 +198,7 @@ def read_header(file: BinaryIO) -> Header:
     """Raises Damaged, TooLate. The file is left behind the header."""
     if file.read(len(_MAGIC)) != _MAGIC:
         raise Damaged("it does not begin as a file of metadata does")
-    kind, payload = _read_frame(file)
+    kind, _, payload = _read_frame(file)
     if kind != _HEADER:
         raise Damaged("it has no header")
     header = _decoded(payload, Header)
@@ -209,69 +217,39 @@ def read_commits(file: BinaryIO) -> Iterator[list[Commit]]:
     return _lists(file, list[Commit])
 
 
-def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
-    """Read all of a file and raise Damaged, or TooLate, unless it is, to the last byte, what its name and its header
-    say."""
-    header = read_header(file)
-    if name_of(header) != name or header.cluster_id != cluster_id:
-        raise Damaged(f"it says that it is {name_of(header)} of cluster {header.cluster_id}")
-    if name.is_checkpoint:
-        check_records(file, header)
-    else:
-        _check_commits(file, header)
-    return header
-
-
-def check_records(file: BinaryIO, header: Header, wanted: Collection[bytes] = ()) -> dict[bytes, bytes]:
-    """Read all of a checkpoint behind its header, and raise Damaged unless it is what the header says; the values of
-    the keys that are wanted, of those that are there."""
-    _check_head(header)
-    digest = Digest()
-    found: dict[bytes, bytes] = {}
-    for records in read_records(file):
-        digest.add_records(records)
-        if wanted:
-            found.update((key, value) for key, value in records if key in wanted)
-    if header.head is not None and digest.value != header.head.digest:
-        raise Damaged("its keys do not add up to what they did")
-    return found
-
-
-def _check_head(header: Header) -> None:
-    if header.head is not None and header.head.number != header.last:
-        raise Damaged(f"it says that it leads to commit {header.head.number}")
-
-
-def _check_commits(file: BinaryIO, header: Header) -> None:
-    _check_head(header)
-    numbers = iter(range(header.first, header.last + 1))
-    last: Commit | None = None
-    for commits in read_commits(file):
-        for commit in commits:
-            if commit[0] != next(numbers, None):
-                raise Damaged(f"commit {commit[0]} is out of order")
-            last = commit
-    if last is None or last[0] != header.last:
-        raise Damaged(f"it does not end with commit {header.last}")
-    if header.head is not None and lineage_in(last) != header.head:
-        raise Damaged(f"its commit {header.last} is another one than it says")
-
-
-def _lists(file: BinaryIO, of: type[list[T]]) -> Iterator[list[T]]:
+def read_frames(file: BinaryIO, read: Callable[[Frame], tuple[T, int]]) -> Iterator[T]:
+    """What `read` makes of each frame behind the header; it also says how many records that has. Raises Damaged."""
     count = 0
-    while True:
-        kind, payload = _read_frame(file)
-        if kind == _END:
-            break
-        if kind != _RECORDS:
+    while (frame := _read_frame(file)).kind != _END:
+        if frame.kind != _RECORDS:
             raise Damaged("a frame is of no known kind")
-        found = _decoded(_unpacked(payload), of)
-        count += len(found)
+        found, records = read(frame)
+        count += records
         yield found
-    if _decoded(payload, int) != count:
+    if _decoded(frame.payload, int) != count:
         raise Damaged("records are missing")
     if file.read(1):
         raise Damaged("something stands behind its end")
+
+
+def packed_frames(file: BinaryIO) -> Iterator[Frame]:
+    """The frames of records behind the header, for who unpacks only some. That none is missing it does not tell. Raises
+    Damaged."""
+    while (frame := _read_frame(file)).kind == _RECORDS:
+        yield frame
+
+
+def records_in(frame: Frame) -> list[Record]:
+    """Of a checkpoint. Raises Damaged."""
+    return _decoded(_unpacked(frame.payload), list[Record])
+
+
+def _lists(file: BinaryIO, of: type[list[T]]) -> Iterator[list[T]]:
+    def read(frame: Frame) -> tuple[list[T], int]:
+        found = _decoded(_unpacked(frame.payload), of)
+        return found, len(found)
+
+    return read_frames(file, read)
 
 
 def _unpacked(payload: bytes) -> bytes:
@@ -291,7 +269,7 @@ def _frame(kind: bytes, payload: bytes) -> bytes:
     return _FRAME.pack(kind, len(payload), crc32c(payload, crc32c(kind))) + payload
 
 
-def _read_frame(file: BinaryIO) -> tuple[bytes, bytes]:
+def _read_frame(file: BinaryIO) -> Frame:
     head = file.read(_FRAME.size)
     if len(head) != _FRAME.size:
         raise Damaged("it is cut off")
@@ -303,7 +281,7 @@ def _read_frame(file: BinaryIO) -> tuple[bytes, bytes]:
         raise Damaged("it is cut off")
     if crc32c(payload, crc32c(kind)) != checksum:
         raise Damaged("a frame's checksum does not match")
-    return kind, payload
+    return Frame(kind, checksum, payload)
 
 
 def _decoded(payload: bytes, kind: type[T]) -> T:

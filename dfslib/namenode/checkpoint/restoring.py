@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -19,10 +18,11 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched
-from dfslib.namenode.checkpoint.format import Damaged, Header
+from dfslib.namenode.checkpoint.format import Damaged, Frame, Header
+from dfslib.namenode.checkpoint.frame_sums import FrameSum
 from dfslib.namenode.checkpoint.salvage import salvage
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn, Writes
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Summed, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
@@ -39,6 +39,8 @@ _KEPT: Final = OWN_KEYS | {keys.RESTORING}
 """Keys of the store itself: neither cleared nor taken over from a copy."""
 HOLD_S: Final = 24 * 3600.0
 """How long after a restore nothing is deleted from the datanodes, unless an operator says so before."""
+
+_Changes = Sequence[tuple[bytes, bytes | None]]
 
 
 async def mark(engine: MetadataEngine, cluster_id: str, *, set_aside: bool = False) -> None:
@@ -106,25 +108,25 @@ async def apply(
     this build knows; what the store's disk says.
     """
     done = 0
-    batch: dict[bytes, bytes | None] = {}  # no list of pairs, which Python would search for cycles again and again
+    batch = _Batch()
     empty = engine.history.head.digest
     copied_mark: bytes | None = None
     """The copied store's own mark is not taken over; where it had one, that counts in what its keys added up to."""
 
     async def flush() -> None:
         nonlocal done, batch, copied_mark
-        await engine.transact(partial(_write, batch))
-        done += len(batch)
+        done += len(batch.writes)
+        copied_mark = batch.writes.get(keys.RESTORING, copied_mark)
+        await engine.transact(batch.finish())
         progress(done)
-        copied_mark = batch.get(keys.RESTORING, copied_mark)
-        batch = {}
+        batch = _Batch()
 
     try:
         for header, path, copy in zip(fetched.headers, fetched.paths, fetched.copies, strict=True):
             with path.open("rb") as file:
-                for some in _changes(files.read_header(file), file):
-                    batch.update(some)
-                    if len(batch) >= _BATCH:
+                for changes, digest in _frames(files.read_header(file), file, fetched.sums):
+                    batch.add(changes, digest)
+                    if len(batch.writes) >= _BATCH:
                         await flush()
             if one_by_one:
                 await flush()
@@ -163,19 +165,49 @@ def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bo
     return now == wanted.value
 
 
-def _changes(header: Header, file: BinaryIO) -> Iterator[Sequence[tuple[bytes, bytes | None]]]:
-    """What a file of either kind says is to be written, frame by frame."""
-    if files.name_of(header).is_checkpoint:
-        yield from files.read_records(file)
-    else:
+def _frames(header: Header, file: BinaryIO, sums: Sequence[FrameSum]) -> Iterator[tuple[_Changes, bytes | None]]:
+    """What each frame of a file says is to be written; of a checkpoint, what its check has found that to add up to.
+    Raises Damaged."""
+    if not files.name_of(header).is_checkpoint:
         for commits in files.read_commits(file):
-            yield [change for _, changes in commits for change in changes]
+            yield [change for _, changes in commits for change in changes], None
+        return
+    rest = iter(sums)
+
+    def read(frame: Frame) -> tuple[tuple[_Changes, bytes], int]:
+        checked = next(rest, None)
+        if checked is None or checked.checksum != frame.checksum:
+            raise Damaged("a frame is another one than was checked")
+        return (files.records_in(frame), checked.digest), checked.records
+
+    yield from files.read_frames(file, read)
 
 
-def _write(batch: Writes, txn: Txn) -> None:
-    if not batch.keys().isdisjoint(_KEPT):  # of the store that was copied: this one's own mark stands until the end
-        batch = {key: value for key, value in batch.items() if key not in _KEPT}
-    txn.write_all(batch)
+class _Batch:
+    """What one transaction writes."""
+
+    def __init__(self) -> None:
+        self.writes: Final[dict[bytes, bytes | None]] = {}
+        self._digest: Digest | None = Digest()
+        """What that adds up to, while it is known."""
+
+    def add(self, changes: _Changes, digest: bytes | None) -> None:
+        had = len(self.writes)
+        self.writes.update(changes)
+        if self._digest is not None and digest is not None and len(self.writes) == had + len(changes):
+            self._digest.add(digest)
+        else:
+            self._digest = None
+
+    def finish(self) -> Callable[[Txn], None]:
+        """Without the keys of the copied store itself: this one's own mark stands until the end."""
+        for key in _KEPT:
+            value = self.writes.pop(key, None)
+            if self._digest is not None:
+                self._digest.change(key, value, None)
+        if self._digest is None:
+            return lambda txn: txn.write_all(self.writes)
+        return Summed(self.writes, self._digest.value)
 
 
 def begin_epoch(epoch: int, level: int, until_ns: int, txn: Txn) -> None:

@@ -8,6 +8,7 @@ values any bytes; order is that of the bytes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import Unavailable
@@ -111,6 +112,18 @@ class Txn(ReadTxn, Protocol):
         """The follower of commits is told what was written up to here apart from what comes: of several changes of
         names, their sum does not tell the order."""
         ...
+
+
+@dataclass(frozen=True)
+class Summed:
+    """A transaction that puts keys and deletes none, and knows what they add up to with their values (lineage.Digest).
+    Where all of them are new, an engine may take its word for that, and hash none."""
+
+    writes: Writes
+    digest: bytes
+
+    def __call__(self, txn: Txn) -> None:
+        txn.write_all(self.writes)
 
 
 class MetadataReader(Protocol):

@@ -10,10 +10,10 @@ begun anew.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from functools import cache
 from hashlib import blake2b
-from itertools import repeat
+from itertools import islice, repeat
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -38,6 +38,8 @@ RUNS_MAX: Final = 1000
 """Starts that are remembered: 30 KB, written once a start."""
 _DIGESTS: Final = 1 << 8 * HASH_BYTES
 _NUMBER_BYTES: Final = 8
+_HASHED_AT_ONCE: Final = 100
+"""Records of a scan: few, since a value may have megabytes."""
 _ORDER: Final[Literal["little"]] = "little"
 
 
@@ -46,6 +48,13 @@ class Step(NamedTuple):
 
     history: History
     records: dict[bytes, bytes]
+
+
+class _Change(NamedTuple):
+    """Of a commit: what stands for its writes in the chain, and what they add to the digest."""
+
+    chained: bytes
+    added: int
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -99,7 +108,9 @@ class Digest:
 
     def add_records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """As `change`, of keys that were not there: for scans."""
-        self._total += _sum_of(_hashes(record for record in records if record[0] not in OWN_KEYS))
+        rest = iter(records)
+        while some := list(islice(rest, _HASHED_AT_ONCE)):
+            self._total += _sum_of(_hashes([record for record in some if record[0] not in OWN_KEYS]))
 
     def add(self, other: bytes) -> None:
         """What other keys add up to."""
@@ -118,13 +129,15 @@ def scan_digest(txn: ReadTxn) -> bytes:
     return digest.value
 
 
-def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> Iterator[bytes]:
+def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> list[bytes]:
     """Hashes each key with its value; a missing value counts as an empty one. It takes many records, since calls of
     Python's for each one cost as much as BLAKE2 does."""
+    digests = []
     for key, value in records:
         hasher = _hasher_for(len(key)).copy()
-        hasher.update(key + (value or b""))
-        yield hasher.digest()
+        hasher.update(key + value if value else key)
+        digests.append(hasher.digest())
+    return digests
 
 
 @cache
@@ -184,10 +197,14 @@ class Recorder:
         LMDB has that from its lock file."""
         return txn.get(LINEAGE) == self._record
 
-    def step(self, number: int, written: Writes, before: Writes) -> Step:
+    def step(self, number: int, written: Writes, before: Writes, digest: bytes | None = None) -> Step:
         """What this commit makes of the history; `before` has the keys' values before it. The records are to be
-        written in its transaction, and the history is `adopted` once that is durable."""
-        after = _after(self.history, self._run, number, written, before, self._wall_ns())
+        written in its transaction, and the history is `adopted` once that is durable.
+
+        `digest`: what `written` adds up to, where all of its keys are new. Then none is hashed, and the commit's chain
+        is another one than `repeat` comes to."""
+        change = _hashed(written, before) if digest is None else _Change(b"=" + digest, _number_of(digest))
+        after = _after(self.history, self._run, number, change, self._wall_ns())
         records: dict[bytes, bytes] = {}
         if after.runs is not self.history.runs:
             records[RUNS] = _encode(after.runs)
@@ -203,7 +220,7 @@ class Recorder:
             raise InputOutput(f"commit {number} does not tell what it goes on from")
         told = decode_lineage(records[LINEAGE])
         written = {key: value for key, value in writes.items() if key not in OWN_KEYS}
-        after = _after(self.history, told.run, number, written, before, told.time_ns)
+        after = _after(self.history, told.run, number, _hashed(written, before), told.time_ns)
         runs = decode_runs(records[RUNS]) if RUNS in records else self.history.runs
         if (replace(after.head, digest=told.digest), after.runs) != (told, runs):
             raise InputOutput(
@@ -231,22 +248,26 @@ class Recorder:
         self._record = step.records[LINEAGE]
 
 
-def _after(history: History, run: bytes, number: int, written: Writes, before: Writes, time_ns: int) -> History:
+def _hashed(written: Writes, before: Writes) -> _Change:
+    added = _hashes(written.items())
+    if None in written.values():
+        both = list(zip(written.values(), added, strict=True))
+        chained = b"".join([(b"-" if new is None else b"+") + digest for new, digest in both])
+        added = [digest for new, digest in both if new is not None]
+    else:  # the same, without a step of Python's for each key
+        chained = b"+".join([b"", *added])
+    replaced = [(key, old) for key in written if (old := before[key]) is not None]
+    return _Change(chained, _sum_of(added) - _sum_of(_hashes(replaced)))
+
+
+def _after(history: History, run: bytes, number: int, change: _Change, time_ns: int) -> History:
     """What a run's commit makes of a history; the runs are the same object where it was not the run's first one."""
     head, runs = history
     if not runs or runs[-1].id != run:
         runs = (*runs, Run(run, number, head.chain))[-RUNS_MAX:]
-    added = list(_hashes(written.items()))
-    if None in written.values():
-        both = list(zip(written.values(), added, strict=True))
-        changes = b"".join([(b"-" if new is None else b"+") + digest for new, digest in both])
-        added = [digest for new, digest in both if new is not None]
-    else:  # the same, without a step of Python's for each key of a restore
-        changes = b"+".join([b"", *added])
-    replaced = [(key, old) for key in written if (old := before[key]) is not None]
-    total = _number_of(head.digest) + _sum_of(added) - _sum_of(_hashes(replaced))
-    chain = blake2b(head.chain + number.to_bytes(_NUMBER_BYTES, "big") + changes, digest_size=HASH_BYTES).digest()
-    return History(Lineage(run, number, chain, _digest_of(total), time_ns), runs)
+    link = head.chain + number.to_bytes(_NUMBER_BYTES, "big") + change.chained
+    chain = blake2b(link, digest_size=HASH_BYTES).digest()
+    return History(Lineage(run, number, chain, _digest_of(_number_of(head.digest) + change.added), time_ns), runs)
 
 
 def _begun_anew(txn: ReadTxn, last: Lineage | None, runs: tuple[Run, ...]) -> tuple[Lineage, tuple[Run, ...]]:

@@ -496,7 +496,8 @@ class LmdbEngine:
     def _make_durable(self, draft: Draft, *, may_lag: bool) -> None:
         """And have it seen, and told."""
         head = self.history.head
-        step = self._recorder.step(draft.number, draft.written, draft.before)
+        digest = draft.digest if self._agree is None else None  # others hash each key when they repeat the commit
+        step = self._recorder.step(draft.number, draft.written, draft.before, digest)
         writes, memtable = draft.written | step.records, draft.finish(step.records)
         self._listeners.prepare(Upcoming(head, step.history.head, draft.steps, draft.before), draft.each)
         lags = may_lag and _may_wait(memtable, writes)

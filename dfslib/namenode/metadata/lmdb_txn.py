@@ -10,6 +10,7 @@ missing only where the two on both sides of its place are right, and in order.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -26,6 +27,7 @@ APPENDED_KEYS: Final = 5000
 _MOVED_KEYS: Final = 16
 """More than a store that is being restored has of its own."""
 _CHECKSUM_BYTES: Final = 4
+_pack_checksum: Final = struct.Struct("<I").pack
 _NUMBER_BYTES: Final = 8
 _RESIDUE: Final = 0x48674BC7
 """The CRC32C of any bytes that end with their own."""
@@ -173,7 +175,7 @@ def _seek(cursor: Any, key: bytes) -> tuple[bytes, bool]:
 
 
 def _with_checksum(key: bytes, value: bytes) -> bytes:
-    return value if key == FORMAT else value + crc32c(key + value).to_bytes(_CHECKSUM_BYTES, "little")
+    return value if key == FORMAT else value + _pack_checksum(crc32c(key + value))
 
 
 def _checked(key: bytes, stored: bytes) -> bytes:

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from dfslib.model import BLOCK_SIZE, BlockId, Extent
 from dfslib.namenode.checkpoint import format as checkpoint_format
+from dfslib.namenode.checkpoint.checking import check
 from dfslib.namenode.checkpoint.format import (
     Commit,
     Damaged,
@@ -18,7 +19,6 @@ from dfslib.namenode.checkpoint.format import (
     FileName,
     Header,
     TooLate,
-    check,
     name_of,
     parse_name,
     read_commits,
@@ -86,7 +86,7 @@ def test_a_file_under_another_name_or_of_another_cluster_is_refused() -> None:
 def test_a_file_of_a_later_level_is_told_from_one_that_is_damaged() -> None:
     for level in range(OLDEST_LEVEL, NEWEST_LEVEL + 1):
         known = file_of(Header("checkpoint", "c", 3, 0, 17, 123, level), [])
-        assert check(io.BytesIO(known), name_of(CHECKPOINT), "c").level == level
+        assert check(io.BytesIO(known), name_of(CHECKPOINT), "c").header.level == level
     later = file_of(Header("checkpoint", "c", 3, 0, 17, 123, NEWEST_LEVEL + 1), [])
     with pytest.raises(TooLate) as caught:
         check(io.BytesIO(later), name_of(CHECKPOINT), "c")

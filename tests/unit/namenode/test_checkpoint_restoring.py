@@ -15,6 +15,7 @@ from dfslib.model import ROOT, FileType, NodeId
 from dfslib.namenode.checkpoint import recovery as recovery_module
 from dfslib.namenode.checkpoint import restoring
 from dfslib.namenode.checkpoint.chains import Chain
+from dfslib.namenode.checkpoint.checking import check_file
 from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.checkpoint.fetching import Fetched
 from dfslib.namenode.checkpoint.format import (
@@ -147,7 +148,9 @@ def make_copy(folder: Path) -> tuple[Fetched, dict[bytes, bytes]]:
     paths[1].write_bytes(encoder.header(journal) + encoder.records(commits) + encoder.end())
     chain = Chain(name_of(checkpoint), (name_of(journal),))
     copies = [(name, "http://n") for name in chain.files]
-    return Fetched(chain, [checkpoint, journal], paths, 3, copies), found
+    return Fetched(
+        chain, [checkpoint, journal], paths, 3, copies, check_file(paths[0], chain.checkpoint, CLUSTER).sums
+    ), found
 
 
 def keeper_of(engine: MetadataEngine, folder: Path, *, new_cluster: bool = False) -> Keeper:

@@ -19,8 +19,9 @@ from dfslib.namenode.checkpoint import journal as journal_module
 from dfslib.namenode.checkpoint import sender as sender_module
 from dfslib.namenode.checkpoint import shipper as shipper_module
 from dfslib.namenode.checkpoint.chains import best_chain
+from dfslib.namenode.checkpoint.checking import check
 from dfslib.namenode.checkpoint.cluster import Cluster
-from dfslib.namenode.checkpoint.format import Header, check, parse_name, read_header, read_records
+from dfslib.namenode.checkpoint.format import Header, parse_name, read_header, read_records
 from dfslib.namenode.checkpoint.generations import AGES_NS, HOUR_NS
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.recent import Recent
@@ -120,7 +121,7 @@ class Shipped:
         found: State = {}
         for name in chain.files:
             file = io.BytesIO(node.files[str(name)])
-            header = check(file, name, "c1")
+            header = check(file, name, "c1").header
             assert set(header.nodes) <= {known.name for known in self.nodes}
             if str(name) in node.positions and name.last:  # what was put there otherwise tells nothing
                 assert (header.head, header.runs) == (self.heads[name.last], self.engine.history.runs)

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dfslib.namenode.checkpoint import checking, journal
 from dfslib.namenode.checkpoint import format as files
-from dfslib.namenode.checkpoint import journal
 from dfslib.namenode.checkpoint import recent as recents
 from dfslib.namenode.checkpoint.chains import best_chain
 from dfslib.namenode.checkpoint.format import Commit, Header, commit_of
@@ -97,7 +97,7 @@ class Store:
         state = dict(self.states[copied])
         for name in chain.journals:
             with found[name].open("rb") as file:
-                header = files.check(file, name, CLUSTER)
+                header = checking.check(file, name, CLUSTER).header
                 assert header.head is not None
                 assert header.head.number == name.last
                 file.seek(0)

@@ -12,6 +12,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from dfslib.namenode.checkpoint import checking
 from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.format import Header, name_of
 from dfslib.namenode.metadata.engine import UNCOUNTED, Txn
@@ -176,7 +177,7 @@ def test_a_checkpoint_has_what_was_checked(good: Path, tmp_path: Path) -> None:
     assert verdict.damage == ""
     assert verdict.header is not None
     with path.open("rb") as file:
-        assert files.check(file, name_of(verdict.header), CLUSTER) == verdict.header
+        assert checking.check(file, name_of(verdict.header), CLUSTER).header == verdict.header
     with path.open("rb") as file:
         files.read_header(file)
         found = dict(record for batch in files.read_records(file) for record in batch)
