@@ -22,7 +22,7 @@ from bench.bare_group import BareGroup
 from bench.builds import cluster_of
 from bench.load import Address, request, run, timed
 from bench.machine import lmdb_commits, write_files
-from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster
+from tests.cluster.real_cluster import ROOT, Cluster
 
 _REQUESTS: Final = 320
 _TURNS: Final = 9
@@ -66,7 +66,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT) as name, ExitStack() as stack:
         folder = Path(name)
         ways: list[Way] = []
-        for commit, settings in ((args.before, {}), (args.after, AT_ONCE), (args.after, {})):
+        for commit, settings in ((args.before, {}), (args.after, {"DFS_LOG_COPIES": "0"}), (args.after, {})):
             cluster = cluster_of(commit, folder / str(len(ways)))
             cluster.namenode.env.update(settings)
             stack.callback(cluster.stop)

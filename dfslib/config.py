@@ -394,7 +394,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_LOG_COPIES", _one_of({"0": 0, "1": 1}), None, ("namenode",),
         "datanodes that have each change of the metadata before it is acknowledged, 0 or 1; unset: 1 where there are "
-        "several datanodes",
+        "several datanodes; with 0 small files wait for no datanode either, unless `DFS_MIN_REPLICAS` is set",
     ),
     Setting(
         "DFS_NEW_CLUSTER", _flag, "false", ("namenode",),

@@ -238,8 +238,8 @@ class Cluster:
         assert not hanging, f"killed, as they did not stop: {hanging}"
 
 
-AT_ONCE: Final = {"DFS_LOG_COPIES": "0"}
-"""A namenode's setting with which small files, too, are on datanodes before their PUT is answered, each in a block."""
+AT_ONCE: Final = {"DFS_LOG_COPIES": "0", "DFS_MIN_REPLICAS": "2"}
+"""A namenode's settings with which small files, too, are on datanodes before their PUT is answered, each in a block."""
 
 
 class MakeCluster(Protocol):

@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint.format import Encoder, Header, read_header, read
 from dfslib.namenode.namespace import keys
 from dfslib.wire import session as wire
 from tests.children import child
-from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
+from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, MakeCluster, wait_until
 from tests.cluster.test_restore import detail, lose_namenode, metadata, wait_copied
 from tests.cluster.test_sessions import Client, file
 from tests.deadline import DEADLINE_S
@@ -148,7 +148,7 @@ def test_all_metadata_is_lost_and_the_blocks_are_there(make_cluster: MakeCluster
 
 def test_datanodes_have_newer_copies(make_cluster: MakeCluster, cluster: Cluster, tmp_path: Path) -> None:
     """The second datanode is away first: else the namenode would take the copies by itself."""
-    ours = make_cluster(2, DFS_CHECKPOINT_EVERY="1", DFS_LOG_COPIES="0")  # blocks at once: they are looked for
+    ours = make_cluster(2, DFS_CHECKPOINT_EVERY="1", **AT_ONCE)  # blocks at once: they are looked for
     dfs = HttpNameNode(ours.url)
     dfs.write_text("/file", "before")
     backup, foreign = tmp_path / "backup", tmp_path / "foreign"

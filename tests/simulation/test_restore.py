@@ -13,7 +13,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.wire.messages import MetadataBody
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
-from tests.simulation.scene import Scene
+from tests.simulation.scene import Scene, blocks
 
 _COPIED_S = 15
 """By then each datanode has a copy of all that was done before."""
@@ -45,7 +45,7 @@ async def test_what_was_copied_is_restored_and_the_rest_is_in_lost_and_found(sce
     for path, data in contents.items():
         await scene.write(path, data)
     await sleep(_COPIED_S)
-    for name, value in {"DFS_CHECKPOINT_EVERY": "3600", "DFS_LOG_COPIES": "0"}.items():
+    for name, value in {"DFS_CHECKPOINT_EVERY": "3600", "DFS_LOG_COPIES": "0", "DFS_MIN_REPLICAS": "2"}.items():
         scene.namenode.set(name, value)
     scene.kill(scene.namenode)
     scene.namenode.start()
@@ -79,6 +79,28 @@ async def test_what_was_copied_is_restored_and_the_rest_is_in_lost_and_found(sce
 
 
 @scenario(DFS_LOG_COPIES="0")
+async def test_without_a_second_log_small_files_are_safe_on_the_namenode_s_disk(scene: Scene) -> None:
+    await scene.write("/small", b"bytes")
+    for server in scene.cluster.servers:
+        server.kill(loses_power=True)
+    await sleep(_COPIED_S)
+    await begun_again(scene)
+    assert await scene.read("/small") == b"bytes"
+    assert all(map(blocks, scene.datanodes))
+    scene.restart_on()
+    await begun_again(scene)
+    assert await scene.read("/small") == b"bytes"
+
+
+@scenario(DFS_LOG_COPIES="0")
+async def test_without_a_second_log_small_files_wait_for_no_datanode(scene: Scene) -> None:
+    for datanode in scene.datanodes:
+        scene.cluster.cut_off(datanode)
+    await scene.write("/small", b"bytes")
+    assert not any(map(blocks, scene.datanodes))
+
+
+@scenario(DFS_LOG_COPIES="0", DFS_MIN_REPLICAS="2")
 async def test_of_what_was_written_last_the_names_are_lost(scene: Scene) -> None:
     acknowledged: dict[str, float] = {}
     for number in range(150):

@@ -1,7 +1,7 @@
 """Bodies become files' content: those of small files go into the metadata with their names, in one transaction, and a
 moment later to datanodes (blocks/deferral.py); all others go to datanodes first.
 
-Small ones do so, too, where the metadata is on one disk alone: an answer is to mean as much as ever.
+Small ones do so, too, where the metadata is on one disk alone, unless an operator has asked for that.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ class Storing:
         writer: BlockWriter,
         receiver: Receiver,
         deferral: Deferral,
-        is_copied: Callable[[], bool],
+        is_log_enough: Callable[[], bool],
     ) -> None:
-        """`is_copied`: whether another machine has what is committed before that is acknowledged."""
+        """`is_log_enough`: whether another machine has what is committed before that is acknowledged, or none is to."""
         self._service = service
         self._writer = writer
         self._receiver = receiver
         self._deferral = deferral
-        self._is_copied = is_copied
+        self._is_log_enough = is_log_enough
 
     async def store(
         self,
@@ -84,7 +84,7 @@ class Storing:
         return Stored(outcome.done, min((len(block.nodes) for block in content.blocks), default=None))
 
     def _may_defer(self, copies: int) -> bool:
-        return self._is_copied() and self._writer.required(copies) <= _DISKS
+        return self._is_log_enough() and self._writer.required(copies) <= _DISKS
 
     async def _defer(
         self, data: bytes, origin: Origin, context: Context, operation: Callable[[ReceivedBody], Operation]
@@ -103,7 +103,7 @@ class Storing:
                 done = (await self._service.run(operation(content), context)).done
             except NotDeferred:
                 return None
-        if done.attr is not None and not self._is_copied():
+        if done.attr is not None and not self._is_log_enough():
             # The machine that was to have it went away meanwhile, and no other one took over.
             with suppress(DfsError):  # then it is as with all that is committed now: `status` tells that it is alone
                 async with self._deferral.none_of(done.attr.ino):

@@ -97,13 +97,13 @@ class Files:
         )
         receiver = Receiver(writer, packer)
 
-        def is_copied() -> bool:
-            return given.keeps_alone or copies.second_log.node is not None
+        def is_log_enough() -> bool:
+            return given.keeps_alone or given.relies_on_own_disk or copies.second_log.node is not None
 
         file_routes = FileRoutes(
             engine,
             service,
-            Storing(service, writer, receiver, deferral, is_copied),
+            Storing(service, writer, receiver, deferral, is_log_enough),
             KeptFiles(engine, deferral, lambda: chance.randbytes(16).hex()),
             writer,
             registry,

@@ -39,6 +39,11 @@ class Given(NamedTuple):
         """Whether it takes small files while there are no datanodes: the log has them on several machines."""
         return self.shared is not None
 
+    @property
+    def relies_on_own_disk(self) -> bool:
+        """Whether an operator has said that the last changes need no other one, small files among them."""
+        return self.settings["DFS_LOG_COPIES"] == 0 and self.settings["DFS_MIN_REPLICAS"] is None
+
     def may_answer(self) -> bool:
         """Whether no other namenode can lead the group at this moment."""
         return self.shared is None or self.shared.may_answer
