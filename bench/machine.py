@@ -7,11 +7,13 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import lmdb
+
+from tests.cluster.real_cluster import wait_until
 
 _SERVER = """
 import sys
@@ -54,6 +56,12 @@ def lmdb_gets(folder: Path, count: int) -> None:
                     txn.get(b"%08d-%d" % (number % 100, record))
 
 
+def _listens(port: int) -> bool:
+    with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)):
+        return True
+    return False
+
+
 @contextlib.contextmanager
 def file_server(folder: Path) -> Iterator[str]:
     """A bare aiohttp FileResponse over a folder, in a process of its own; its URL."""
@@ -61,13 +69,7 @@ def file_server(folder: Path) -> Iterator[str]:
         port = free.getsockname()[1]
     with subprocess.Popen([sys.executable, "-c", _SERVER, str(port), str(folder)]) as process:
         try:
-            deadline = time.monotonic() + 30
-            while True:
-                with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)):
-                    break
-                if time.monotonic() > deadline:
-                    raise RuntimeError("the bare server does not answer")
-                time.sleep(0.05)
+            wait_until(partial(_listens, port), "the bare server answers")
             yield f"http://127.0.0.1:{port}"
         finally:
             process.terminate()
