@@ -190,7 +190,8 @@ def measure(cluster: Cluster, files: int) -> None:
 
     requests.put(f"{cluster.url}fs/seed", CONTENT, timeout=60).raise_for_status()
     cluster.namenode.stop()
-    del cluster.namenode.env["DFS_LOG_COPIES"], cluster.namenode.env["DFS_NEW_CLUSTER"]
+    for name in (*AT_ONCE, "DFS_NEW_CLUSTER"):
+        del cluster.namenode.env[name]
     began_s, before = time.perf_counter(), checkpoints()
     fill(folder, files)
     print(f"{files:,} files written in {time.perf_counter() - began_s:.0f} s: {store_mib():,} MiB")

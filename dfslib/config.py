@@ -371,7 +371,8 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("DFS_REPLICATION", parse_replication, "all", ("namenode",), "copies of each block, or `all`"),
     Setting(
         "DFS_MIN_REPLICAS", _count, None, ("namenode",),
-        "copies on disk before a write is acknowledged; unset: 2, or 1 while there is a single datanode",
+        "copies on disk before a write is acknowledged; unset: 2, or 1 while there is a single datanode, and of small "
+        "files with `DFS_LOG_COPIES=0`",
     ),
     Setting("DFS_SUSPECT_AFTER", _seconds, "5", ("namenode",), "seconds of silence until a datanode is avoided"),
     Setting("DFS_DEAD_AFTER", _seconds, "60", ("namenode",), "seconds of silence until a datanode counts as dead"),
@@ -394,7 +395,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_LOG_COPIES", _one_of({"0": 0, "1": 1}), None, ("namenode",),
         "datanodes that have each change of the metadata before it is acknowledged, 0 or 1; unset: 1 where there are "
-        "several datanodes; with 0 small files wait for no datanode either, unless `DFS_MIN_REPLICAS` is set",
+        "several datanodes; with 0 small files reach datanodes after the answer, unless `DFS_MIN_REPLICAS` is set",
     ),
     Setting(
         "DFS_NEW_CLUSTER", _flag, "false", ("namenode",),

@@ -93,7 +93,7 @@ async def test_without_a_second_log_small_files_are_safe_on_the_namenode_s_disk(
 
 
 @scenario(DFS_LOG_COPIES="0")
-async def test_without_a_second_log_small_files_wait_for_no_datanode(scene: Scene) -> None:
+async def test_without_a_second_log_small_files_reach_datanodes_after_the_answer(scene: Scene) -> None:
     for datanode in scene.datanodes:
         scene.cluster.cut_off(datanode)
     await scene.write("/small", b"bytes")

@@ -8,6 +8,7 @@ since: epochs of other restores, numbers of inodes, and the names of the datanod
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -46,18 +47,17 @@ class Backup(NamedTuple):
     size: int
     header: Header
     files: int
-    sums: list[FrameSum]
+    sums: Sequence[FrameSum]
 
 
 def examine(path: Path) -> Backup:
     """Read all of a file. Raises Damaged, TooLate, OSError."""
-    with path.open("rb") as file:
+    with path.open("rb") as file, closing(sums_by_children(path, _TOLD)) as known:
         header = read_header(file)
         if not name_of(header).is_checkpoint:
             raise Damaged("it has the changes of some seconds only, and no whole metadata")
-        sums = check_records(file, header, sums_by_children(path, _TOLD), _TOLD)
+        _, sums, found = check_records(file, header, known, _TOLD)
         size = file.tell()
-    found = {key: value for one in sums for key, value in one.found.items()}
     if keys.CLUSTER not in found:
         raise Damaged("it names no cluster")
     totals = msgspec.msgpack.decode(found[keys.TOTALS], type=Totals) if keys.TOTALS in found else Totals()

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from itertools import count
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -18,55 +18,61 @@ from dfslib.namenode.checkpoint.format import (
     read_commits,
     read_frames,
     read_header,
+    records_in,
 )
 from dfslib.namenode.checkpoint.frame_sums import FrameSum, sum_of, sums_by_children
 from dfslib.namenode.metadata.lineage import Digest
 
 
 class Checked(NamedTuple):
-    """A file that is right. `sums`: of each frame of a checkpoint; a journal has none."""
+    """A file that is right. Of a checkpoint: the `sums` of its frames, and what was `found` of the keys that were
+    wanted."""
 
     header: Header
-    sums: list[FrameSum]
+    sums: Sequence[FrameSum] = ()
+    found: Mapping[bytes, bytes] = {}
 
 
 def check_file(path: Path, name: FileName, cluster_id: str) -> Checked:
     """As `check`, with other processes where that is quicker. Raises OSError, too."""
-    with path.open("rb") as file:
-        return check(file, name, cluster_id, sums_by_children(path) if name.is_checkpoint else {})
+    with path.open("rb") as file, closing(sums_by_children(path)) as known:
+        return check(file, name, cluster_id, known)
 
 
-def check(file: BinaryIO, name: FileName, cluster_id: str, known: Mapping[int, FrameSum] = {}) -> Checked:
+def check(file: BinaryIO, name: FileName, cluster_id: str, known: Iterable[FrameSum | None] = ()) -> Checked:
     """Read all of a file. `known`: see `check_records`. Raises Damaged, TooLate."""
     header = read_header(file)
     if name_of(header) != name or header.cluster_id != cluster_id:
         raise Damaged(f"it says that it is {name_of(header)} of cluster {header.cluster_id}")
     if name.is_checkpoint:
-        return Checked(header, check_records(file, header, known))
+        return check_records(file, header, known)
     _check_commits(file, header)
-    return Checked(header, [])
+    return Checked(header)
 
 
 def check_records(
-    file: BinaryIO, header: Header, known: Mapping[int, FrameSum] = {}, wanted: Collection[bytes] = ()
-) -> list[FrameSum]:
-    """Read all of a checkpoint behind its header; the sums of its frames, with the values of the keys that are wanted.
-    `known`: such sums by the numbers of the frames, as far as others have made them. Raises Damaged."""
+    file: BinaryIO, header: Header, known: Iterable[FrameSum | None] = (), wanted: Collection[bytes] = ()
+) -> Checked:
+    """Read all of a checkpoint behind its header. `known`: the sums of its frames, as far as others have made them;
+    those frames have no key that is wanted. Raises Damaged."""
     _check_head(header)
-    numbers = count()
+    rest, digest = iter(known), Digest()
+    found: dict[bytes, bytes] = {}
 
-    def summed(frame: Frame) -> tuple[FrameSum, int]:
-        found = known.get(next(numbers))
-        if found is None or found.checksum != frame.checksum:
-            found = sum_of(frame, wanted)
-        return found, found.records
+    def read(frame: Frame) -> tuple[FrameSum, int]:
+        summed = next(rest, None)
+        if summed is None or summed.checksum != frame.checksum:
+            records = records_in(frame)
+            summed = sum_of(frame, records)
+            if wanted:
+                found.update((key, value) for key, value in records if key in wanted)
+        digest.add(summed.digest)
+        return summed, summed.records
 
-    sums, digest = list(read_frames(file, summed)), Digest()
-    for one in sums:
-        digest.add(one.digest)
+    sums = list(read_frames(file, read))
     if header.head is not None and digest.value != header.head.digest:
         raise Damaged("its keys do not add up to what they did")
-    return sums
+    return Checked(header, sums, found)
 
 
 def _check_head(header: Header) -> None:

@@ -57,7 +57,7 @@ class Fetched(NamedTuple):
     paths: list[Path]
     epoch: int
     copies: list[Copy]
-    sums: list[FrameSum]
+    sums: Sequence[FrameSum]
 
 
 async def survey(session: PeerSession, sources: Sequence[Joiner]) -> list[Branch]:

@@ -1,29 +1,30 @@
 """What the keys of each frame of a checkpoint add up to, which several processes find out together.
 
-As a program this is one of them. Its argument is a `_Share` in JSON, and its output the sums of those frames by their
-numbers, in msgpack.
+As a program this is one of them. Its argument is a `_Share` in JSON. It writes an `_ANSWER` for each of those frames,
+and ends at the first one that nobody reads: so it outlives no parent by more than a frame.
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import select
+import signal
+import struct
 import subprocess
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Generator, Sequence
 from contextlib import ExitStack, suppress
-from itertools import islice
+from itertools import cycle, islice
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
-from dfslib.namenode.checkpoint.format import Damaged, Frame, packed_frames, read_header, records_in
-from dfslib.namenode.metadata.lineage import Digest
+from dfslib.namenode.checkpoint.format import Damaged, Frame, Record, packed_frames, read_header, records_in
+from dfslib.namenode.metadata.lineage import HASH_BYTES, Digest
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import event
-from dfslib.runtime.parent_death import die_with_parent
-from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -31,18 +32,18 @@ _SHARE_BYTES: Final = 1 << 20
 """Of the file, for each process at least: with fewer keys it takes as long to start as it saves."""
 _CHILDREN_MAX: Final = 4
 """With more, nearly all that is left of a restore is the filling of the store."""
-_PATIENCE_S: Final = 60.0
-_SLOWEST_BYTES: Final = 50 << 10
-"""Of the file in a second: a fiftieth of what one process does."""
+_PATIENCE_S: Final = 30.0
+"""For one frame, which takes a millisecond, and for a process's start before its first one."""
+_ANSWER: Final = struct.Struct(f"<II{HASH_BYTES}s?")
+"""A `FrameSum`, and whether the frame has a key that is wanted. A pipe gives so few bytes in one piece (pipe(7))."""
 
 
-class FrameSum(msgspec.Struct, frozen=True, array_like=True):
-    """Of the frame that has this checksum. `found`: those of its records that were asked for."""
+class FrameSum(NamedTuple):
+    """Of the frame that has this checksum."""
 
     checksum: int
     records: int
     digest: bytes
-    found: dict[bytes, bytes]
 
 
 class _Share(msgspec.Struct, frozen=True):
@@ -54,58 +55,65 @@ class _Share(msgspec.Struct, frozen=True):
     wanted: frozenset[bytes]
 
 
-def sum_of(frame: Frame, wanted: Collection[bytes]) -> FrameSum:
-    """Raises Damaged."""
-    records, digest = records_in(frame), Digest()
+def sum_of(frame: Frame, records: Sequence[Record]) -> FrameSum:
+    """`records`: those that the frame has."""
+    digest = Digest()
     digest.add_records(records)
-    found = {key: value for key, value in records if key in wanted} if wanted else {}
-    return FrameSum(frame.checksum, len(records), digest.value, found)
+    return FrameSum(frame.checksum, len(records), digest.value)
 
 
-def sums_by_children(path: Path, wanted: Collection[bytes] = ()) -> dict[int, FrameSum]:
-    """By the numbers of the frames. The caller sums up those that are missing, and so finds what is wrong with the
-    file: all of a small one, and whatever a process has failed at. For a thread. Raises OSError."""
-    size = path.stat().st_size
-    count = min(_cores(), _CHILDREN_MAX, size // _SHARE_BYTES)
-    sums: dict[int, FrameSum] = {}
+def sums_by_children(path: Path, wanted: Collection[bytes] = ()) -> Generator[FrameSum | None, None, None]:
+    """Of the frames in their order; None for one that has a wanted key. It gives none of a small file, and no more once
+    a process has failed: the caller sums up the others, and so finds what is wrong with the file. For a thread, and to
+    be closed. Raises OSError."""
+    count = min(_cores(), _CHILDREN_MAX, path.stat().st_size // _SHARE_BYTES)
     if count < 2:
-        return sums
+        return
     shares = [_Share(os.fsencode(path), first, count, frozenset(wanted)) for first in range(count)]
     try:
         with ExitStack() as stack:
-            for child in [_start(share, stack) for share in shares]:
-                answer, _ = child.communicate(timeout=_PATIENCE_S + size / _SLOWEST_BYTES)
-                if child.returncode:
-                    raise subprocess.SubprocessError(f"it has ended with status {child.returncode}")
-                sums |= msgspec.msgpack.decode(answer, type=dict[int, FrameSum])
-    except (OSError, subprocess.SubprocessError, *UNDECODABLE) as error:
+            for pipe in cycle([_start(share, stack) for share in shares]):
+                *summed, has_wanted = _ANSWER.unpack(_read_answer(pipe))
+                yield None if has_wanted else FrameSum(*summed)
+    except OSError as error:
         log.warning(event("a process that checks a copy has failed", reason=error, action="going on without it"))
-    return sums
 
 
 def _cores() -> int:
     return len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
 
 
-def _start(share: _Share, stack: ExitStack) -> subprocess.Popen[bytes]:
-    """It ends with the stack. Raises OSError."""
+def _start(share: _Share, stack: ExitStack) -> int:
+    """The descriptor of its output. It ends with the stack. Raises OSError."""
     command = [*command_of(__name__), msgspec.json.encode(share).decode()]
     # A session of its own, since Ctrl-C is for this process.
     child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, start_new_session=True)
     stack.enter_context(child)
     stack.callback(child.kill)
-    return child
+    assert child.stdout is not None
+    return child.stdout.fileno()
+
+
+def _read_answer(pipe: int) -> bytes:
+    """Raises OSError where none comes."""
+    waiting = select.poll()
+    waiting.register(pipe, select.POLLIN)
+    if not waiting.poll(_PATIENCE_S * 1000):
+        raise TimeoutError(f"it has said nothing for {_PATIENCE_S:g} s")
+    if len(answer := os.read(pipe, _ANSWER.size)) != _ANSWER.size:
+        raise ChildProcessError("it has ended before its last frame")
+    return answer
 
 
 def _main() -> None:
-    die_with_parent()
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     share = msgspec.json.decode(sys.argv[1], type=_Share)
-    sums: dict[int, FrameSum] = {}
     with Path(os.fsdecode(share.path)).open("rb") as file, suppress(Damaged):  # the parent meets that, too
         read_header(file)
-        for number, frame in islice(enumerate(packed_frames(file)), share.first, None, share.step):
-            sums[number] = sum_of(frame, share.wanted)
-    sys.stdout.buffer.write(msgspec.msgpack.encode(sums))
+        for frame in islice(packed_frames(file), share.first, None, share.step):
+            records = records_in(frame)
+            has_wanted = bool(share.wanted) and any(key in share.wanted for key, _ in records)
+            os.write(sys.stdout.fileno(), _ANSWER.pack(*sum_of(frame, records), has_wanted))
 
 
 if __name__ == "__main__":

@@ -21,7 +21,8 @@ from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.service import Service
 
 _DISKS: Final = 2
-"""That have what is in the metadata, where another machine has each commit before it is acknowledged."""
+"""That have what is in the metadata, where another machine has each commit before it is acknowledged. Who asks for more
+has the bytes on datanodes first."""
 
 
 class Stored(NamedTuple):

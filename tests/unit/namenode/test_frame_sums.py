@@ -3,25 +3,32 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
+import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
+import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.checkpoint import frame_sums, restoring
+from dfslib.namenode.checkpoint import checking, frame_sums, restoring
 from dfslib.namenode.checkpoint.backup import Backup, examine, recover_from
 from dfslib.namenode.checkpoint.checking import check, check_file
 from dfslib.namenode.checkpoint.format import Damaged, Encoder, Header, Record, name_of
-from dfslib.namenode.checkpoint.frame_sums import sums_by_children
+from dfslib.namenode.metadata import lineage
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.namespace.records import ClusterRecord, RestoringRecord, Totals, encode
+from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import SYSTEM
+from tests.deadline import DEADLINE_S
 
 CLUSTER = "c1"
 FRAMES: list[list[Record]] = [
@@ -33,6 +40,7 @@ FRAMES: list[list[Record]] = [
 
 @pytest.fixture(autouse=True)
 def three_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(frame_sums, "_PATIENCE_S", DEADLINE_S)
     monkeypatch.setattr(frame_sums, "_SHARE_BYTES", 1)
     monkeypatch.setattr(frame_sums, "_cores", lambda: 3)
 
@@ -54,14 +62,37 @@ def restore(folder: Path, backup: Backup) -> None:
 
 def test_the_children_come_to_what_one_process_does(tmp_path: Path) -> None:
     path = tmp_path / "a name \udcff"
-    header = write(path, FRAMES)
+    name = name_of(write(path, FRAMES))
     with path.open("rb") as file:
-        assert sums_by_children(path) == dict(enumerate(check(file, name_of(header), CLUSTER).sums))
-    assert examine(path).files == 7
+        alone = check(file, name, CLUSTER)
+    with patch.object(checking, "sum_of", side_effect=AssertionError("the parent sums a frame up")):
+        assert check_file(path, name, CLUSTER) == alone
+    assert (examine(path).files, examine(path).sums) == (7, alone.sums)
+
+
+def test_a_child_ends_without_a_word_where_nobody_reads(tmp_path: Path) -> None:
+    write(tmp_path / "file", FRAMES)
+    share = msgspec.json.encode(frame_sums._Share(bytes(tmp_path / "file"), 0, 1, frozenset())).decode()
+    reading, writing = os.pipe()
+    os.close(reading)
+    with os.fdopen(writing, "wb") as pipe:
+        command = [*command_of(frame_sums.__name__), share]
+        child = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, timeout=DEADLINE_S, check=False)
+    assert (child.returncode, child.stderr) == (-signal.SIGPIPE, b"")
+
+
+def test_the_store_is_filled_without_hashing_the_keys_again(tmp_path: Path) -> None:
+    write(tmp_path / "file", FRAMES)
+    backup = examine(tmp_path / "file")
+    with closing(LmdbEngine(tmp_path / "store", SYSTEM)) as engine:
+        with patch.object(lineage, "_hashed", wraps=lineage._hashed) as hashed:
+            asyncio.run(recover_from(engine, backup, [], 0, lambda _: None))
+        assert hashed.called
+        assert not any(b"A52" in call.args[0] for call in hashed.call_args_list)
 
 
 @pytest.mark.parametrize("frame", range(3))
-def test_each_child_s_frames_count(tmp_path: Path, frame: int) -> None:
+def test_a_changed_value_is_found_in_each_child_s_share(tmp_path: Path, frame: int) -> None:
     changed = [*FRAMES[:frame], [(key, b"other") for key, _ in FRAMES[frame]], *FRAMES[frame + 1 :]]
     header = write(tmp_path / "file", changed, FRAMES)
     with pytest.raises(Damaged, match="do not add up"):
@@ -93,10 +124,10 @@ def test_the_check_goes_on_without_children_that_fail(
 def test_the_sum_of_another_frame_is_not_taken(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write(path, FRAMES)
-    backup, known = examine(path), sums_by_children(path)
+    backup = examine(path)
     write(path, [[(key, b"other") for key, _ in FRAMES[0]], *FRAMES[1:]], FRAMES)
     with path.open("rb") as file, pytest.raises(Damaged, match="do not add up"):
-        check(file, name_of(backup.header), CLUSTER, known)
+        check(file, name_of(backup.header), CLUSTER, backup.sums)
     with pytest.raises(InputOutput, match="another one than was checked"):
         restore(tmp_path / "store", backup)
 
