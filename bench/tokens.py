@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from bench.load import Address, cpu_s, request, run
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.real_cluster import AT_ONCE, Cluster
 
 _FILES: Final = 100
 _SMALL: Final = 4096
@@ -61,7 +61,7 @@ def main() -> None:
             for kind in ("open", "closed"):
                 folder = Path(name) / kind
                 folder.mkdir()
-                clusters.append(Cluster(folder, 1, DFS_LOG_COPIES="0"))
+                clusters.append(Cluster(folder, 1, **AT_ONCE | {"DFS_MIN_REPLICAS": "1"}))
                 clusters[-1].start()
             without, asking = clusters
             with HttpNameNode(without.url) as dfs:
