@@ -1,4 +1,4 @@
-"""`python -m bench.restore FILE`: the time in which a checkpoint is checked, and fills an empty store.
+"""`python -m bench.restore FILE`: the time in which a checkpoint that has come from a datanode fills an empty store.
 
 Where the file is missing it is made, of the files of `bench.scale`: so two builds can be given the same one.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import gc
+import os
 import tempfile
 import time
 from pathlib import Path
@@ -15,8 +16,9 @@ from pathlib import Path
 import requests
 
 from bench.scale import CONTENT, IN_DIRECTORY, fill
-from dfslib.namenode.checkpoint.backup import examine, recover_from
-from dfslib.namenode.checkpoint.format import Header
+from dfslib.namenode.checkpoint.backup import Backup, recover_from
+from dfslib.namenode.checkpoint.checking import check_file
+from dfslib.namenode.checkpoint.format import Header, name_of, read_header
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.recent import Recent
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
@@ -49,15 +51,17 @@ def measure(folder: Path, path: Path) -> None:
     recent = Recent(folder / "recent", SYSTEM.disk, SYSTEM.executor)
     engine.journal(Journal(time.time_ns, recent, SYSTEM.executor).committed)
     gc.freeze()  # as a server does
-    began_s = time.perf_counter()
-    backup = examine(path)
-    checked_s = time.perf_counter()
-    asyncio.run(recover_from(engine, backup, [], time.time_ns(), lambda _: None))
-    ended_s = time.perf_counter()
+    with path.open("rb") as file:
+        header = read_header(file)
+    began_s, before_s = time.perf_counter(), time.process_time()
+    check_file(path, name_of(header), header.cluster_id)
+    asyncio.run(recover_from(engine, Backup(path, 0, header, 0), [], time.time_ns(), lambda _: None))
+    took_s, used_s = time.perf_counter() - began_s, time.process_time() - before_s
+    files = engine.read(records.get_totals).files
     engine.close()
     print(
-        f"checked in {checked_s - began_s:.2f} s, written in {ended_s - checked_s:.2f} s: "
-        f"{backup.files / (ended_s - began_s):,.0f} files/s; {(folder / DATA).stat().st_size >> 20} MiB"
+        f"{took_s:.2f} s, {files / took_s:,.0f} files/s; CPU time {used_s:.2f} s, "
+        f"and {sum(os.times()[2:4]):.2f} s of children; {(folder / DATA).stat().st_size >> 20} MiB"
     )
 
 

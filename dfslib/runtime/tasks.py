@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator
 from typing import Any, TypeVar
 
 from dfslib.errors import Unavailable
@@ -89,6 +89,29 @@ def staying_cancelled() -> Iterator[None]:
     finally:
         if task.cancelling() > cancelled:
             raise asyncio.CancelledError
+
+
+async def for_each(items: Generator[T, None, None], take: Callable[[T], Awaitable[None]]) -> None:
+    """Have a thread make the items, none of which is None, and `take` each before the next one is made. They are closed
+    however this ends; behind a cancellation, once the thread is out of them. Raises what they and `take` do."""
+
+    def close(made: asyncio.Future[T | None]) -> None:
+        made.exception()  # nobody waits for it any more
+        items.close()
+
+    while True:
+        making = asyncio.get_running_loop().run_in_executor(None, next, items, None)
+        try:
+            await asyncio.wait([making])
+            if (item := making.result()) is None:
+                return
+            await take(item)
+        except BaseException:
+            if making.done():
+                items.close()
+            else:
+                making.add_done_callback(close)
+            raise
 
 
 async def run_forever(run_once: Callable[[], Awaitable[object]], interval_s: float, what: str) -> None:

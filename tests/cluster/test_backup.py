@@ -16,8 +16,8 @@ import pytest
 
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
-from dfslib.namenode.checkpoint.checking import check_records
-from dfslib.namenode.checkpoint.format import Encoder, Header, read_header, read_records
+from dfslib.namenode.checkpoint.backup import examine
+from dfslib.namenode.checkpoint.format import Encoder, Header, read_header
 from dfslib.namenode.namespace import keys
 from dfslib.wire import session as wire
 from tests.children import child
@@ -25,6 +25,7 @@ from tests.cluster.real_cluster import AT_ONCE, ROOT, Cluster, MakeCluster, wait
 from tests.cluster.test_restore import detail, lose_namenode, metadata, wait_copied
 from tests.cluster.test_sessions import Client, file
 from tests.deadline import DEADLINE_S
+from tests.unit.namenode.checkpoints import read_records
 
 DFS = [sys.executable, str(ROOT / "dfs.py")]
 
@@ -249,14 +250,10 @@ def test_where_a_backup_goes(cluster: Cluster, tmp_path: Path) -> None:
     piped = run(cluster, "backup", "-")
     assert (piped.returncode, piped.stderr) == (0, b"")
     (tmp_path / "piped").write_bytes(piped.stdout)
-    with (tmp_path / "piped").open("rb") as content:
-        header = read_header(content)
-        check_records(content, header)
-    assert header.cluster_id in told
+    assert examine(tmp_path / "piped").header.cluster_id in told
     assert run(cluster, "backup", "-", "--json").returncode == 2
     (tmp_path / "piped").write_bytes(run(cluster, "backup", "/dev/stdout").stdout)
-    with (tmp_path / "piped").open("rb") as content:
-        check_records(content, read_header(content))
+    examine(tmp_path / "piped")
 
 
 def test_several_at_once_and_by_an_event_loop(cluster: Cluster, tmp_path: Path) -> None:

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import lmdb
 import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, Summed, Writes
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, ReadTxn, Summed, Writes
 from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest, scan_digest
+from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.metadata.lmdb_file import verify_at_rest
 from dfslib.namenode.metadata.lmdb_txn import APPENDED_KEYS, LmdbTxn
@@ -35,7 +38,7 @@ def summed(writes: Writes) -> Summed:
     digest = Digest()
     for key, value in writes.items():
         digest.change(key, None, value)
-    return Summed(writes, digest.value)
+    return Summed([(key, value) for key, value in writes.items() if value is not None], digest.value)
 
 
 @pytest.mark.parametrize("first", [{}, {CHECKSUMS: b""}], ids=["plain", "with checksums"])
@@ -90,12 +93,53 @@ def test_another_namenode_repeats_them(tmp_path: Path) -> None:
             assert (other.history, other.doubts) == (engine.history, 0)
 
 
-@pytest.mark.parametrize("writes", [{b"a": b"1"}, many(b"a")], ids=["one", "many"])
-def test_new_keys_whose_sum_is_told_are_not_hashed(tmp_path: Path, writes: Writes) -> None:
-    told = Summed(writes, b"sixteen bytes, 1")
+def test_new_keys_whose_sum_is_told_are_not_hashed(tmp_path: Path) -> None:
+    told = Summed([(b"a", b"1"), (b"b", b"")], b"sixteen bytes, 1")
+    journal: dict[int, Writes] = {}
     with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        commit(engine, {CHECKSUMS: b""})
+        wanted = Digest(engine.history.head.digest)
+        wanted.add(told.digest)
+        engine.journal(journal.__setitem__)
         asyncio.run(engine.transact(told))
-        assert engine.history.head.digest == told.digest
+        assert engine.history.head.digest == wanted.value
+        assert journal == {2: {b"a": b"1", b"b": b"", LINEAGE: engine.read(lambda txn: txn.get(LINEAGE))}}
+
+
+def test_a_long_read_sees_no_keys_whose_sum_is_told(tmp_path: Path) -> None:
+    def read(txn: ReadTxn) -> list[bytes]:
+        asyncio.run(engine.transact(summed({b"b": b"new"})))
+        commit(engine, many(b"c"))
+        return [key for key, _ in txn.scan(b"a", b"d")]
+
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        commit(engine, {CHECKSUMS: b"", **many(b"a"), **many(b"aa"), **many(b"ab")})
+        assert b"b" not in engine.read_long(read)
+
+
+_KEYS = st.sampled_from([b"", b"!", CHECKSUMS, b"a", b"b", b"c", FORMAT, LINEAGE, RUNS, b"z", bytes(512), UNCOUNTED])
+_RECORDS = st.lists(st.tuples(_KEYS, st.sampled_from([b"", b"value"])), max_size=4)
+
+
+@settings(deadline=None)
+@given(st.lists(_RECORDS | _RECORDS.map(sorted), max_size=5))
+@example([[(b"z", b"")], [(b"a", b""), (b"c", b""), (b"b", b"")], [(b"d", b""), (b"d", b"twice")]])
+@example([[(CHECKSUMS, b"")], [(b"z", b"")], [(b"a", b"")], [(FORMAT, b"1")], [(b"z", b"again")], [(b"z" * 512, b"")]])
+def test_any_summed_records_come_to_what_they_do_one_by_one(commits: list[list[tuple[bytes, bytes]]]) -> None:
+    wanted: dict[bytes, bytes] = {}
+    with TemporaryDirectory() as folder, closing(LmdbEngine(Path(folder), SYSTEM)) as engine:
+        for records in commits:
+            digest = Digest()
+            digest.add_records(records)
+            if all(0 < len(key) <= KEY_MAX and key not in {*OWN_KEYS, UNCOUNTED} for key, _ in records):
+                asyncio.run(engine.transact(Summed(records, digest.value)))
+                wanted.update(records)
+            else:
+                with pytest.raises(ValueError, match=r"a key has|the engine alone"):
+                    asyncio.run(engine.transact(Summed(records, digest.value)))
+            found = engine.read(lambda txn: dict(txn.scan(b"", UNCOUNTED)))
+            assert {key: value for key, value in found.items() if key not in OWN_KEYS} == wanted
+            assert engine.read(scan_digest) == engine.history.head.digest
 
 
 @pytest.mark.parametrize("other", [{}, {b"a00007": b"old"}, {b"b": b"another"}], ids=["alone", "among", "beside"])

@@ -15,7 +15,7 @@ from urllib.parse import quote
 import aiohttp
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.checkpoint import fetching, journal, log_files, restoring, second_log, sender
+from dfslib.namenode.checkpoint import batches, fetching, journal, log_files, second_log, sender
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.recent import Recent
@@ -181,7 +181,7 @@ async def test_a_part_of_what_has_filled_a_store_is_not_restored(scene: Scene) -
         await sleep(0.2)
 
     with (
-        patch.object(restoring, "_BATCH", 20),
+        patch.object(batches, "_BATCH_KEYS", 20),
         patch.object(second_log, "BATCH_BYTES", 1),
         patch.object(LogConnection, "send", send_slowly),
     ):

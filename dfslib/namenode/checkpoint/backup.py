@@ -8,7 +8,6 @@ since: epochs of other restores, numbers of inodes, and the names of the datanod
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -19,10 +18,9 @@ from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.model import InodeId
 from dfslib.namenode.checkpoint.branches import Branch, described, is_past
 from dfslib.namenode.checkpoint.chains import Chain
-from dfslib.namenode.checkpoint.checking import check_records
+from dfslib.namenode.checkpoint.checking import check, summed_frames
 from dfslib.namenode.checkpoint.fetching import Fetched, address_here
-from dfslib.namenode.checkpoint.format import Damaged, Header, name_of, read_header
-from dfslib.namenode.checkpoint.frame_sums import FrameSum, sums_by_children
+from dfslib.namenode.checkpoint.format import Damaged, Header, name_of, read_header, records_in
 from dfslib.namenode.checkpoint.opening import Joiner, Opening
 from dfslib.namenode.checkpoint.restoring import NotAsWritten, apply, clear, mark
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
@@ -36,7 +34,7 @@ _EPOCHS_SKIPPED: Final = 100
 """Restores since the backup, of which no datanode that has come may tell."""
 _INODES_A_SECOND: Final = 1000
 """That may have been made since the backup: more than any namenode makes for hours."""
-_TOLD: Final = (keys.CLUSTER, keys.TOTALS)
+_TOLD: Final = frozenset({keys.CLUSTER, keys.TOTALS})
 """The keys that say what a backup is."""
 
 
@@ -47,21 +45,23 @@ class Backup(NamedTuple):
     size: int
     header: Header
     files: int
-    sums: Sequence[FrameSum]
 
 
 def examine(path: Path) -> Backup:
     """Read all of a file. Raises Damaged, TooLate, OSError."""
-    with path.open("rb") as file, closing(sums_by_children(path, _TOLD)) as known:
+    with path.open("rb") as file:
         header = read_header(file)
         if not name_of(header).is_checkpoint:
             raise Damaged("it has the changes of some seconds only, and no whole metadata")
-        _, sums, found = check_records(file, header, known, _TOLD)
+        file.seek(0)
+        check(file, name_of(header), header.cluster_id)
         size = file.tell()
+    telling = (frame for frame, summed in summed_frames(path, _TOLD) if summed.has_wanted)
+    found = {key: value for frame in telling for key, value in records_in(frame)[0] if key in _TOLD}
     if keys.CLUSTER not in found:
         raise Damaged("it names no cluster")
     totals = msgspec.msgpack.decode(found[keys.TOTALS], type=Totals) if keys.TOTALS in found else Totals()
-    return Backup(path, size, header, totals.files, sums)
+    return Backup(path, size, header, totals.files)
 
 
 def members_for(header: Header, opening: Opening) -> list[Joiner]:
@@ -109,7 +109,7 @@ async def recover_from(
     level = max([header.level, *(joiner.level for joiner in members)])
     name = name_of(header)
     copies = [(name, address_here(backup.path))]
-    fetched = Fetched(Chain(name, ()), [header], [backup.path], header.epoch, copies, backup.sums)
+    fetched = Fetched(Chain(name, ()), [header], [backup.path], header.epoch, copies)
     await mark(engine, header.cluster_id)
     await clear(engine)
     try:

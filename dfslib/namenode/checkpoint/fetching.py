@@ -1,4 +1,4 @@
-"""What copies the datanodes have, and the newest one that can be used, downloaded and checked to the last byte.
+"""What copies the datanodes have, and the newest one that can be used, downloaded and checked (checking.py).
 
 Files that lie here, of a store that was set aside, are taken as well where they go on from what the datanodes have.
 """
@@ -20,9 +20,8 @@ from dfslib.model import NodeId
 from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.branches import Branch, branches, described, is_past, joins, parted
 from dfslib.namenode.checkpoint.chains import Chain, best_chain
-from dfslib.namenode.checkpoint.checking import Checked, check_file
+from dfslib.namenode.checkpoint.checking import check_file
 from dfslib.namenode.checkpoint.format import Damaged, FileName, Header, TooLate
-from dfslib.namenode.checkpoint.frame_sums import FrameSum
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.upgrade.level import too_late
 from dfslib.runtime.logs import event
@@ -49,15 +48,14 @@ def path_here(address: str) -> Path:
 
 
 class Fetched(NamedTuple):
-    """A chain of files, all of them read and found to be right, and to go on from one another; `copies` tells where
-    each is from. `epoch`: the latest of all files that were seen. `sums`: of the checkpoint's frames."""
+    """A chain of files, all of them found to be as they were written, and to go on from one another; `copies` tells
+    where each is from. `epoch`: the latest of all files that were seen."""
 
     chain: Chain
     headers: list[Header]
     paths: list[Path]
     epoch: int
     copies: list[Copy]
-    sums: Sequence[FrameSum]
 
 
 async def survey(session: PeerSession, sources: Sequence[Joiner]) -> list[Branch]:
@@ -107,21 +105,21 @@ async def fetch(
             where.setdefault(name, []).append(source.url)
     where = {name: [url for url in urls if (name, url) not in without] for name, urls in where.items()}
     latest = max((name.epoch for name in where), default=0)
-    had: dict[FileName, tuple[Checked, str]] = {}
+    had: dict[FileName, tuple[Header, str]] = {}
     while (chain := best_chain(name for name, urls in where.items() if urls)) is not None:
         for name in chain.files:
             if name not in had:
-                checked = await _fetch_one(session, where[name], name, sources[0].cluster_id, folder / str(name), tip)
-                if checked is None:
+                header = await _fetch_one(session, where[name], name, sources[0].cluster_id, folder / str(name), tip)
+                if header is None:
                     break
-                had[name] = checked, where[name][0]
+                had[name] = header, where[name][0]
         else:
             names = chain.files
-            headers = [had[name][0].header for name in names]
+            headers = [had[name][0] for name in names]
             if (wrong := _not_joined(headers)) is None:
                 paths = [folder / str(name) for name in names]
                 copies = [(name, had[name][1]) for name in names]
-                return Fetched(chain, headers, paths, latest, copies, had[names[0]][0].sums)
+                return Fetched(chain, headers, paths, latest, copies)
             name = names[wrong]
             log.warning(event("copy does not go on from the one before", name=name, url=where[name].pop(0)))
             del had[name]
@@ -166,15 +164,14 @@ async def _branches(
 
 async def _fetch_one(
     session: PeerSession, urls: list[str], name: FileName, cluster_id: str, path: Path, tip: Header | None
-) -> Checked | None:
+) -> Header | None:
     """From the first of `urls` whose file can be used, which then is the first one; None where none is left."""
     while urls:
         try:
             await _bring(session, urls[0], name, path)
-            checked = await asyncio.to_thread(check_file, path, name, cluster_id)
-            header = checked.header
+            header = await asyncio.to_thread(check_file, path, name, cluster_id)
             if tip is None or is_past(header, tip):
-                return checked
+                return header
             reason: Exception | str = f"it leads to {described(header)}, and the newest copy does not go on from there"
         except TooLate as error:
             text = too_late(f"{name} at {urls[0]}, the newest copy of the metadata,", error.level)

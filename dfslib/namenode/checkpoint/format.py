@@ -14,11 +14,12 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import BinaryIO, Final, NamedTuple, TypeVar
+from typing import Annotated, BinaryIO, Final, NamedTuple, TypeVar
 
 import msgspec
 from crc32c import crc32c
 
+from dfslib.namenode.metadata.engine import KEY_MAX
 from dfslib.namenode.metadata.history import History, Lineage, Run
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage, decode_runs
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, LevelNumber
@@ -49,7 +50,7 @@ RUNS_KEPT: Final = 64
 HEADER_BYTES: Final = 1 << 20
 """More than any header has: it names the datanodes, some 36 bytes each, and the runs."""
 
-Record = tuple[bytes, bytes]
+Record = tuple[Annotated[bytes, msgspec.Meta(min_length=1, max_length=KEY_MAX)], bytes]
 """A key and its value."""
 Commit = tuple[int, list[tuple[bytes, bytes | None]]]
 """A commit's number, and the keys that it changed; None for one that was deleted."""
@@ -65,6 +66,10 @@ class Frame(NamedTuple):
 
 class Damaged(Exception):
     """A file of metadata is cut off or changed."""
+
+
+class Torn(Damaged):
+    """Its bytes are not those that were written. What is damaged otherwise was written wrongly."""
 
 
 class TooLate(Damaged):
@@ -197,7 +202,7 @@ def run_begun_in(commit: Commit) -> Run | None:
 def read_header(file: BinaryIO) -> Header:
     """Raises Damaged, TooLate. The file is left behind the header."""
     if file.read(len(_MAGIC)) != _MAGIC:
-        raise Damaged("it does not begin as a file of metadata does")
+        raise Torn("it does not begin as a file of metadata does")
     kind, _, payload = _read_frame(file)
     if kind != _HEADER:
         raise Damaged("it has no header")
@@ -207,49 +212,42 @@ def read_header(file: BinaryIO) -> Header:
     return header
 
 
-def read_records(file: BinaryIO) -> Iterator[list[Record]]:
-    """The frames of a checkpoint, behind its header. Raises Damaged."""
-    return _lists(file, list[Record])
+class PackedFrames:
+    """The frames of records behind a file's header, to be gone through once. That raises Damaged."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._records: int | None = None
+
+    def __iter__(self) -> Iterator[Frame]:
+        while (frame := _read_frame(self._file)).kind == _RECORDS:
+            yield frame
+        if frame.kind != _END:
+            raise Damaged("a frame is of no known kind")
+        if self._file.read(1):
+            raise Torn("something stands behind its end")
+        self._records = _decoded(frame.payload, int)
+
+    def require_records(self, count: int) -> None:
+        """Behind the last one: raise Damaged unless the file has as many records as the caller has found."""
+        if count != self._records:
+            raise Damaged("records are missing")
 
 
 def read_commits(file: BinaryIO) -> Iterator[list[Commit]]:
     """The frames of a journal, behind its header. Raises Damaged."""
-    return _lists(file, list[Commit])
+    frames, count = PackedFrames(file), 0
+    for frame in frames:
+        commits = _decoded(_unpacked(frame.payload), list[Commit])
+        count += len(commits)
+        yield commits
+    frames.require_records(count)
 
 
-def read_frames(file: BinaryIO, read: Callable[[Frame], tuple[T, int]]) -> Iterator[T]:
-    """What `read` makes of each frame behind the header; it also says how many records that has. Raises Damaged."""
-    count = 0
-    while (frame := _read_frame(file)).kind != _END:
-        if frame.kind != _RECORDS:
-            raise Damaged("a frame is of no known kind")
-        found, records = read(frame)
-        count += records
-        yield found
-    if _decoded(frame.payload, int) != count:
-        raise Damaged("records are missing")
-    if file.read(1):
-        raise Damaged("something stands behind its end")
-
-
-def packed_frames(file: BinaryIO) -> Iterator[Frame]:
-    """The frames of records behind the header, for who unpacks only some. That none is missing it does not tell. Raises
-    Damaged."""
-    while (frame := _read_frame(file)).kind == _RECORDS:
-        yield frame
-
-
-def records_in(frame: Frame) -> list[Record]:
-    """Of a checkpoint. Raises Damaged."""
-    return _decoded(_unpacked(frame.payload), list[Record])
-
-
-def _lists(file: BinaryIO, of: type[list[T]]) -> Iterator[list[T]]:
-    def read(frame: Frame) -> tuple[list[T], int]:
-        found = _decoded(_unpacked(frame.payload), of)
-        return found, len(found)
-
-    return read_frames(file, read)
+def records_in(frame: Frame) -> tuple[list[Record], int]:
+    """Of a checkpoint; and how many bytes they take. Raises Damaged."""
+    data = _unpacked(frame.payload)
+    return _decoded(data, list[Record]), len(data)
 
 
 def _unpacked(payload: bytes) -> bytes:
@@ -272,15 +270,15 @@ def _frame(kind: bytes, payload: bytes) -> bytes:
 def _read_frame(file: BinaryIO) -> Frame:
     head = file.read(_FRAME.size)
     if len(head) != _FRAME.size:
-        raise Damaged("it is cut off")
+        raise Torn("it is cut off")
     kind, length, checksum = _FRAME.unpack(head)
     if length > _FRAME_MAX:
-        raise Damaged("a frame has an impossible length")
+        raise Torn("a frame has an impossible length")
     payload = file.read(length)
     if len(payload) != length:
-        raise Damaged("it is cut off")
+        raise Torn("it is cut off")
     if crc32c(payload, crc32c(kind)) != checksum:
-        raise Damaged("a frame's checksum does not match")
+        raise Torn("a frame's checksum does not match")
     return Frame(kind, checksum, payload)
 
 

@@ -13,15 +13,16 @@ import signal
 import struct
 import subprocess
 import sys
-from collections.abc import Collection, Generator, Sequence
+from collections.abc import Generator
 from contextlib import ExitStack, suppress
 from itertools import cycle, islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
-from dfslib.namenode.checkpoint.format import Damaged, Frame, Record, packed_frames, read_header, records_in
+from dfslib.namenode.checkpoint.format import Damaged, Frame, PackedFrames, read_header, records_in
 from dfslib.namenode.metadata.lineage import HASH_BYTES, Digest
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import event
@@ -31,11 +32,11 @@ log = logging.getLogger("dfs.checkpoint")
 _SHARE_BYTES: Final = 1 << 20
 """Of the file, for each process at least: with fewer keys it takes as long to start as it saves."""
 _CHILDREN_MAX: Final = 4
-"""With more, nearly all that is left of a restore is the filling of the store."""
+"""More are of use to nobody who fills a store meanwhile, and of little to who only checks."""
 _PATIENCE_S: Final = 30.0
 """For one frame, which takes a millisecond, and for a process's start before its first one."""
 _ANSWER: Final = struct.Struct(f"<II{HASH_BYTES}s?")
-"""A `FrameSum`, and whether the frame has a key that is wanted. A pipe gives so few bytes in one piece (pipe(7))."""
+"""A `FrameSum`. A pipe gives so few bytes in one piece (pipe(7))."""
 
 
 class FrameSum(NamedTuple):
@@ -44,6 +45,7 @@ class FrameSum(NamedTuple):
     checksum: int
     records: int
     digest: bytes
+    has_wanted: bool
 
 
 class _Share(msgspec.Struct, frozen=True):
@@ -55,26 +57,25 @@ class _Share(msgspec.Struct, frozen=True):
     wanted: frozenset[bytes]
 
 
-def sum_of(frame: Frame, records: Sequence[Record]) -> FrameSum:
-    """`records`: those that the frame has."""
-    digest = Digest()
+def sum_of(frame: Frame, wanted: frozenset[bytes]) -> FrameSum:
+    """`wanted`: keys that the caller looks for. Raises Damaged."""
+    (records, _), digest = records_in(frame), Digest()
     digest.add_records(records)
-    return FrameSum(frame.checksum, len(records), digest.value)
+    has_wanted = not wanted.isdisjoint(map(itemgetter(0), records))
+    return FrameSum(frame.checksum, len(records), digest.value, has_wanted)
 
 
-def sums_by_children(path: Path, wanted: Collection[bytes] = ()) -> Generator[FrameSum | None, None, None]:
-    """Of the frames in their order; None for one that has a wanted key. It gives none of a small file, and no more once
-    a process has failed: the caller sums up the others, and so finds what is wrong with the file. For a thread, and to
-    be closed. Raises OSError."""
+def sums_by_children(path: Path, wanted: frozenset[bytes]) -> Generator[FrameSum, None, None]:
+    """Of the frames in their order. It gives none of a small file, and no more once a process has failed: the caller
+    sums up the others, and so finds what is wrong with the file. For a thread, and to be closed. Raises OSError."""
     count = min(_cores(), _CHILDREN_MAX, path.stat().st_size // _SHARE_BYTES)
     if count < 2:
         return
-    shares = [_Share(os.fsencode(path), first, count, frozenset(wanted)) for first in range(count)]
+    shares = [_Share(os.fsencode(path), first, count, wanted) for first in range(count)]
     try:
         with ExitStack() as stack:
             for pipe in cycle([_start(share, stack) for share in shares]):
-                *summed, has_wanted = _ANSWER.unpack(_read_answer(pipe))
-                yield None if has_wanted else FrameSum(*summed)
+                yield FrameSum(*_ANSWER.unpack(_read_answer(pipe)))
     except OSError as error:
         log.warning(event("a process that checks a copy has failed", reason=error, action="going on without it"))
 
@@ -110,10 +111,8 @@ def _main() -> None:
     share = msgspec.json.decode(sys.argv[1], type=_Share)
     with Path(os.fsdecode(share.path)).open("rb") as file, suppress(Damaged):  # the parent meets that, too
         read_header(file)
-        for frame in islice(packed_frames(file), share.first, None, share.step):
-            records = records_in(frame)
-            has_wanted = bool(share.wanted) and any(key in share.wanted for key, _ in records)
-            os.write(sys.stdout.fileno(), _ANSWER.pack(*sum_of(frame, records), has_wanted))
+        for frame in islice(PackedFrames(file), share.first, None, share.step):
+            os.write(sys.stdout.fileno(), _ANSWER.pack(*sum_of(frame, share.wanted)))
 
 
 if __name__ == "__main__":

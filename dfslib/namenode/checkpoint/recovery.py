@@ -53,7 +53,7 @@ async def recover(
         progress("looking for the newest copy")
         here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
         fetched = await fetch(session, sources, folder, here, without)
-        hashes = await asyncio.to_thread(_hashes, fetched) if suspicious else {}
+        hashes = await asyncio.to_thread(_hashes, fetched) if wrong else {}
         if tried := {copy for copy, digest in hashes.items() if digest in wrong}:
             without |= tried  # each datanode may have them, and to fill a large store takes minutes
             continue
@@ -71,10 +71,11 @@ async def recover(
             )
         except NotAsWritten as error:
             log.critical(event("copies do not lead to what they should", where=error, action="trying others"))
-            if error.copy is not None:
+            if error.copy is None:
+                suspicious = True
+            else:
                 without.add(error.copy)
-                wrong.add(hashes[error.copy])
-            suspicious = True
+                wrong.add((await asyncio.to_thread(_hashes, fetched))[error.copy])
             continue
         await asyncio.to_thread(shutil.rmtree, folder)
         _tell_of_what_is_missing(fetched, members)

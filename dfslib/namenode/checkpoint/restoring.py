@@ -8,39 +8,35 @@ aside as a file before it is cleared.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.model import InodeId
-from dfslib.namenode.checkpoint import format as files
+from dfslib.namenode.checkpoint.batches import KEPT, Batch, WrongCheckpoint, batches_of
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched
-from dfslib.namenode.checkpoint.format import Damaged, Frame, Header
-from dfslib.namenode.checkpoint.frame_sums import FrameSum
+from dfslib.namenode.checkpoint.format import Damaged, Header
 from dfslib.namenode.checkpoint.salvage import salvage
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Summed, Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, ReadTxn, Txn
+from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
 from dfslib.namenode.upgrade.level import too_late
 from dfslib.runtime.disk import Disk
+from dfslib.runtime.tasks import for_each
 from dfslib.wire.features import NEWEST_LEVEL
 
-_BATCH: Final = 20_000
-"""Keys in one transaction: some 50 ms of the writer's time, and few fsyncs for millions of keys."""
+_CLEARED_KEYS: Final = 20_000
+"""In one transaction: few fsyncs for millions of keys."""
 _INODES_SKIPPED: Final = 16_000_000
 """Numbers that may have been given out after the copy was made; they are not used a second time. Each mount takes 4,096
 with the first directory that it is given on a connection."""
-_KEPT: Final = OWN_KEYS | {keys.RESTORING}
-"""Keys of the store itself: neither cleared nor taken over from a copy."""
 HOLD_S: Final = 24 * 3600.0
 """How long after a restore nothing is deleted from the datanodes, unless an operator says so before."""
-
-_Changes = Sequence[tuple[bytes, bytes | None]]
 
 
 async def mark(engine: MetadataEngine, cluster_id: str, *, set_aside: bool = False) -> None:
@@ -68,9 +64,9 @@ async def clear(engine: MetadataEngine) -> None:
 def _clear_some(txn: Txn) -> int:
     found: list[bytes] = []
     for key, _ in txn.scan(b"", b"\xff" * KEY_MAX):
-        if key not in _KEPT and key != CHECKSUMS:
+        if key not in KEPT and key != CHECKSUMS:
             found.append(bytes(key))
-        if len(found) == _BATCH:
+        if len(found) == _CLEARED_KEYS:
             break
     if not found:  # last, since all that is left is written anew for it
         txn.delete(CHECKSUMS)
@@ -82,9 +78,9 @@ def _clear_some(txn: Txn) -> int:
 class NotAsWritten(Exception):
     """After a file was applied, the store is not what it was where the file was made."""
 
-    def __init__(self, copy: Copy | None) -> None:
+    def __init__(self, copy: Copy | None, reason: object = "its keys do not add up to what they did") -> None:
         """`copy`: the first of which that is known."""
-        super().__init__(f"what {copy[0]} at {copy[1]} leads to" if copy else "what the copies lead to")
+        super().__init__(f"{copy[0]} at {copy[1]}: {reason}" if copy else f"the whole chain: {reason}")
         self.copy = copy
 
 
@@ -102,39 +98,36 @@ async def apply(
     later one that the copy tells. Datanodes that have met a level accept none that is earlier: where the upgrade's end
     is not in the copy, it is made good. `make_up` changes what else cannot stay as it was, in the last transaction.
 
-    `progress` is told how many keys have been written. Raises NotAsWritten where the keys do not add up to what they
-    did at the end of a file, looked at `one_by_one` or at the end of all, where `salvage` may explain it; InputOutput
-    where a file has changed since it was checked, or is no cluster's; Unavailable where it is of a later level than
-    this build knows; what the store's disk says.
+    `progress` is told how many keys have been written. Raises NotAsWritten where the checkpoint is wrong in itself, or
+    the keys do not add up to what they did at the end of a file, looked at `one_by_one` or at the end of all, where
+    `salvage` may explain it; InputOutput where a file has changed since it was checked, or is no cluster's; Unavailable
+    where it is of a later level than this build knows; what the store's disk says.
     """
     done = 0
-    batch = _Batch()
     empty = engine.history.head.digest
     copied_mark: bytes | None = None
     """The copied store's own mark is not taken over; where it had one, that counts in what its keys added up to."""
 
-    async def flush() -> None:
-        nonlocal done, batch, copied_mark
-        done += len(batch.writes)
-        copied_mark = batch.writes.get(keys.RESTORING, copied_mark)
-        await engine.transact(batch.finish())
+    async def write(batch: Batch) -> None:
+        nonlocal done, copied_mark
+        await engine.transact(batch.transaction)
+        done += batch.keys
+        if batch.mark is not None:
+            copied_mark = batch.mark or None
         progress(done)
-        batch = _Batch()
 
     try:
-        for header, path, copy in zip(fetched.headers, fetched.paths, fetched.copies, strict=True):
-            with path.open("rb") as file:
-                for changes, digest in _frames(files.read_header(file), file, fetched.sums):
-                    batch.add(changes, digest)
-                    if len(batch.writes) >= _BATCH:
-                        await flush()
-            if one_by_one:
-                await flush()
+        if one_by_one:
+            for header, path, copy in zip(fetched.headers, fetched.paths, fetched.copies, strict=True):
+                await for_each(batches_of([path]), write)
                 if not _adds_up(engine.history.head.digest, empty, header, copied_mark):
                     raise NotAsWritten(copy)
+        else:
+            await for_each(batches_of(fetched.paths), write)
+    except WrongCheckpoint as error:
+        raise NotAsWritten(fetched.copies[0], error) from error
     except Damaged as error:
         raise InputOutput(f"a copy of the metadata that was right when it came is not any more: {error}") from error
-    await flush()
     last = fetched.headers[-1]
     adds_up = _adds_up(engine.history.head.digest, empty, last, copied_mark)
     if not adds_up and not await salvage(engine, last.time_ns):
@@ -163,51 +156,6 @@ def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bo
     wanted.change(keys.RESTORING, mark, None)
     wanted.add(empty)
     return now == wanted.value
-
-
-def _frames(header: Header, file: BinaryIO, sums: Sequence[FrameSum]) -> Iterator[tuple[_Changes, bytes | None]]:
-    """What each frame of a file says is to be written; of a checkpoint, what its check has found that to add up to.
-    Raises Damaged."""
-    if not files.name_of(header).is_checkpoint:
-        for commits in files.read_commits(file):
-            yield [change for _, changes in commits for change in changes], None
-        return
-    rest = iter(sums)
-
-    def read(frame: Frame) -> tuple[tuple[_Changes, bytes], int]:
-        checked = next(rest, None)
-        if checked is None or checked.checksum != frame.checksum:
-            raise Damaged("a frame is another one than was checked")
-        return (files.records_in(frame), checked.digest), checked.records
-
-    yield from files.read_frames(file, read)
-
-
-class _Batch:
-    """What one transaction writes."""
-
-    def __init__(self) -> None:
-        self.writes: Final[dict[bytes, bytes | None]] = {}
-        self._digest: Digest | None = Digest()
-        """What that adds up to, while it is known."""
-
-    def add(self, changes: _Changes, digest: bytes | None) -> None:
-        had = len(self.writes)
-        self.writes.update(changes)
-        if self._digest is not None and digest is not None and len(self.writes) == had + len(changes):
-            self._digest.add(digest)
-        else:
-            self._digest = None
-
-    def finish(self) -> Callable[[Txn], None]:
-        """Without the keys of the copied store itself: this one's own mark stands until the end."""
-        for key in _KEPT:
-            value = self.writes.pop(key, None)
-            if self._digest is not None:
-                self._digest.change(key, value, None)
-        if self._digest is None:
-            return lambda txn: txn.write_all(self.writes)
-        return Summed(self.writes, self._digest.value)
 
 
 def begin_epoch(epoch: int, level: int, until_ns: int, txn: Txn) -> None:

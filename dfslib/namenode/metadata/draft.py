@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import filterfalse
-from operator import countOf
 from typing import Final, TypeVar
 
-from dfslib.namenode.metadata.engine import Summed, Txn, Writes
+from dfslib.namenode.metadata.engine import Txn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE
 from dfslib.namenode.metadata.memtable import Memtable, Overlay, add_keys
 from dfslib.namenode.metadata.read_cache import CachedTxn
@@ -34,8 +33,6 @@ class Draft:
         """See `Upcoming.transactions`."""
         self.size = 0
         """Bytes of all that."""
-        self.digest: bytes | None = None
-        """What `written` adds up to, where that is one `Summed` transaction's, and all of its keys are new."""
         self._store = store
         self._below = memtable if memtable.writes else memtable._replace(base=store.get(LINEAGE), first=number)
         self._writes = dict(memtable.writes)
@@ -57,9 +54,6 @@ class Draft:
             was: Writes = dict.fromkeys(writes)
         else:
             was = {key: known[key] if key in known else stored(key) for key in writes if key not in self.before}
-        self.digest = None
-        if isinstance(fn, Summed) and not self.written and countOf(was.values(), None) == len(writes):
-            self.digest = fn.digest
         self.before.update(was)
         self.size += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
         self._lay(writes)

@@ -116,14 +116,15 @@ class Txn(ReadTxn, Protocol):
 
 @dataclass(frozen=True)
 class Summed:
-    """A transaction that puts keys and deletes none, and knows what they add up to with their values (lineage.Digest).
-    Where all of them are new, an engine may take its word for that, and hash none."""
+    """A transaction that puts keys, and knows what they add up to with their values (lineage.Digest). Where they are in
+    order and all new, an engine may take its word for that and hash none. It tells no watch of them then: this is for a
+    store that is being filled, and not served."""
 
-    writes: Writes
+    records: Sequence[tuple[bytes, bytes]]
     digest: bytes
 
     def __call__(self, txn: Txn) -> None:
-        txn.write_all(self.writes)
+        txn.write_all(dict(self.records))
 
 
 class MetadataReader(Protocol):

@@ -10,10 +10,11 @@ begun anew.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+import struct
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from hashlib import blake2b
-from itertools import islice, repeat
+from itertools import islice
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -99,8 +100,6 @@ class Digest:
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """A key's value was `old` and is `new`; None where there is none. This module's own keys do not count."""
-        if key in OWN_KEYS:
-            return
         if old is not None:
             self._total -= _sum_of(_hashes([(key, old)]))
         if new is not None:
@@ -110,7 +109,7 @@ class Digest:
         """As `change`, of keys that were not there: for scans."""
         rest = iter(records)
         while some := list(islice(rest, _HASHED_AT_ONCE)):
-            self._total += _sum_of(_hashes([record for record in some if record[0] not in OWN_KEYS]))
+            self._total += _sum_of(_hashes(some))
 
     def add(self, other: bytes) -> None:
         """What other keys add up to."""
@@ -130,13 +129,14 @@ def scan_digest(txn: ReadTxn) -> bytes:
 
 
 def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> list[bytes]:
-    """Hashes each key with its value; a missing value counts as an empty one. It takes many records, since calls of
-    Python's for each one cost as much as BLAKE2 does."""
+    """Hashes each key with its value, but for this module's own; a missing value counts as an empty one. It takes many
+    records, since calls of Python's for each one cost as much as BLAKE2 does."""
     digests = []
     for key, value in records:
-        hasher = _hasher_for(len(key)).copy()
-        hasher.update(key + value if value else key)
-        digests.append(hasher.digest())
+        if key not in OWN_KEYS:
+            hasher = _hasher_for(len(key)).copy()
+            hasher.update(key + value if value else key)
+            digests.append(hasher.digest())
     return digests
 
 
@@ -146,8 +146,10 @@ def _hasher_for(key_bytes: int) -> blake2b:
     return blake2b(b"%d:" % key_bytes, digest_size=HASH_BYTES)
 
 
-def _sum_of(digests: Iterable[bytes]) -> int:
-    return sum(map(int.from_bytes, digests, repeat(_ORDER)))
+def _sum_of(digests: Sequence[bytes]) -> int:
+    """As of `_number_of` each, in a third of the time."""
+    halves = struct.unpack(f"<{2 * len(digests)}Q", b"".join(digests))
+    return int(sum(halves[::2]) + (sum(halves[1::2]) << 64))
 
 
 def _number_of(digest: bytes) -> int:
@@ -197,13 +199,17 @@ class Recorder:
         LMDB has that from its lock file."""
         return txn.get(LINEAGE) == self._record
 
-    def step(self, number: int, written: Writes, before: Writes, digest: bytes | None = None) -> Step:
+    def step(self, number: int, written: Writes, before: Writes) -> Step:
         """What this commit makes of the history; `before` has the keys' values before it. The records are to be
-        written in its transaction, and the history is `adopted` once that is durable.
+        written in its transaction, and the history is `adopted` once that is durable."""
+        return self._step(number, _hashed(written, before))
 
-        `digest`: what `written` adds up to, where all of its keys are new. Then none is hashed, and the commit's chain
-        is another one than `repeat` comes to."""
-        change = _hashed(written, before) if digest is None else _Change(b"=" + digest, _number_of(digest))
+    def step_by_sum(self, number: int, digest: bytes) -> Step:
+        """As `step`, of a commit whose keys are all new, and add up to this. Its chain is another one than `repeat`
+        comes to."""
+        return self._step(number, _Change(b"=" + digest, _number_of(digest)))
+
+    def _step(self, number: int, change: _Change) -> Step:
         after = _after(self.history, self._run, number, change, self._wall_ns())
         records: dict[bytes, bytes] = {}
         if after.runs is not self.history.runs:

@@ -3,12 +3,40 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import ItemsView, Iterator, Mapping, Sequence, ValuesView
+from functools import cached_property
 
 from dfslib.namenode.metadata.engine import Follower, Journal, ReadTxn, Upcoming, Watch, Writes
 from dfslib.runtime.executor import Executor
 
 log = logging.getLogger("dfs.metadata")
+
+
+class LazyWrites(Mapping[bytes, bytes | None]):
+    """The `Writes` of a commit with many keys, for a listener that mostly does not look at them."""
+
+    def __init__(self, records: Sequence[tuple[bytes, bytes]]) -> None:
+        """No key is there twice."""
+        self._records = records
+
+    @cached_property
+    def _by_key(self) -> dict[bytes, bytes]:
+        return dict(self._records)
+
+    def __getitem__(self, key: bytes) -> bytes:
+        return self._by_key[key]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._by_key)
+
+    def __len__(self) -> int:
+        return len(self._records)
+
+    def items(self) -> ItemsView[bytes, bytes]:
+        return self._by_key.items()
+
+    def values(self) -> ValuesView[bytes]:
+        return self._by_key.values()
 
 
 class Listeners:
@@ -43,12 +71,16 @@ class Listeners:
                 self.follower.committed(number)
             except Exception:
                 log.exception("the follower of commits failed behind commit %d", number)
+        self.tell_journal(number, writes)
+        self._tell_watches(number)
+
+    def tell_journal(self, number: int, writes: Writes) -> None:
+        """As `tell`, and nobody else."""
         if self.journal is not None:
             try:
                 self.journal(number, writes)
             except Exception:
                 log.exception("the journal of commits failed at commit %d", number)
-        self._tell_watches(number)
 
     def _tell_watches(self, number: int) -> None:
         """Of that commit, unless they have heard of it."""

@@ -32,6 +32,7 @@ from dfslib.namenode.metadata.engine import (
     Follower,
     Journal,
     ReadTxn,
+    Summed,
     Txn,
     Undecided,
     Upcoming,
@@ -50,8 +51,8 @@ from dfslib.namenode.metadata.failures import (
 )
 from dfslib.namenode.metadata.fixed_commit import FixedCommit
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.lineage import RUN_BYTES, RUNS, Recorder
-from dfslib.namenode.metadata.listeners import Listeners
+from dfslib.namenode.metadata.lineage import LINEAGE, RUN_BYTES, RUNS, Recorder
+from dfslib.namenode.metadata.listeners import LazyWrites, Listeners
 from dfslib.namenode.metadata.lmdb_txn import OTHER_STORE, LmdbTxn
 from dfslib.namenode.metadata.local_log import LOG, LocalLog, read_log, remove_log, sync_log
 from dfslib.namenode.metadata.memtable import EMPTY, Memtable
@@ -454,6 +455,8 @@ class LmdbEngine:
                 store = self._cache.over(txn)
                 if not self._recorder.has_head(self._memtable.over(store.store)):
                     raise DamagedMetadata(OTHER_STORE)
+                if len(group) == 1 and isinstance(group[0].fn, Summed) and self._load(group[0].fn, store.get(LINEAGE)):
+                    return [Settlement(None, None)]
                 draft = Draft(store, self._memtable, self.history.head.number + 1)
                 outcomes = [self._run(draft, request) for request in group if draft.size <= _GROUP_BYTES]
                 is_change = draft.is_change
@@ -496,8 +499,7 @@ class LmdbEngine:
     def _make_durable(self, draft: Draft, *, may_lag: bool) -> None:
         """And have it seen, and told."""
         head = self.history.head
-        digest = draft.digest if self._agree is None else None  # others hash each key when they repeat the commit
-        step = self._recorder.step(draft.number, draft.written, draft.before, digest)
+        step = self._recorder.step(draft.number, draft.written, draft.before)
         writes, memtable = draft.written | step.records, draft.finish(step.records)
         self._listeners.prepare(Upcoming(head, step.history.head, draft.steps, draft.before), draft.each)
         lags = may_lag and _may_wait(memtable, writes)
@@ -526,6 +528,29 @@ class LmdbEngine:
             self._on_stored()
         elif self._agree is None and max(self._log.used, len(memtable.keys) / _MEMTABLE_KEYS) >= _NEARLY_FULL:
             self._store_by_s = self._ports.clock.monotonic_s()
+
+    def _load(self, summed: Summed, base: bytes | None) -> bool:
+        """Commit it behind `base`, with no step for each key but LMDB's; whether that can be. It cannot where others
+        need the keys one by one."""
+        if self._agree or self._listeners.follower or self.undo.is_kept or self._memtable.writes or not summed.records:
+            return False
+        number = self.history.head.number + 1
+        step = self._recorder.step_by_sum(number, summed.digest)
+        if RUNS in step.records:
+            return False
+        with self._writing(), self._env.begin(write=True) as txn:
+            store, is_loaded = LmdbTxn(txn), False
+            with contextlib.suppress(lmdb.BadValsizeError):  # a key that is empty or too long: a draft says so
+                is_loaded = store.load(summed.records)
+            if not is_loaded:
+                txn.abort()
+                return False
+            store.write_commits(Memtable(base, number, number, step.records, list(step.records), 0))
+        self._full = False
+        self._recorder.adopted(step)
+        self._listeners.tell_journal(number, LazyWrites([*summed.records, *step.records.items()]))
+        self._on_stored()
+        return True
 
     def _store(self, memtable: Memtable, chain: bytes) -> None:
         """Give these commits to LMDB; `chain` is that of the last one."""

@@ -11,7 +11,7 @@ missing only where the two on both sides of its place are right, and in order.
 from __future__ import annotations
 
 import struct
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -126,24 +126,49 @@ class LmdbTxn:
 
     def _append(self, commits: Memtable) -> bool:
         """Write commits that delete nothing, and whose keys come behind nearly all of the store's; whether they are
-        such. LMDB searches for no key that is appended, and fills its pages, where it else leaves half of each empty.
-        It appends behind its last key only: so the few that are in the way are taken out, and put back."""
+        such."""
         keys = commits.keys
-        behind = list(islice(self.scan(keys[0], UNCOUNTED + b"\0"), _MOVED_KEYS + 1))
         values: list[Any] = list(map(commits.writes.__getitem__, keys))
-        if len(behind) > _MOVED_KEYS or None in values:
+        if None in values or (behind := self._take_out_from(keys[0])) is None:
             return False
-        for key, _ in behind:
-            self._txn.delete(key)
-        with self._txn.cursor() as cursor:
-            stored = map(_with_checksum, keys, values) if self._has_checksums else values
-            _, added = cursor.putmulti(zip(keys, stored, strict=True), append=True)
-        if added != len(keys):  # LMDB leaves out what is not in order, and raises nothing
+        stored = map(_with_checksum, keys, values) if self._has_checksums else values
+        if self._put_at_end(zip(keys, stored, strict=True)) != len(keys):
             raise DamagedMetadata(f"the store has keys behind {keys[0][:64]!r} that no scan finds")
         for key, value in behind:
             if key not in commits.writes:
                 self.write(key, value)
         return True
+
+    def load(self, records: Sequence[tuple[bytes, bytes]]) -> bool:
+        """Write keys that are in order, none of which says how the store is read, into an empty stretch behind nearly
+        all of the store's; whether they are such. If not, the transaction is to be given up. It needs one at least."""
+        first, last = records[0][0], records[-1][0]
+        if any(first <= key <= last for key in (CHECKSUMS, FORMAT, UNCOUNTED)):
+            return False
+        if (behind := self._take_out_from(first)) is None or (behind and behind[0][0] <= last):
+            return False
+        stored = ((key, value + _pack_checksum(crc32c(key + value))) for key, value in records)  # no call for each
+        if self._put_at_end(stored if self._has_checksums else records) != len(records):
+            return False
+        for key, value in behind:
+            self.write(key, value)
+        return True
+
+    def _take_out_from(self, start: bytes) -> list[tuple[bytes, bytes]] | None:
+        """LMDB appends behind its last key only. So delete the few from here on, and return them to be put back; None
+        where they are many, and stay."""
+        behind = list(islice(self.scan(start, UNCOUNTED + b"\0"), _MOVED_KEYS + 1))
+        if len(behind) > _MOVED_KEYS:
+            return None
+        for key, _ in behind:
+            self._txn.delete(key)
+        return behind
+
+    def _put_at_end(self, stored: Iterable[tuple[bytes, bytes]]) -> int:
+        """How many were written: LMDB leaves out what is not in order, and raises nothing. It searches for no key that
+        is appended, and fills its pages, where it else leaves half of each empty."""
+        with self._txn.cursor() as cursor:
+            return int(cursor.putmulti(stored, append=True)[1])
 
     def finish(self) -> bool:
         """Behind the last write. Where the key CHECKSUMS has come or gone, all values are written anew, with their

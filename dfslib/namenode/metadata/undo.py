@@ -72,6 +72,11 @@ class UndoLog:
         with ExitStack() as stack:
             yield self._begin(stack)
 
+    @property
+    def is_kept(self) -> bool:
+        """Whether `note` does anything."""
+        return bool(self._room)
+
     def _begin(self, stack: ExitStack) -> int | None:
         try:
             file = stack.enter_context(tempfile.TemporaryFile(dir=self._folder, buffering=0)).fileno()  # noqa: SIM115
@@ -86,7 +91,7 @@ class UndoLog:
     def note(self, commits: Memtable, chain: bytes, store: LmdbTxn) -> None:
         """Before the store is given these; `chain` is the last one's. A file that misses one commit gets no later
         one."""
-        if not self._room:
+        if not self.is_kept:
             return
         record = frame(_encode(_Undo(commits.first, chain, {key: store.replaced(key) for key in commits.keys})))
         with self._lock:

@@ -13,7 +13,7 @@ from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavaila
 from dfslib.model import NodeId
 from dfslib.namenode.backup import files as files_module
 from dfslib.namenode.backup.files import AT_ONCE, BackupFiles
-from dfslib.namenode.checkpoint import restoring
+from dfslib.namenode.checkpoint import batches, restoring
 from dfslib.namenode.checkpoint.backup import Backup, examine, lacking
 from dfslib.namenode.checkpoint.branches import Branch
 from dfslib.namenode.checkpoint.cluster import State
@@ -59,7 +59,8 @@ def backup(tmp_path: Path) -> Backup:
 def test_ended_after_each_transaction_it_becomes_no_other_cluster(
     tmp_path: Path, backup: Backup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(restoring, "_BATCH", 20)
+    monkeypatch.setattr(restoring, "_CLEARED_KEYS", 20)
+    monkeypatch.setattr(batches, "_BATCH_KEYS", 20)
     folder = tmp_path / "store"
     for transactions in range(1000):
         engine = LmdbEngine(folder, SYSTEM)

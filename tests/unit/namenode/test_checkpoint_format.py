@@ -23,9 +23,9 @@ from dfslib.namenode.checkpoint.format import (
     parse_name,
     read_commits,
     read_header,
-    read_records,
 )
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from tests.unit.namenode.checkpoints import read_records
 
 KEYS, VALUES = st.binary(min_size=1, max_size=20), st.binary(max_size=40)
 RECORDS = st.lists(st.lists(st.tuples(KEYS, VALUES), max_size=5), max_size=5)
@@ -86,7 +86,7 @@ def test_a_file_under_another_name_or_of_another_cluster_is_refused() -> None:
 def test_a_file_of_a_later_level_is_told_from_one_that_is_damaged() -> None:
     for level in range(OLDEST_LEVEL, NEWEST_LEVEL + 1):
         known = file_of(Header("checkpoint", "c", 3, 0, 17, 123, level), [])
-        assert check(io.BytesIO(known), name_of(CHECKPOINT), "c").header.level == level
+        assert check(io.BytesIO(known), name_of(CHECKPOINT), "c").level == level
     later = file_of(Header("checkpoint", "c", 3, 0, 17, 123, NEWEST_LEVEL + 1), [])
     with pytest.raises(TooLate) as caught:
         check(io.BytesIO(later), name_of(CHECKPOINT), "c")

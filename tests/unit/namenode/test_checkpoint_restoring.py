@@ -12,10 +12,9 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT, FileType, NodeId
+from dfslib.namenode.checkpoint import batches, restoring
 from dfslib.namenode.checkpoint import recovery as recovery_module
-from dfslib.namenode.checkpoint import restoring
 from dfslib.namenode.checkpoint.chains import Chain
-from dfslib.namenode.checkpoint.checking import check_file
 from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.checkpoint.fetching import Fetched
 from dfslib.namenode.checkpoint.format import (
@@ -27,7 +26,6 @@ from dfslib.namenode.checkpoint.format import (
     lineage_in,
     name_of,
     read_header,
-    read_records,
 )
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.checkpoint.opening import Joiner
@@ -44,6 +42,7 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from tests.deadline import DEADLINE_S
+from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.nobody import NOBODY
 from tests.unit.namenode.open_gate import OpenGate
 
@@ -148,9 +147,7 @@ def make_copy(folder: Path) -> tuple[Fetched, dict[bytes, bytes]]:
     paths[1].write_bytes(encoder.header(journal) + encoder.records(commits) + encoder.end())
     chain = Chain(name_of(checkpoint), (name_of(journal),))
     copies = [(name, "http://n") for name in chain.files]
-    return Fetched(
-        chain, [checkpoint, journal], paths, 3, copies, check_file(paths[0], chain.checkpoint, CLUSTER).sums
-    ), found
+    return Fetched(chain, [checkpoint, journal], paths, 3, copies), found
 
 
 def keeper_of(engine: MetadataEngine, folder: Path, *, new_cluster: bool = False) -> Keeper:
@@ -181,7 +178,8 @@ def require_restored(engine: LmdbEngine, wanted: dict[bytes, bytes]) -> None:
 def test_ended_after_each_transaction_it_begins_anew_and_never_opens_half(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(restoring, "_BATCH", 20)
+    monkeypatch.setattr(restoring, "_CLEARED_KEYS", 20)
+    monkeypatch.setattr(batches, "_BATCH_KEYS", 20)
     fetched, wanted = make_copy(tmp_path / "copy")
     folder = tmp_path / "store"
     for transactions in range(1000):
@@ -210,7 +208,8 @@ def test_ended_after_each_transaction_it_begins_anew_and_never_opens_half(
 def test_what_is_out_of_date_is_set_aside_whatever_ends_the_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(restoring, "_BATCH", 20)
+    monkeypatch.setattr(restoring, "_CLEARED_KEYS", 20)
+    monkeypatch.setattr(batches, "_BATCH_KEYS", 20)
     folder = tmp_path / "store"
     engine = LmdbEngine(folder, SYSTEM)
     asyncio.run(engine.transact(begin))

@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint import shipper as shipper_module
 from dfslib.namenode.checkpoint.chains import best_chain
 from dfslib.namenode.checkpoint.checking import check
 from dfslib.namenode.checkpoint.cluster import Cluster
-from dfslib.namenode.checkpoint.format import Header, parse_name, read_header, read_records
+from dfslib.namenode.checkpoint.format import Header, parse_name, read_header
 from dfslib.namenode.checkpoint.generations import AGES_NS, HOUR_NS
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.recent import Recent
@@ -38,6 +38,7 @@ from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S
+from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.fake_datanode import FakeDatanode
 from tests.unit.namenode.stores import go_on
 
@@ -121,7 +122,7 @@ class Shipped:
         found: State = {}
         for name in chain.files:
             file = io.BytesIO(node.files[str(name)])
-            header = check(file, name, "c1").header
+            header = check(file, name, "c1")
             assert set(header.nodes) <= {known.name for known in self.nodes}
             if str(name) in node.positions and name.last:  # what was put there otherwise tells nothing
                 assert (header.head, header.runs) == (self.heads[name.last], self.engine.history.runs)

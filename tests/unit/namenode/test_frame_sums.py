@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -16,10 +17,10 @@ import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.checkpoint import checking, frame_sums, restoring
+from dfslib.namenode.checkpoint import batches, checking, frame_sums
 from dfslib.namenode.checkpoint.backup import Backup, examine, recover_from
-from dfslib.namenode.checkpoint.checking import check, check_file
-from dfslib.namenode.checkpoint.format import Damaged, Encoder, Header, Record, name_of
+from dfslib.namenode.checkpoint.checking import check_file, summed_frames
+from dfslib.namenode.checkpoint.format import Damaged, Encoder, Frame, Header, Record, name_of, records_in
 from dfslib.namenode.metadata import lineage
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, scan_digest
@@ -62,12 +63,12 @@ def restore(folder: Path, backup: Backup) -> None:
 
 def test_the_children_come_to_what_one_process_does(tmp_path: Path) -> None:
     path = tmp_path / "a name \udcff"
-    name = name_of(write(path, FRAMES))
-    with path.open("rb") as file:
-        alone = check(file, name, CLUSTER)
+    write(path, FRAMES)
+    with patch.object(frame_sums, "_cores", lambda: 1):
+        alone = list(summed_frames(path, frozenset({LINEAGE})))
     with patch.object(checking, "sum_of", side_effect=AssertionError("the parent sums a frame up")):
-        assert check_file(path, name, CLUSTER) == alone
-    assert (examine(path).files, examine(path).sums) == (7, alone.sums)
+        assert list(summed_frames(path, frozenset({LINEAGE}))) == alone
+        assert examine(path).files == 7
 
 
 def test_a_child_ends_without_a_word_where_nobody_reads(tmp_path: Path) -> None:
@@ -121,30 +122,72 @@ def test_the_check_goes_on_without_children_that_fail(
     assert "going on without it" in caplog.text
 
 
-def test_the_sum_of_another_frame_is_not_taken(tmp_path: Path) -> None:
+def test_the_sum_of_another_frame_is_not_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "file"
+    write(path, FRAMES)
+    sums = [summed for _, summed in summed_frames(path, frozenset())]
+    write(path, [[(key, b"other") for key, _ in FRAMES[0]], *FRAMES[1:]], FRAMES)
+    monkeypatch.setattr(checking, "sums_by_children", lambda *_: (summed for summed in sums))
+    with pytest.raises(Damaged, match="do not add up"):
+        examine(path)
+
+
+def test_a_file_that_rots_here_is_no_fault_of_the_copy(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write(path, FRAMES)
     backup = examine(path)
-    write(path, [[(key, b"other") for key, _ in FRAMES[0]], *FRAMES[1:]], FRAMES)
-    with path.open("rb") as file, pytest.raises(Damaged, match="do not add up"):
-        check(file, name_of(backup.header), CLUSTER, backup.sums)
-    with pytest.raises(InputOutput, match="another one than was checked"):
+    path.write_bytes(path.read_bytes()[:-100])
+    with pytest.raises(InputOutput, match="is not any more"):
         restore(tmp_path / "store", backup)
 
 
-@pytest.mark.parametrize("batch", [1, 5, 1000])
+@pytest.mark.parametrize("held_in", ["records_in", "progress"])
+def test_the_children_end_with_a_restore_that_is_cancelled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, held_in: str
+) -> None:
+    write(tmp_path / "file", FRAMES)
+    backup, is_cancelled = examine(tmp_path / "file"), threading.Event()
+    monkeypatch.setattr(batches, "_SUMMED_BYTES", 1)
+
+    async def cancelled(engine: LmdbEngine) -> None:
+        loop = asyncio.get_running_loop()
+
+        def slowly(frame: Frame) -> tuple[list[Record], int]:
+            loop.call_soon_threadsafe(task.cancel)
+            assert is_cancelled.wait(DEADLINE_S)
+            return records_in(frame)
+
+        def progress(_: str) -> None:
+            task.cancel()
+
+        if held_in == "records_in":
+            monkeypatch.setattr(batches, "records_in", slowly)
+        task = asyncio.create_task(recover_from(engine, backup, [], 0, progress))
+        await asyncio.wait([task])
+        is_cancelled.set()
+        assert task.cancelled()
+
+    with (
+        closing(LmdbEngine(tmp_path / "store", SYSTEM)) as engine,
+        patch.object(subprocess.Popen, "kill", autospec=True, side_effect=subprocess.Popen.kill) as killed,
+    ):
+        asyncio.run(cancelled(engine))
+        assert killed.call_count == 3
+
+
+@pytest.mark.parametrize("batch", [1, 50, 1000])
 @pytest.mark.parametrize("more", [[], [[(keys.RESTORING, encode(RestoringRecord(CLUSTER, True)))]]])
 def test_the_store_adds_up_to_what_its_lineage_says(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, batch: int, more: list[list[Record]]
 ) -> None:
-    monkeypatch.setattr(restoring, "_BATCH", batch)
+    monkeypatch.setattr(batches, "_SUMMED_BYTES", batch)
     write(tmp_path / "file", [*FRAMES, *more])
     restore(tmp_path / "store", examine(tmp_path / "file"))
 
 
 @pytest.mark.parametrize("batch", [1, 1000])
 def test_a_key_that_is_counted_twice_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, batch: int) -> None:
-    monkeypatch.setattr(restoring, "_BATCH", batch)
+    monkeypatch.setattr(batches, "_SUMMED_BYTES", batch)
     write(tmp_path / "file", [*FRAMES, FRAMES[0]])
     with pytest.raises(InputOutput, match="not what it leads to"):
         restore(tmp_path / "store", examine(tmp_path / "file"))

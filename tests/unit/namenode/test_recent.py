@@ -97,7 +97,7 @@ class Store:
         state = dict(self.states[copied])
         for name in chain.journals:
             with found[name].open("rb") as file:
-                header = checking.check(file, name, CLUSTER).header
+                header = checking.check(file, name, CLUSTER)
                 assert header.head is not None
                 assert header.head.number == name.last
                 file.seek(0)

@@ -7,6 +7,7 @@ import io
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, FileType, NodeId
+from dfslib.namenode.checkpoint import batches, checking
 from dfslib.namenode.checkpoint.branches import Branch
 from dfslib.namenode.checkpoint.fetching import survey
 from dfslib.namenode.checkpoint.format import (
@@ -28,14 +30,13 @@ from dfslib.namenode.checkpoint.format import (
     parse_name,
     read_commits,
     read_header,
-    read_records,
     run_begun_in,
 )
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.recovery import recover
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn
+from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
@@ -44,6 +45,7 @@ from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.positions import Position
+from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.fake_datanode import FakeDatanode
 
 FILE = NewInode(type=FileType.FILE, mode=0o644)
@@ -451,6 +453,39 @@ def test_a_checkpoint_whose_keys_do_not_add_up_is_damaged(tmp_path: Path, source
 
     run(tmp_path / "1", alone, {name: bad})
     run(tmp_path / "2", beside_a_good_one, {name: bad}, source.files)
+
+
+@pytest.mark.parametrize(
+    "key", [keys.CLUSTER, keys.TOTALS, b"", UNCOUNTED, bytes(KEY_MAX + 1)], ids=lambda key: key[:9]
+)
+def test_a_large_checkpoint_that_is_wrong_gives_way_when_it_has_filled_the_store(
+    tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, key: bytes
+) -> None:
+    monkeypatch.setattr(checking, "_SMALL_BYTES", 0)
+    monkeypatch.setattr(batches, "_SUMMED_BYTES", 1)
+    asyncio.run(source.engine.transact(lambda txn: txn.put(CHECKSUMS, b"")))
+    older, before = source.write("a").checkpoint(), source.state
+    name, state = source.write("b").checkpoint(), source.state
+    source.close()
+    file, encoder = io.BytesIO(source.files[name]), Encoder()
+    header = encoder.header(read_header(file))
+    changed = dict(record for frame in read_records(file) for record in frame) | {key: b"\xc1"}
+    bad = b"".join([header, *(encoder.records([record]) for record in sorted(changed.items())), encoder.end()])
+
+    async def alone(made: Restored) -> None:
+        with pytest.raises(Unavailable, match="no complete copy"):
+            await made.restore()
+        assert made.engine.read(records.get_restoring) is not None
+        assert made.engine.read(records.get_cluster) is None
+
+    async def leads_to(wanted: State, made: Restored) -> None:
+        assert await made.restore() == wanted
+        assert made.engine.read(scan_digest) == made.engine.history.head.digest
+
+    run(tmp_path / "1", alone, {name: bad})
+    run(tmp_path / "2", partial(leads_to, before), {name: bad, older: source.files[older]})
+    run(tmp_path / "3", partial(leads_to, state), {name: bad}, {name: bad}, source.files)
+    assert caplog.text.count("do not lead to what they should") == 3
 
 
 class Lying:

@@ -26,6 +26,7 @@ from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import DISK
 from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
 from tests.cluster.store_harms import meta_numbers
+from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store
 
 FILES = 60
@@ -176,11 +177,10 @@ def test_a_checkpoint_has_what_was_checked(good: Path, tmp_path: Path) -> None:
     verdict = check_store(folder, DISK, at_rest=False, checkpoint=(ABOUT, path))
     assert verdict.damage == ""
     assert verdict.header is not None
-    with path.open("rb") as file:
-        assert checking.check(file, name_of(verdict.header), CLUSTER).header == verdict.header
+    assert checking.check_file(path, name_of(verdict.header), CLUSTER) == verdict.header
     with path.open("rb") as file:
         files.read_header(file)
-        found = dict(record for batch in files.read_records(file) for record in batch)
+        found = dict(record for batch in read_records(file) for record in batch)
     assert len(found) == verdict.keys
 
 

@@ -1,0 +1,97 @@
+"""Files of metadata as the transactions that fill a store. For a thread.
+
+A large checkpoint's keys are hashed only while the store is filled, so a store may be given those of a wrong one. It
+has the mark of a restore, is not served, and is cleared for the next copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from dfslib.namenode.checkpoint.checking import summed_frames
+from dfslib.namenode.checkpoint.format import Damaged, Record, Torn, name_of, read_commits, read_header, records_in
+from dfslib.namenode.metadata.engine import CHECKSUMS, UNCOUNTED, Summed, Txn
+from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
+from dfslib.namenode.namespace import keys
+
+_BATCH_KEYS: Final = 20_000
+"""Keys in one transaction: some 50 ms of the writer's time, and few fsyncs for millions of keys."""
+_SUMMED_BYTES: Final = 4 << 20
+"""The same of a checkpoint, whose keys take a fifth of that time: up to 100,000 of them."""
+KEPT: Final = OWN_KEYS | {UNCOUNTED, keys.RESTORING}
+"""Keys of the store itself: neither cleared nor taken over from a copy."""
+_LOOKED_AT: Final = KEPT | {CHECKSUMS, keys.CLUSTER}
+"""A frame with one of these keys is a transaction of its own."""
+
+
+class WrongCheckpoint(Exception):
+    """Its bytes are those that were written, and what they say cannot be right."""
+
+
+class Batch(NamedTuple):
+    """A transaction of so many `keys`. `mark`: what these make of the copied store's own, which is not taken over;
+    empty where they delete it."""
+
+    transaction: Callable[[Txn], None]
+    keys: int
+    mark: bytes | None = None
+
+
+def batches_of(paths: Sequence[Path]) -> Generator[Batch, None, None]:
+    """Of files that go on from one another, of which the first one may be a checkpoint. To be closed. Raises
+    WrongCheckpoint, Damaged, OSError."""
+    writes: dict[bytes, bytes | None] = {}
+    for path in paths:
+        with path.open("rb") as file:
+            if name_of(read_header(file)).is_checkpoint:
+                writes = yield from _of_checkpoint(path)
+                continue
+            for commits in read_commits(file):
+                writes.update(change for _, changes in commits for change in changes)
+                if len(writes) >= _BATCH_KEYS:
+                    yield _batch_of(writes)
+                    writes = {}
+    yield _batch_of(writes)
+
+
+def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | None]]:
+    """Returns the cluster's record, to be written now that the file is known to be right: the engine reads it, and with
+    a wrong one would not take the next copy."""
+    last: dict[bytes, bytes | None] = {}
+    gathered: list[Record] = []
+    size, digest = 0, Digest()
+    try:
+        with closing(summed_frames(path, _LOOKED_AT)) as frames:
+            for frame, summed in frames:
+                records, frame_bytes = records_in(frame)
+                if not summed.has_wanted:
+                    gathered += records
+                    size += frame_bytes
+                    digest.add(summed.digest)
+                if gathered and (summed.has_wanted or size >= _SUMMED_BYTES):
+                    yield Batch(Summed(gathered, digest.value), len(gathered))
+                    gathered, size, digest = [], 0, Digest()
+                if summed.has_wanted:
+                    writes: dict[bytes, bytes | None] = dict(records)
+                    if keys.CLUSTER in writes:
+                        last[keys.CLUSTER] = writes.pop(keys.CLUSTER)
+                    yield _batch_of(writes)
+    except Torn:
+        raise
+    except Damaged as error:
+        raise WrongCheckpoint(error) from error
+    if gathered:
+        yield Batch(Summed(gathered, digest.value), len(gathered))
+    return last
+
+
+def _batch_of(writes: dict[bytes, bytes | None]) -> Batch:
+    """Takes the keys of the copied store itself out of `writes`: this one's own mark stands until the end."""
+    count = len(writes)
+    mark = (writes[keys.RESTORING] or b"") if keys.RESTORING in writes else None
+    for key in KEPT:
+        writes.pop(key, None)
+    return Batch(lambda txn: txn.write_all(writes), count, mark)

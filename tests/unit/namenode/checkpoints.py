@@ -1,0 +1,18 @@
+"""What a checkpoint's file says."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import BinaryIO
+
+from dfslib.namenode.checkpoint.format import PackedFrames, Record, records_in
+
+
+def read_records(file: BinaryIO) -> Iterator[list[Record]]:
+    """Of each frame behind the header. Raises Damaged."""
+    frames, count = PackedFrames(file), 0
+    for frame in frames:
+        records, _ = records_in(frame)
+        count += len(records)
+        yield records
+    frames.require_records(count)
