@@ -37,6 +37,7 @@ from dfslib.runtime.tls import ClientTls, why_no_tls
 from dfslib.server_urls import full_urls
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
+from dfslib.wire.error_headers import message_in
 from dfslib.wire.features import Role
 from dfslib.wire.servers import SPEAKS_HTTPS, another_server, wrong_server
 
@@ -455,7 +456,7 @@ def error_of(response: Response, data: bytes, url: str) -> DfsError | NoAnswer:
     """
     code = response.headers.get(routes.HEADER_ERROR)
     if code and not data:
-        return errors.from_code(code, "")
+        return errors.from_code(code, message_in(response.headers))
     if response.status_code in (502, 503, 504) and "json" not in response.headers.get("Content-Type", ""):
         told = data[:200].decode(errors="replace").strip() if routes.HEADER_SERVER in response.headers else ""
         return NoAnswer(url, told or f"HTTP status {response.status_code}", never_sent=False, number=errno.ECONNRESET)

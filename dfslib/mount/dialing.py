@@ -13,6 +13,7 @@ from dfslib.runtime.shown_token import ShownToken, authorization, why_refused
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire import routes
+from dfslib.wire.error_headers import message_in
 from dfslib.wire.features import Role
 from dfslib.wire.servers import wrong_server
 from dfslib.wire.session import FRAME_MAX
@@ -66,7 +67,8 @@ class Dialing:
                     raise AccessDenied(f"{url}/ refuses this mount") from None
                 case LimitReached.code:
                     raise LimitReached(f"{url}/: this client asks for too much at the moment") from None
-            raise Unavailable(f"{url}: {error.status} {error.message}") from None
+            reason = message_in(headers) or f"{error.status} {error.message}"
+            raise Unavailable(f"{url}: {reason}") from None
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
             raise Unavailable(f"cannot reach {url}/: {why_no_answer(error)}") from error
 

@@ -14,8 +14,9 @@ from aiohttp.typedefs import Middleware
 from dfslib.errors import AccessDenied
 from dfslib.runtime.audit import tell
 from dfslib.runtime.server_name import SERVER_NAME, is_of_server
-from dfslib.wire import messages, routes
+from dfslib.wire import messages
 from dfslib.wire.api import is_for_servers
+from dfslib.wire.error_headers import error_headers
 from dfslib.wire.features import Role
 
 
@@ -48,7 +49,7 @@ def _refusal(request: web.Request, error: AccessDenied) -> web.Response:
         status=error.http_status,
         body=messages.encode_error(error),
         content_type="application/json",
-        headers={routes.HEADER_ERROR: error.code},
+        headers=error_headers(error),
     )
     response.force_close()
     return response

@@ -25,6 +25,7 @@ from dfslib.runtime.server_signals import ServerSignals
 from dfslib.runtime.tls import ServerTls
 from dfslib.runtime.tls_site import TlsSite
 from dfslib.wire import messages, routes
+from dfslib.wire.error_headers import error_headers
 from dfslib.wire.features import Role
 from dfslib.wire.servers import identity
 
@@ -223,7 +224,7 @@ class _Connection(web.RequestHandler):
         reason = " ".join((message or "malformed request").split())[:_REASON_MAX]
         log.debug(event("malformed request", peer=request.remote, reason=reason))
         error = InvalidArgument(reason)
-        headers = {**self._headers, routes.HEADER_ERROR: error.code}
+        headers = {**self._headers, **error_headers(error)}
         answer = web.Response(
             status=status, body=messages.encode_error(error), content_type="application/json", headers=headers
         )

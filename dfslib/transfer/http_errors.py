@@ -11,7 +11,8 @@ from aiohttp import web
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, LimitReached, NoSpace, NoSuchAddress
 from dfslib.runtime.logs import event, traceback_of
-from dfslib.wire import messages, routes
+from dfslib.wire import messages
+from dfslib.wire.error_headers import error_headers
 
 log = logging.getLogger("dfs.http")
 
@@ -25,14 +26,14 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def error_response(error: DfsError, headers: dict[str, str] | None = None, status: int = 0) -> web.Response:
-    """An error as JSON, with its code as a header too, because an answer to HEAD has no body."""
+    """An error as JSON, and in headers too, because an answer to HEAD has no body."""
     challenge = {"WWW-Authenticate": 'Bearer realm="dfs"'} if error.http_status == 401 else {}  # RFC 9110, 11.6.1
     later = {"Retry-After": str(error.retry_after_s)} if isinstance(error, LimitReached) else {}
     return web.Response(
         status=status or error.http_status,
         body=messages.encode_error(error),
         content_type="application/json",
-        headers={routes.HEADER_ERROR: error.code, **challenge, **later, **(headers or {})},
+        headers={**error_headers(error), **challenge, **later, **(headers or {})},
     )
 
 

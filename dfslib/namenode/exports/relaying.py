@@ -32,7 +32,10 @@ _BUFFER_BYTES: Final = 128 << 10
 """Twice as much waits here for a slow client."""
 _HANDSHAKE_S: Final = 10.0
 _ASKED: Final = ("Range", "If-Range", "If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since")
-_ANSWERED: Final = ("Accept-Ranges", "Content-Length", "Content-Range", "ETag", "Last-Modified", routes.HEADER_ERROR)
+_ANSWERED: Final = (
+    "Accept-Ranges", "Content-Length", "Content-Range", "ETag", "Last-Modified",
+    routes.HEADER_ERROR, routes.HEADER_MESSAGE,
+)  # fmt: skip
 _PARTS: Final = "multipart/byteranges; boundary="
 
 
