@@ -50,9 +50,12 @@ class ClusterStatus:
         exporters: Exporters,
         group: Callable[[], GroupBody],
         size_alone: Callable[[], int | None],
+        *,
+        relies_on_own_disk: bool,
     ) -> None:
         """`required` gives the copies that a write with so many copies needs. `are_asked`: whether clients need a
-        token. `group`: the namenodes. `size_alone`: as Deferral's."""
+        token. `group`: the namenodes. `size_alone`: as Deferral's. `relies_on_own_disk`: as Given's."""
+        self._relies_on_own_disk = relies_on_own_disk
         self._size_alone = size_alone
         self._are_asked = are_asked
         self._exporters = exporters
@@ -145,6 +148,7 @@ class ClusterStatus:
             logged=logged,
             stored=stored,
             copied=cluster.copied,
+            small_files_alone=self._relies_on_own_disk,
         )
 
     def df(self) -> DfBody:

@@ -143,6 +143,7 @@ class MetadataBody(msgspec.Struct, frozen=True):
     none; `log_alone`: there is to be one. `small_files`: there are no datanodes, and so many bytes of small files are
     kept with the metadata. `logged`, `stored`, `copied`: the numbers of the last commits that the log has, the store,
     and the copies on datanodes; None where that is not known.
+    `small_files_alone`: small files are acknowledged when the namenode's disk alone has them.
     """
 
     state: str = "open"
@@ -159,6 +160,7 @@ class MetadataBody(msgspec.Struct, frozen=True):
     logged: int | None = None
     stored: int | None = None
     copied: int | None = None
+    small_files_alone: bool = False
 
 
 class BackupBody(msgspec.Struct, frozen=True):

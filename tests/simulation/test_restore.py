@@ -8,6 +8,8 @@ from asyncio import sleep
 from pathlib import Path
 from unittest.mock import patch
 
+from dfslib.cli.status import lines
+from dfslib.client.results import status_of_body
 from dfslib.errors import NoSpace
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.wire.messages import MetadataBody
@@ -98,6 +100,28 @@ async def test_without_a_second_log_small_files_reach_datanodes_after_the_answer
         scene.cluster.cut_off(datanode)
     await scene.write("/small", b"bytes")
     assert not any(map(blocks, scene.datanodes))
+
+
+async def tells_of_small_files_alone(scene: Scene) -> bool:
+    status = status_of_body(await scene.status())
+    is_told = any("small files are on the namenode's disk alone" in line for line in lines(status, time.time()))
+    assert is_told == status.metadata.small_files_alone
+    return is_told
+
+
+@scenario(DFS_LOG_COPIES="0")
+async def test_the_status_tells_that_small_files_are_on_one_disk_at_first(scene: Scene) -> None:
+    assert await tells_of_small_files_alone(scene)
+
+
+@scenario(DFS_LOG_COPIES="0", DFS_MIN_REPLICAS="2")
+async def test_the_status_does_not_where_they_go_to_datanodes_first(scene: Scene) -> None:
+    assert not await tells_of_small_files_alone(scene)
+
+
+@scenario(namenodes=3, DFS_LOG_COPIES="0")
+async def test_nor_does_that_of_a_group(scene: Scene) -> None:
+    assert not await tells_of_small_files_alone(scene)
 
 
 @scenario(DFS_LOG_COPIES="0", DFS_MIN_REPLICAS="2")

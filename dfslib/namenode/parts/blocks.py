@@ -130,6 +130,7 @@ class Blocks:
             peers.exporters,
             group,
             lambda: self.deferral.size_alone,
+            relies_on_own_disk=given.relies_on_own_disk,
         )
 
         def doubted(node: NodeId) -> None:

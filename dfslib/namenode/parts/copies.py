@@ -37,7 +37,7 @@ class Copies:
         disk, executor = given.ports.disk, given.ports.executor
         engine, registry = store.engine, peers.registry
         recent = Recent(folder / RECENT, disk, executor)
-        has_log_copy = shared is None and settings["DFS_LOG_COPIES"] != 0
+        has_log_copy = given.log_copies != 0
         self.sync_recent: Final[Callable[[], None]] = recent.sync if has_log_copy else lambda: None
         journal = Journal(clock.wall_ns, recent, executor)
         engine.journal(journal.committed)
@@ -99,7 +99,7 @@ class Copies:
             clock.monotonic_s,
             given.ports.chance,
             executor,
-            copies=settings["DFS_LOG_COPIES"] if shared is None else 0,
+            copies=given.log_copies,
         )
         self.chores: Final = (
             Chore(self.feed.run_once, _EVENTS_EVERY_S, "events"),

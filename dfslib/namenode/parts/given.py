@@ -40,9 +40,15 @@ class Given(NamedTuple):
         return self.shared is not None
 
     @property
+    def log_copies(self) -> int | None:
+        """Datanodes that are to follow the log, as SecondLog takes it. A group has its namenodes for that."""
+        number: int | None = self.settings["DFS_LOG_COPIES"]
+        return number if self.shared is None else 0
+
+    @property
     def relies_on_own_disk(self) -> bool:
         """Whether an operator has said that the last changes need no other one, small files among them."""
-        return self.settings["DFS_LOG_COPIES"] == 0 and self.settings["DFS_MIN_REPLICAS"] is None
+        return self.shared is None and self.log_copies == 0 and self.settings["DFS_MIN_REPLICAS"] is None
 
     def may_answer(self) -> bool:
         """Whether no other namenode can lead the group at this moment."""
