@@ -18,6 +18,7 @@ from dfslib.errors import (
     AccessDenied,
     DfsError,
     Exists,
+    FileTooLarge,
     InputOutput,
     InvalidArgument,
     IsADirectory,
@@ -30,7 +31,7 @@ from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.listings import names_in
 from dfslib.export.owners import NOTED, PREFIX, Owner, note_owner
 from dfslib.export.syncs import FolderSyncs
-from dfslib.model import Attr, FileType, User
+from dfslib.model import FILE_SIZE_MAX, Attr, FileType, User
 from dfslib.runtime.beneath import open_beneath, rename_unless_taken
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
@@ -315,8 +316,9 @@ class Changes:
 
     def _write(self, asked: wire.Write, user: User | None) -> Attr:
         with self._writable(asked.path, user, asked.ino, is_open=True) as file, disk_errors():
-            self.drop_privileges(file)
             data, at = memoryview(asked.data), asked.start
+            require_size((os.fstat(file).st_size if at is None else at) + len(data))
+            self.drop_privileges(file)
             if at is None:  # the kernel finds the end: its owner's programs may append, too
                 fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
             while data:
@@ -337,6 +339,7 @@ class Changes:
                     pass
             if asked.size is not None:
                 with self._writable(asked.path, user, asked.ino or asked.meant, is_open=bool(asked.ino)) as file:
+                    require_size(asked.size)
                     self.drop_privileges(file)
                     os.truncate(file, asked.size)
                     self._syncs.sync(file)
@@ -392,6 +395,12 @@ class Changes:
                 flags = os.XATTR_CREATE * asked.create | os.XATTR_REPLACE * asked.replace
                 os.setxattr(_at(found), asked.name, asked.value, flags)
             return self.folder.attr(found)
+
+
+def require_size(size_bytes: int) -> None:
+    """Raises FileTooLarge where the tree would: some disks take more."""
+    if size_bytes > FILE_SIZE_MAX:
+        raise FileTooLarge
 
 
 def _require_meant(attr: Attr, ino: int) -> None:

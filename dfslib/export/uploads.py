@@ -17,7 +17,7 @@ from crc32c import crc32c
 
 from dfslib.datanode.web.whole_files import in_thread
 from dfslib.errors import IncompleteBody, InvalidArgument, IsADirectory
-from dfslib.export.changes import Changes
+from dfslib.export.changes import Changes, require_size
 from dfslib.export.folder import Folder, disk_errors
 from dfslib.export.services import Export, Services, Uploads
 from dfslib.model import Attr, FileType, User, format_etag
@@ -161,8 +161,9 @@ class _Upload:
             flags = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
             file = open_beneath(self._directory, self._name, flags)
             try:
-                self._changes.drop_privileges(file)
                 size = os.fstat(file).st_size
+                require_size(size + os.fstat(self._file).st_size)
+                self._changes.drop_privileges(file)
                 at = 0
                 try:
                     while data := os.pread(self._file, _COPIED_BYTES, at):

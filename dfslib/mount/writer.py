@@ -102,8 +102,9 @@ class Writer:
         return self.size_over(self.file.attr.size)
 
     def size_over(self, committed: int) -> int:
-        """Of a content of so many bytes, with what was written here."""
-        return max([committed, *(batch.overlay.end for batch in self._batches())])
+        """Of a content of so many bytes, with what was written here. Others may have left an append no room: it is
+        refused when it is committed."""
+        return min(max([committed, *(batch.overlay.end for batch in self._batches())]), FILE_SIZE_MAX)
 
     @property
     def pending_bytes(self) -> int:

@@ -5,14 +5,24 @@ from __future__ import annotations
 import errno
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
 
-from dfslib.errors import AccessDenied, DfsError, Exists, InvalidArgument, NoSpace, NotFound, NotPermitted, Stale
+from dfslib.errors import (
+    AccessDenied,
+    DfsError,
+    Exists,
+    FileTooLarge,
+    InvalidArgument,
+    NoSpace,
+    NotFound,
+    NotPermitted,
+    Stale,
+)
 from dfslib.export.changes import Changes, _make
 from dfslib.export.folder import Folder
 from dfslib.export.services import Uploads
@@ -158,6 +168,28 @@ def upload(changes: Changes, path: bytes, *, append: bool, user: User | None = N
     with closing(_Upload(changes.folder, changes, path, user, "part", Uploads(DISK, EXECUTOR))) as made:
         made.write(b"theirs")
         made.end(Wanted(append), NO_CONDITIONS)
+
+
+@pytest.mark.parametrize("how", ["write", "O_APPEND", "truncate", "append"])
+def test_no_file_grows_past_the_largest_size(
+    root: Path, changes: Changes, how: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """XFS and tmpfs would let it. Not every disk has room for the real one, even as a hole."""
+    ways: dict[str, Callable[[], object]] = {
+        "write": lambda: changes.run(wire.Write(b"file", 0, 4, b"theirs"), None),
+        "O_APPEND": lambda: changes.run(wire.Write(b"file", 0, None, b"theirs"), None),
+        "truncate": lambda: changes.run(wire.SetAttr(b"file", size=10), None),
+        "append": lambda: upload(changes, b"file", append=True),
+    }
+    grow = ways[how]
+    (root / "file").chmod(0o4755)
+    monkeypatch.setattr("dfslib.export.changes.FILE_SIZE_MAX", 9)
+    with pytest.raises(FileTooLarge):
+        grow()
+    assert ((root / "file").read_text(), (root / "file").stat().st_mode & 0o7777) == ("file", 0o4755)
+    monkeypatch.setattr("dfslib.export.changes.FILE_SIZE_MAX", 10)
+    grow()
+    assert (root / "file").stat().st_size == 10
 
 
 @pytest.mark.parametrize("how", ["write", "truncate", "append", "put"])

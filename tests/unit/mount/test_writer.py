@@ -12,6 +12,7 @@ from typing import Any, cast
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from dfslib.errors import (
     AccessDenied,
@@ -25,6 +26,7 @@ from dfslib.errors import (
     SessionLost,
     Unavailable,
 )
+from dfslib.model import FILE_SIZE_MAX
 from dfslib.mount import delivery, writer
 from dfslib.mount.budget import Budget
 from dfslib.mount.filesystem import KERNEL_PID, Caller, Handle
@@ -521,3 +523,23 @@ def test_blocks_are_asked_for_all_batches_that_wait(fault: DfsError | None) -> N
         await until(lambda: not place.granted)  # those that were not used are given up
 
     asyncio.run(test())
+
+
+def test_an_append_that_others_leave_no_room_for_shows_no_size_past_the_largest() -> None:
+    async def run() -> None:
+        place = OneFile()
+        opened = Opened(place)
+        await opened.open(os.O_WRONLY | os.O_APPEND)
+        await opened.write(0, 0, b"line")
+        lengthened = replace(place.attr, size=FILE_SIZE_MAX - 1, version=place.version + 1)
+        opened.files.learn(lengthened, 0)
+        assert opened.files.present(lengthened).size == FILE_SIZE_MAX
+        with pytest.raises(FileTooLarge):
+            await opened.write(0, 0, b"x")
+        place.faults["commit"] = deque([FileTooLarge()])
+        with pytest.raises(FileTooLarge):
+            await opened.files.fsync(opened.handles[0])
+        assert opened.files.present(lengthened).size == FILE_SIZE_MAX - 1
+        await opened.close()
+
+    asyncio.run(run())
