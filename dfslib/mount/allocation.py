@@ -55,14 +55,14 @@ class Allocation:
         if mode & (_PUNCH_HOLE | _ZERO_RANGE):
             await self._change(file.ino, lambda held: wire.Punch(file.ino, offset, offset + length, held))
         if not mode & _KEEP_SIZE:
-            await self._files.refresh(file)
+            await self._files.states.refresh(file)
             if file.attr.size < offset + length:
                 size = offset + length
                 await self._change(file.ino, lambda held: wire.SetAttr(file.ino, size=size, generation=held, grow=True))
 
     async def _kill_privileges(self, caller: Caller, file: File) -> None:
         """The kernel leaves it to a file system, and does not say whether the caller may keep them."""
-        await self._files.refresh(file)
+        await self._files.states.refresh(file)
         if file.attr.unprivileged_mode == file.attr.mode or has_capability(caller, Capability.FSETID):
             return
         await self._change(file.ino, lambda held: wire.SetAttr(file.ino, kill_privileges=True, generation=held))
@@ -71,7 +71,7 @@ class Allocation:
     async def _change(self, ino: InodeId, make: Callable[[int], wire.Operation]) -> None:
         mark = self._invalidations.now()
         answer = await self._files.change(ino, make)
-        self._files.changed_here(answer.attr, mark)
+        self._files.states.changed_here(answer.attr, mark)
 
     async def seek(self, number: Handle, offset: int, whence: int) -> int:
         if whence not in (os.SEEK_DATA, os.SEEK_HOLE):
@@ -87,7 +87,7 @@ class Allocation:
 
     async def _seek(self, file: File, offset: int, whence: int) -> int:
         await self._files.written(file.ino)  # what is lost is a hole, and who writes next is told
-        await self._files.refresh(file)
+        await self._files.states.refresh(file)
         size = file.attr.size
         if not 0 <= offset < size:
             raise NoSuchOffset
@@ -136,7 +136,7 @@ class Allocation:
         await self._files.before_changing(origin.ino, source)
         await self._files.before_changing(ino, target)
         while True:
-            await self._files.refresh(origin)
+            await self._files.states.refresh(origin)
             there = min(length, origin.attr.size - source_offset)
             if there <= 0:
                 return 0
@@ -152,6 +152,6 @@ class Allocation:
         try:
             await self._change(request.target, lambda held: replace(request, generation=held))
         except ConditionFailed:
-            self._files.content_changed(request.source)
+            self._files.states.content_changed(request.source)
             return False
         return True

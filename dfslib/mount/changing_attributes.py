@@ -93,9 +93,9 @@ class ChangingAttributes:
         if may_lack_commit or self._invalidations.others_have_changed(ino, mark):
             self._kernel.attributes_are_old(ino)
         if update.size is not None:
-            self._files.changed_here(answer.attr, mark)
+            self._files.states.changed_here(answer.attr, mark)
         else:
-            self._files.learn(answer.attr, mark)
+            self._files.states.learn(answer.attr, mark)
             self._lookups.learn([answer.attr], mark)
             self._invalidations.outdate_answers(ino)
-        return self._files.present(self._files.latest(answer.attr))
+        return self._files.states.present(self._files.states.latest(answer.attr))

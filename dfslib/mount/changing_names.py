@@ -68,7 +68,7 @@ class ChangingNames:
     async def link(self, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
         check_name(name)
         await self._files.before_changing(ino, None)
-        self._files.names_changed_here()
+        self._files.states.names_changed_here()
         mark = self.making(parent, name)
         with self._tree.changing:
             attr = self._lookups.heard(await self._lookups.call(ino, wire.Link(ino, parent, name)), mark)
@@ -140,7 +140,7 @@ class ChangingNames:
         for one in names:
             if self._completing.lacks(*one) and (ino := self._tree.find(*one)) and (attr := self._tree.attr(ino)):
                 self._completing.learn(*one, attr)
-        self._files.names_changed_here()
+        self._files.states.names_changed_here()
         mark = self._changing_names(*{parent for parent, _ in names})
         for one in names:  # nothing is known of them until that is done
             self._tree.name_changed(*one)
@@ -150,7 +150,7 @@ class ChangingNames:
                 answer = await self._session.call(operation)
         finally:
             # What was fetched meanwhile may be from before.
-            self._files.names_changed_here()
+            self._files.states.names_changed_here()
             self._changing_names(*filter(None, led_to))
         assert isinstance(answer, wire.Done)
         self._lookups.learn(answer.directories, mark)

@@ -26,6 +26,7 @@ from dfslib.mount.untold_steps import UNTOLD_MAX, UntoldSteps
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
+from dfslib.wire.answers import told_in
 
 log = logging.getLogger("dfs.delegation")
 
@@ -120,7 +121,7 @@ class Completing:
                 answer = await ask(operation)
         if isinstance(operation, wire.Write | wire.Commit):
             self._steps.may_write = True  # there was room
-        for attr in _told_of(answer):
+        for attr in told_in(answer):
             self._given.learn_version(attr)
         if isinstance(answer, wire.Attributes) and self._steps.have_touched(answer.attr.ino, mark):
             with self._loose.holding(operation.ino) if isinstance(operation, wire.Open) else nullcontext():
@@ -513,12 +514,6 @@ async def _within(limit_s: float | None) -> AsyncIterator[None]:
             yield
     except TimeoutError:
         raise Unavailable(f"the namenode has not heard for {limit_s:g} s what was done before") from None
-
-
-def _told_of(answer: wire.Result) -> list[Attr]:
-    if isinstance(answer, wire.Entries):
-        return [entry.attr for entry in answer.entries]
-    return [answer.attr] if isinstance(answer, wire.Attributes) else []
 
 
 def _may_destroy(operation: wire.Operation) -> bool:

@@ -73,8 +73,7 @@ class Invalidations:
 
     def outdate_answers(self, ino: InodeId) -> None:
         """An answer about the inode that is on its way may be from before a change. What is known of it stays."""
-        self._count += 1
-        self._inodes.note(ino, self._count)
+        self._inodes.note(ino, self.advance())
 
     def changed_by_others(self, ino: InodeId) -> None:
         """The namenode said so."""
@@ -95,19 +94,16 @@ class Invalidations:
 
     def name_changed(self, parent: InodeId, name: bytes) -> None:
         """By others."""
-        self._count += 1
-        self._name_changed = self._count
+        self._name_changed = self.advance()
         self._names.note((parent, name), self._count)
 
     def renamed(self, parent: InodeId, name: bytes) -> None:
         """This mount has moved something from or to the name."""
-        self._count += 1
-        self._renamed.note((parent, name), self._count)
+        self._renamed.note((parent, name), self.advance())
 
     def recalled(self) -> None:
         """Something is going to be changed by others: what is asked for now may be from before."""
-        self._count += 1
-        self._recalled = self._count
+        self._recalled = self.advance()
 
     def may_rely(self, mark: int) -> bool:
         """Whether what was asked for when the mark was taken is as the namenode told it until it says otherwise."""
@@ -115,8 +111,7 @@ class Invalidations:
 
     def all_changed(self) -> None:
         """Nothing is known for a while."""
-        self._count += 1
-        self._all_changed = self._count
+        self._all_changed = self.advance()
         for changes in self._names, self._inodes, self._by_others:
             changes.forget(self._count)
 

@@ -88,11 +88,11 @@ class Lookups:
 
     def find_attr(self, ino: InodeId) -> Attr | None:
         """As `FileSystem.find_attr`."""
-        if (known := self._files.known(ino)) is not None:
+        if (known := self._files.states.known(ino)) is not None:
             return known
         if self._files.is_open(ino) or (attr := self._tree.attr(ino)) is None:
             return None
-        return self._files.present(attr)
+        return self._files.states.present(attr)
 
     def forget(self, ino: InodeId) -> None:
         """The kernel has."""
@@ -395,11 +395,11 @@ class Lookups:
 
     def _told(self, attr: Attr, mark: int) -> Attr:
         self._give(attr)
-        self._files.learn(attr, mark)
+        self._files.states.learn(attr, mark)
         self.learn([attr], mark)
         if self._invalidations.others_have_changed(attr.ino, mark):
             self._kernel.attributes_are_old(attr.ino)
-        return self._files.present(attr)
+        return self._files.states.present(attr)
 
     def _give(self, attr: Attr) -> None:
         self._forgetting.is_given(attr.ino)

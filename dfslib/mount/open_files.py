@@ -1,4 +1,7 @@
-"""The files that are open in this mount: how they come and go, their bytes, and what is known of them meanwhile."""
+"""The files that are open in this mount: how they come and go, and their bytes.
+
+What is known of them meanwhile is in file_states.py.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +11,12 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from msgspec.structs import replace
-
 from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.mount.accesses import Accesses
 from dfslib.mount.capabilities import may_open
 from dfslib.mount.completing import Completing
 from dfslib.mount.file import File, OpenFile
+from dfslib.mount.file_states import FileStates
 from dfslib.mount.filesystem import KERNEL_PID, Buffer, Caller, Handle, ReadDone
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
@@ -63,7 +64,8 @@ class OpenFiles:
         self.untold: Final = UntoldOpens(session, tasks, self._files, self.loose.close)
         self._handles: dict[Handle, OpenFile] = {}
         self._next_handle = 1
-        self.accesses: Final = Accesses(session, clock, self._files, invalidations, tree, self.attributes_changed)
+        self.states: Final = FileStates(session, self._files, self._writers, invalidations, tree, kernel, clock)
+        self.accesses: Final = self.states.accesses
         self._outlets: Outlets | None = None
         self.completing: Completing | None = None
         self._on_disk: dict[InodeId, int] = {}
@@ -90,7 +92,7 @@ class OpenFiles:
             file.synced(file.begin_sync())
         elif flags & os.O_TRUNC:
             await self._cut_to_nothing(file, number, kill_privileges)
-        return self.present(file.attr), number, answer.directories
+        return self.states.present(file.attr), number, answer.directories
 
     async def open(
         self, ino: InodeId, flags: int, *, kill_privileges: bool, refuse: Callable[[Attr], bool] = lambda _: False
@@ -130,7 +132,7 @@ class OpenFiles:
                 file.ino,
                 lambda held: wire.SetAttr(file.ino, size=0, kill_privileges=kill_privileges, generation=held),
             )
-            self.changed_here(answer.attr, mark)
+            self.states.changed_here(answer.attr, mark)
             if kill_privileges:
                 self._kernel.drop_attributes(file.ino)
             cut = True
@@ -170,7 +172,7 @@ class OpenFiles:
             if self._on_disk.pop(ino, None) == answer.attr.version:
                 file.synced(file.begin_sync())
         else:
-            self._learn(file, answer.attr, mark)
+            self.states.learn(answer.attr, mark)
         file.keep_receipt(answer.receipt, self._clock.monotonic_s())
         if answer.extents is not None and not changed:
             file.layouts.learn_whole(self._parts.layout(answer))
@@ -256,127 +258,13 @@ class OpenFiles:
                     self._on_disk.clear()
                 self._on_disk[file.ino] = file.attr.version
 
+    def everything_changed(self) -> None:
+        """Those that are not open any more, too."""
+        self._on_disk.clear()
+        self.states.everything_changed()
+
     async def renew_receipts(self) -> None:
         await renew_some(self._session, self._files.values(), self._clock.monotonic_s)
-
-    # -------------------------------------------------------------------------------------------- attributes
-
-    def present(self, attr: Attr) -> Attr:
-        """The namenode's attributes with what was written here and is not committed."""
-        attr = self.accesses.present(attr)
-        writer = self._writers.get(attr.ino)
-        if writer is None or writer.idle:
-            return attr
-        mtime_ns = writer.mtime_ns
-        return replace(
-            attr,
-            mode=attr.unprivileged_mode if writer.kills_privileges else attr.mode,
-            size=max(attr.size, writer.size),
-            allocated=min(max(attr.size, writer.size), attr.allocated + writer.pending_bytes),  # tar -S believes a 0
-            mtime_ns=mtime_ns or attr.mtime_ns,
-            ctime_ns=max(attr.ctime_ns, mtime_ns),
-        )
-
-    def known(self, ino: InodeId) -> Attr | None:
-        """The attributes of an open file, if nobody has changed them since."""
-        file = self._files.get(ino)
-        return self.present(file.attr) if file is not None and file.fresh else None
-
-    def unsure_of_size(self, ino: InodeId) -> Writer | None:
-        """Its writer, where only the answer to a commit can tell whether the known size has an append of this mount."""
-        writer = self._writers.get(ino)
-        return writer if writer is not None and writer.may_be_in(writer.file.attr.version) else None
-
-    def latest(self, attr: Attr) -> Attr:
-        """These from an answer that was just learned, or those that have overtaken them where the file is open."""
-        file = self._files.get(attr.ino)
-        return file.attr if file is not None and file.attr.version > attr.version else attr
-
-    def learn(self, attr: Attr, mark: int) -> None:
-        """The namenode told these; the mark was taken before it was asked."""
-        if (file := self._files.get(attr.ino)) is not None:
-            self._learn(file, attr, mark)
-
-    def _learn(self, file: File, attr: Attr, mark: int) -> None:
-        if attr.version != file.attr.version:
-            file.layouts.forget()  # in both cases: no later answer would tell that they are of another version
-        file.learn(attr, mark, fresh=not self._invalidations.has_changed(file.ino, mark))
-        if (writer := self._writers.get(file.ino)) is not None:
-            writer.follow_end()
-
-    def changed_here(self, attr: Attr, mark: int) -> None:
-        """This mount changed the content (not by a commit), and the answer said this."""
-        ino = attr.ino
-        fresh = not self._invalidations.has_changed(ino, mark)
-        self._invalidations.changed(ino)
-        if (file := self._files.get(ino)) is not None:
-            file.learn(attr, mark, fresh=fresh)
-            file.layouts.forget()
-        if (writer := self._writers.get(ino)) is not None:
-            writer.follow_end()
-        if fresh:
-            self._tree.learn(attr)
-            self._kernel.changed_here(ino, attr.version)
-
-    def committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
-        """A batch of writes is part of the file now; the mark was taken before the namenode was first asked. Layouts
-        are the writer's to bring up to date."""
-        if self._invalidations.has_changed(file.ino, mark):  # what is known by now may be from behind the commit
-            file.fresh = False
-            file.layouts.forget()
-        if file.is_overtaken(answer.attr.version, mark):  # reads have had the batch's bytes over those of later changes
-            self.content_is_off(file)
-        self._invalidations.changed(file.ino)
-        if answer.attr.ctime_ns < file.attr.ctime_ns:  # it is that of the write now, and `present` has shown the later
-            self._kernel.drop_attributes(file.ino)
-        file.learn(answer.attr, mark, fresh=file.fresh)
-        if file.fresh:
-            self._tree.learn(answer.attr)
-        if not file.watched:  # the version may have content of others, too
-            file.layouts.forget()
-            file.committed_unsynced()
-            file.watched = True
-        self._kernel.changed_here(file.ino, answer.attr.version)
-
-    def content_is_off(self, file: File) -> None:
-        """What the kernel has of the content is not what it is."""
-        self._kernel.drop_inode(file.ino)
-
-    def attributes_changed(self, ino: InodeId) -> None:
-        """What is known of them is not right any more."""
-        if (file := self._files.get(ino)) is not None:
-            file.fresh = file.watched = False
-
-    def content_changed(self, ino: InodeId) -> None:
-        """By others: nor is what is known of the content."""
-        self.attributes_changed(ino)
-        if (file := self._files.get(ino)) is not None:
-            self._doubt_content(file)
-
-    def _doubt_content(self, file: File) -> None:
-        file.layouts.forget()
-        file.committed_unsynced()
-
-    def names_changed_here(self) -> None:
-        """Link counts may be others."""
-        for file in self._files.values():
-            file.fresh = False
-
-    def everything_changed(self) -> None:
-        self._on_disk.clear()
-        for file in self._files.values():
-            file.fresh = False
-            self._doubt_content(file)
-            self._kernel.doubt_end(file.ino)
-
-    async def refresh(self, file: File) -> None:
-        while not file.fresh:
-            mark = self._invalidations.now()
-            answer = await self._session.call(wire.GetAttr(file.ino))
-            assert isinstance(answer, wire.Attributes)
-            self._learn(file, answer.attr, mark)
-            if file.attr.version == answer.attr.version:  # else what has overtaken it may be from before a restore
-                return
 
     # ------------------------------------------------------------------------------------------------- bytes
 
@@ -384,7 +272,7 @@ class OpenFiles:
         handle = self.usable(number)
         self._kernel.used(handle)
         await self._session.until_settled(handle.file.ino)
-        await self.refresh(handle.file)
+        await self.states.refresh(handle.file)
         self.accesses.note(handle)
         return await self._reader.read(handle, self._writers.get(handle.file.ino), offset, size)
 
@@ -471,7 +359,7 @@ class OpenFiles:
         """What others have changed of it up to now is what programs here see. False where that cannot be had."""
         if (file := self._files.get(ino)) is not None and self._kernel.is_end_doubted(ino):
             try:
-                await self.refresh(file)
+                await self.states.refresh(file)
             except DfsError as error:
                 log.warning(event("size of a locked file not known", inode=ino, reason=error))
                 return False

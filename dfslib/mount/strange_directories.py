@@ -33,11 +33,11 @@ class StrangeDirectories:
 
     async def forget(self, recall: wire.Recall) -> None:
         """Say so when the kernel has, too. What programs are about to open there was there a moment ago."""
-        self._files.names_changed_here()
+        self._files.states.names_changed_here()
         self._invalidations.recalled()
         for directory in recall.directories:
             self._invalidations.changed_by_others(directory)
-            self._files.attributes_changed(directory)
+            self._files.states.attributes_changed(directory)
             self._tree.forget_names(directory)
             if not await self._kernel.forget_directory(directory):
                 return  # it is given to nobody

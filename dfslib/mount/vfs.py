@@ -130,7 +130,7 @@ class VFS:
         self._reserve = Reserve(self._session, self._files, budget)
         outlets = Outlets(
             self._session, self._datanodes, budget, options.timeout_s, clock, self._invalidations, self._committed,
-            self._files.content_is_off, self._locks, lambda error: self._syncing.lost(error),
+            self._files.states.content_is_off, self._locks, lambda error: self._syncing.lost(error),
         )  # fmt: skip
         self._files.use(outlets)
         self._allocation = Allocation(self._session, self._files, self._invalidations, self._kernel)
@@ -181,7 +181,7 @@ class VFS:
         self._changes += 1
 
     def _committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
-        self._files.committed(file, answer, mark)
+        self._files.states.committed(file, answer, mark)
         if not answer.synced:
             self._syncing.committed(file.ino)
 
@@ -231,10 +231,10 @@ class VFS:
         self._completing.others_changed([*push.attributes, *push.contents])
         for ino in push.attributes:
             self._invalidations.changed_by_others(ino)
-            self._files.attributes_changed(ino)
+            self._files.states.attributes_changed(ino)
         for ino in push.contents:
             self._invalidations.changed_by_others(ino)
-            self._files.content_changed(ino)
+            self._files.states.content_changed(ino)
             self._passthrough.changed(ino)
         for parent, name in push.names:
             self._invalidations.name_changed(parent, name)
@@ -244,7 +244,7 @@ class VFS:
     def may_have_changed(self, named: wire.Invalidate) -> None:
         led_to = filter(None, self._naming.where(named.names))
         self.invalidated(wire.Invalidate([*named.attributes, *led_to], named.contents, named.names))
-        self._files.names_changed_here()
+        self._files.states.names_changed_here()
 
     def recalled(self, recall: wire.Recall) -> None:
         self._changes += 1
@@ -319,15 +319,15 @@ class VFS:
     async def getattr(self, caller: Caller, ino: InodeId, handle: Handle | None) -> Attr:
         with self._retries.waiting(caller):
             attr = await self._lookups.getattr(caller, ino)
-            if (writer := self._files.unsure_of_size(ino)) is not None:
+            if (writer := self._files.states.unsure_of_size(ino)) is not None:
                 last = writer.last_outcome
-                while not last.done() and self._files.unsure_of_size(ino) is writer:
+                while not last.done() and self._files.states.unsure_of_size(ino) is writer:
                     await writer.until_answered()
                     attr = await self._lookups.getattr(caller, ino)
             return attr
 
     def find_attr(self, ino: InodeId) -> Attr | None:
-        return None if self._files.unsure_of_size(ino) else self._lookups.find_attr(ino)
+        return None if self._files.states.unsure_of_size(ino) else self._lookups.find_attr(ino)
 
     async def setattr(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
         self._passthrough.check(ino, writes=update.size is not None)
@@ -529,7 +529,7 @@ class VFS:
         """By this mount, and the answer did not say to what. One that was asked for before may be from before."""
         self._changes += 1
         self._invalidations.changed(ino)
-        self._files.attributes_changed(ino)
+        self._files.states.attributes_changed(ino)
 
     async def listxattr(self, caller: Caller, ino: InodeId) -> Sequence[bytes]:
         return await self._xattrs.list(caller, ino)

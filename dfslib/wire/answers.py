@@ -148,3 +148,10 @@ Result = (
     Done | Attributes | Entries | Layout | Grants | Value | Names | LockAnswer | SpaceAnswer | Exporter | Delegation
     | Numbers | Followed
 )  # fmt: skip
+
+
+def told_in(result: Result) -> list[Attr]:
+    """The files and directories that an answer is about."""
+    if isinstance(result, Entries):
+        return [entry.attr for entry in result.entries]
+    return [result.attr] if isinstance(result, Attributes) else []

@@ -148,7 +148,7 @@ class Both:
                 told = None
             else:
                 assert isinstance(answer, wire.Attributes)
-                told = self.vfs._files.present(answer.attr)
+                told = self.vfs._files.states.present(answer.attr)
             if known == told:
                 return
         raise AssertionError(f"{name!r} is known as {known}, and is {told}")

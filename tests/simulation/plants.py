@@ -13,9 +13,9 @@ from dfslib.errors import DfsError
 from dfslib.model import BlockId, InodeId
 from dfslib.mount import completing
 from dfslib.mount.file import File
+from dfslib.mount.file_states import FileStates
 from dfslib.mount.layout import Layouts
 from dfslib.mount.locks import Locks
-from dfslib.mount.open_files import OpenFiles
 from dfslib.mount.own_directories import OwnDirectories
 from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import Writer
@@ -184,12 +184,12 @@ def unclaimed_locks() -> None:
 
 def overtaken_commit() -> None:
     """A mount takes the answer to its write for the newest state of the file, whatever it has heard since it asked."""
-    committed = OpenFiles.committed
+    committed = FileStates.committed
 
-    def unmarked(files: OpenFiles, file: File, answer: Attributes, _: int) -> None:
-        committed(files, file, answer, files._invalidations.now())
+    def unmarked(states: FileStates, file: File, answer: Attributes, _: int) -> None:
+        committed(states, file, answer, states._invalidations.now())
 
-    OpenFiles.committed = unmarked  # type: ignore[method-assign,assignment]
+    FileStates.committed = unmarked  # type: ignore[method-assign,assignment]
 
 
 def second_sync() -> None:

@@ -28,7 +28,6 @@ from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.params import Params
 from dfslib.namenode.sessions.connection import Connection
-from dfslib.namenode.sessions.delegations import told_in
 from dfslib.namenode.sessions.lock_waits import UNLOCK
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
@@ -39,6 +38,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
+from dfslib.wire.answers import told_in
 from dfslib.wire.api import allowed
 from dfslib.wire.features import DELEGATION, LEAVES, Role, named
 from dfslib.wire.session import (
@@ -241,7 +241,8 @@ class SessionRoutes:
                 session.send(Failure(seq, error.code, error.message))
             return
         if result is not None:
-            if others := self._sessions.delegations.held_by_others(session, told_in(result)):
+            directories = (attr.ino for attr in told_in(result) if attr.is_dir)
+            if others := self._sessions.delegations.held_by_others(session, directories):
                 self._put_off(session, request, others)
                 return
             answer = Answer(seq, result)

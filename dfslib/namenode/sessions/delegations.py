@@ -290,12 +290,3 @@ class Delegations:
             raise Unavailable("this namenode stops, and a mount may have more to tell the next one")
         if not self._may_answer():
             self.doubted_s = self._monotonic()
-
-
-def told_in(result: wire.Result) -> list[InodeId]:
-    """Directories of which an answer tells."""
-    if isinstance(result, wire.Attributes):
-        return [result.attr.ino] if result.attr.is_dir else []
-    if isinstance(result, wire.Entries):
-        return [entry.attr.ino for entry in result.entries if entry.attr.is_dir]
-    return []

@@ -72,7 +72,7 @@ def open_files(session: Any, tasks: Tasks) -> OpenFiles:
     files = OpenFiles(session, reader, Parts(), invalidations, tree, leaves, kernel, tasks, clock)
     budget = Budget(1 << 20, 60, files.seal, lambda used: None)
     datanodes: Any = None
-    committed, off = files.committed, files.content_is_off
+    committed, off = files.states.committed, files.states.content_is_off
     files.use(Outlets(session, datanodes, budget, 60, clock, invalidations, committed, off, NoLocks(), lambda _: None))
     return files
 

@@ -83,12 +83,12 @@ def test_a_commit_is_not_laid_over_what_was_there_before_others_wrote() -> None:
         file = vfs._files.get(handle).file
         answer = await vfs._session.call(GetAttr(ino))
         assert isinstance(answer, Attributes)
-        vfs._files.committed(file, answer, vfs._invalidations.now())
+        vfs._files.states.committed(file, answer, vfs._invalidations.now())
         assert file.layouts.find(0) is not None
         await change_twice(ino, there)
         answer = await vfs._session.call(GetAttr(ino))
         assert isinstance(answer, Attributes)
-        vfs._files.committed(file, answer, vfs._invalidations.now())
+        vfs._files.states.committed(file, answer, vfs._invalidations.now())
         assert file.layouts.find(0) is None
 
     with_two_mounts(run)

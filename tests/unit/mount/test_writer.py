@@ -79,7 +79,7 @@ class Opened:
         )
         self.budget = Budget(budget_bytes, 60.0, self.files.seal, lambda _: None)
         datanodes: Any = place
-        committed, off = self.files.committed, self.files.content_is_off
+        committed, off = self.files.states.committed, self.files.states.content_is_off
         self.files.use(
             Outlets(
                 session, datanodes, self.budget, 60.0, clock, invalidations, committed, off, NoLocks(), lambda _: None
@@ -99,7 +99,7 @@ class Opened:
 
     @property
     def size(self) -> int:
-        return self.files.present(self.place.attr).size
+        return self.files.states.present(self.place.attr).size
 
     async def write(self, number: int, offset: int, data: bytes, caller: Caller = PROGRAM) -> None:
         append = self.appends[number]
@@ -532,14 +532,14 @@ def test_an_append_that_others_leave_no_room_for_shows_no_size_past_the_largest(
         await opened.open(os.O_WRONLY | os.O_APPEND)
         await opened.write(0, 0, b"line")
         lengthened = replace(place.attr, size=FILE_SIZE_MAX - 1, version=place.version + 1)
-        opened.files.learn(lengthened, 0)
-        assert opened.files.present(lengthened).size == FILE_SIZE_MAX
+        opened.files.states.learn(lengthened, 0)
+        assert opened.files.states.present(lengthened).size == FILE_SIZE_MAX
         with pytest.raises(FileTooLarge):
             await opened.write(0, 0, b"x")
         place.faults["commit"] = deque([FileTooLarge()])
         with pytest.raises(FileTooLarge):
             await opened.files.fsync(opened.handles[0])
-        assert opened.files.present(lengthened).size == FILE_SIZE_MAX - 1
+        assert opened.files.states.present(lengthened).size == FILE_SIZE_MAX - 1
         await opened.close()
 
     asyncio.run(run())
