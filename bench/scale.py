@@ -8,6 +8,8 @@ from __future__ import annotations
 import argparse
 import asyncio
 import itertools
+import mmap
+import os
 import random
 import shutil
 import statistics
@@ -138,8 +140,7 @@ def work(cluster: Cluster, files: int, goes_on: Callable[[], bool]) -> Waits:
 
 def lookups(cluster: Cluster, files: int) -> str:
     """In turns with a namenode that has one file: the machine's speed drifts by more than the two differ."""
-    (cluster.folder / "empty").mkdir()
-    empty = Cluster(cluster.folder / "empty", 3)
+    empty = Cluster(Path(tempfile.mkdtemp(dir=cluster.folder)), 3)
     used_s = {cluster: 0.0, empty: 0.0}
     try:
         empty.start()
@@ -153,6 +154,24 @@ def lookups(cluster: Cluster, files: int) -> str:
         empty.stop()
     full_us, empty_us = (seconds / _TURNS / _LOOKUPS * 1e6 for seconds in used_s.values())
     return f"{full_us:.0f} µs of CPU time each, {empty_us:.0f} µs with one file: {full_us / empty_us:.2f} times"
+
+
+def cold_page_us(store: Path) -> float:
+    """Drop what the kernel can of a store from its cache; the CPU time that it then takes to read one page of a map."""
+    with store.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as pages:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        pages.madvise(mmap.MADV_RANDOM)
+        places = random.sample(range(0, len(pages), mmap.PAGESIZE), min(_LOOKUPS, len(pages) // mmap.PAGESIZE))
+        began_s = time.thread_time()
+        for place in places:
+            _ = pages[place]
+        return (time.thread_time() - began_s) / len(places) * 1e6
+
+
+def read_into_cache(store: Path) -> None:
+    with store.open("rb", buffering=0) as file:
+        while file.read(1 << 20):
+            pass
 
 
 def seconds_to_serve(cluster: Cluster, path: str) -> float:
@@ -200,7 +219,10 @@ def measure(cluster: Cluster, files: int) -> None:
     wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
     (made,) = checkpoints() - before
     print(f"checkpoint of {made.stat().st_size >> 20} MiB on a datanode after {time.perf_counter() - began_s:.0f} s")
-    print("lookups:", lookups(cluster, files))
+    page_us = cold_page_us(folder / DATA)
+    print(f"lookups, cold: {lookups(cluster, files)}; one cold page alone: {page_us:.0f} µs")
+    read_into_cache(folder / DATA)
+    print("lookups, cached:", lookups(cluster, files))
     wait_until(is_followed, "a datanode follows the log", _PATIENCE_S)
     began_s = time.perf_counter()
     print(f"{CLIENTS} clients: {work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S)}")
