@@ -125,8 +125,8 @@ class ClusterStatus:
 
     @property
     def _is_there(self) -> bool:
-        """There is a store that can be read, with or without metadata in it."""
-        return self._keeper.cluster.state is not State.CHECKING
+        """There is a store that can be read, with or without metadata in it. What fills one may turn out to be wrong."""
+        return self._keeper.cluster.state not in (State.CHECKING, State.RESTORING)
 
     def metadata(self) -> MetadataBody:
         """Whether there is metadata here, whether it is right, and its copies."""

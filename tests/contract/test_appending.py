@@ -6,6 +6,7 @@ import asyncio
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import Mock
 
 import lmdb
 import pytest
@@ -13,7 +14,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, ReadTxn, Summed, Writes
+from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, Follower, ReadTxn, Summed, Writes
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
@@ -106,8 +107,18 @@ def test_new_keys_whose_sum_is_told_are_not_hashed(tmp_path: Path) -> None:
         assert journal == {2: {b"a": b"1", b"b": b"", LINEAGE: engine.read(lambda txn: txn.get(LINEAGE))}}
 
 
+def test_a_follower_is_told_of_keys_whose_sum_is_told(tmp_path: Path) -> None:
+    follower = Mock(Follower)
+    with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
+        commit(engine, {CHECKSUMS: b""})
+        engine.follow(follower)
+        asyncio.run(engine.transact(summed({b"a": b"new"})))
+    assert follower.upcoming.call_args.args[0].transactions == [{b"a": b"new"}]
+
+
 def test_a_long_read_sees_no_keys_whose_sum_is_told(tmp_path: Path) -> None:
     def read(txn: ReadTxn) -> list[bytes]:
+        commit(engine, many(b"0"))
         asyncio.run(engine.transact(summed({b"b": b"new"})))
         commit(engine, many(b"c"))
         return [key for key, _ in txn.scan(b"a", b"d")]

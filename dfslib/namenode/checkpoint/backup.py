@@ -16,9 +16,10 @@ import msgspec
 
 from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.model import InodeId
+from dfslib.namenode.checkpoint.batches import WrongCheckpoint
 from dfslib.namenode.checkpoint.branches import Branch, described, is_past
 from dfslib.namenode.checkpoint.chains import Chain
-from dfslib.namenode.checkpoint.checking import check, summed_frames
+from dfslib.namenode.checkpoint.checking import summed_frames
 from dfslib.namenode.checkpoint.fetching import Fetched, address_here
 from dfslib.namenode.checkpoint.format import Damaged, Header, name_of, read_header, records_in
 from dfslib.namenode.checkpoint.opening import Joiner, Opening
@@ -51,17 +52,14 @@ def examine(path: Path) -> Backup:
     """Read all of a file. Raises Damaged, TooLate, OSError."""
     with path.open("rb") as file:
         header = read_header(file)
-        if not name_of(header).is_checkpoint:
-            raise Damaged("it has the changes of some seconds only, and no whole metadata")
-        file.seek(0)
-        check(file, name_of(header), header.cluster_id)
-        size = file.tell()
+    if not name_of(header).is_checkpoint:
+        raise Damaged("it has the changes of some seconds only, and no whole metadata")
     telling = (frame for frame, summed in summed_frames(path, _TOLD) if summed.has_wanted)
     found = {key: value for frame in telling for key, value in records_in(frame)[0] if key in _TOLD}
     if keys.CLUSTER not in found:
         raise Damaged("it names no cluster")
     totals = msgspec.msgpack.decode(found[keys.TOTALS], type=Totals) if keys.TOTALS in found else Totals()
-    return Backup(path, size, header, totals.files)
+    return Backup(path, path.stat().st_size, header, totals.files)
 
 
 def members_for(header: Header, opening: Opening) -> list[Joiner]:
@@ -102,7 +100,8 @@ async def recover_from(
     engine: MetadataEngine, backup: Backup, members: Sequence[Joiner], now_ns: int, progress: Callable[[str], None]
 ) -> None:
     """Fill an empty store with a backup, in an epoch later than all that `members`, datanodes of its cluster, may have
-    met. Ended at any moment, it leaves a store that is marked. Raises what `apply` raises, but for NotAsWritten."""
+    met. Ended at any moment, it leaves a store that is marked. Raises what `apply` raises, but for NotAsWritten
+    and WrongCheckpoint."""
     header = backup.header
     told = [parse_position(joiner.position).epoch for joiner in members if joiner.position]
     epoch = max(header.epoch + _EPOCHS_SKIPPED, 1 + max([0, *told, *(joiner.epoch for joiner in members)]))
@@ -121,7 +120,7 @@ async def recover_from(
             lambda done: progress(f"{done} keys written"),
             make_up=partial(_make_up, max(0, now_ns - header.time_ns) // 10**9 * _INODES_A_SECOND),
         )
-    except NotAsWritten as error:
+    except (NotAsWritten, WrongCheckpoint) as error:
         raise InputOutput("the backup was right when it came, and the store is not what it leads to") from error
 
 

@@ -13,15 +13,16 @@ from typing import Final, NamedTuple
 
 from dfslib.namenode.checkpoint.checking import summed_frames
 from dfslib.namenode.checkpoint.format import Damaged, Record, Torn, name_of, read_commits, read_header, records_in
-from dfslib.namenode.metadata.engine import CHECKSUMS, UNCOUNTED, Summed, Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS, Digest
+from dfslib.namenode.metadata.engine import CHECKSUMS, Summed, Txn, Writes
+from dfslib.namenode.metadata.lineage import Digest
+from dfslib.namenode.metadata.write_buffer import ENGINES_KEYS
 from dfslib.namenode.namespace import keys
 
 _BATCH_KEYS: Final = 20_000
-"""Keys in one transaction: some 50 ms of the writer's time, and few fsyncs for millions of keys."""
-_SUMMED_BYTES: Final = 4 << 20
-"""The same of a checkpoint, whose keys take a fifth of that time: up to 100,000 of them."""
-KEPT: Final = OWN_KEYS | {UNCOUNTED, keys.RESTORING}
+"""Keys in one transaction: few fsyncs for millions of keys. A group wants room for 16 KiB with each."""
+_BATCH_BYTES: Final = 4 << 20
+"""Of a checkpoint's keys and values, with which a transaction is full, too."""
+KEPT: Final = ENGINES_KEYS | {keys.RESTORING}
 """Keys of the store itself: neither cleared nor taken over from a copy."""
 _LOOKED_AT: Final = KEPT | {CHECKSUMS, keys.CLUSTER}
 """A frame with one of these keys is a transaction of its own."""
@@ -32,12 +33,11 @@ class WrongCheckpoint(Exception):
 
 
 class Batch(NamedTuple):
-    """A transaction of so many `keys`. `mark`: what these make of the copied store's own, which is not taken over;
-    empty where they delete it."""
+    """A transaction of so many `keys`, and what the files say of the copied store's own ones."""
 
     transaction: Callable[[Txn], None]
     keys: int
-    mark: bytes | None = None
+    left_out: Writes
 
 
 def batches_of(paths: Sequence[Path]) -> Generator[Batch, None, None]:
@@ -71,8 +71,8 @@ def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | Non
                     gathered += records
                     size += frame_bytes
                     digest.add(summed.digest)
-                if gathered and (summed.has_wanted or size >= _SUMMED_BYTES):
-                    yield Batch(Summed(gathered, digest.value), len(gathered))
+                if gathered and (summed.has_wanted or size >= _BATCH_BYTES or len(gathered) >= _BATCH_KEYS):
+                    yield _summed(gathered, digest)
                     gathered, size, digest = [], 0, Digest()
                 if summed.has_wanted:
                     writes: dict[bytes, bytes | None] = dict(records)
@@ -84,14 +84,15 @@ def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | Non
     except Damaged as error:
         raise WrongCheckpoint(error) from error
     if gathered:
-        yield Batch(Summed(gathered, digest.value), len(gathered))
+        yield _summed(gathered, digest)
     return last
 
 
 def _batch_of(writes: dict[bytes, bytes | None]) -> Batch:
     """Takes the keys of the copied store itself out of `writes`: this one's own mark stands until the end."""
-    count = len(writes)
-    mark = (writes[keys.RESTORING] or b"") if keys.RESTORING in writes else None
-    for key in KEPT:
-        writes.pop(key, None)
-    return Batch(lambda txn: txn.write_all(writes), count, mark)
+    left_out = {key: writes.pop(key) for key in KEPT if key in writes}
+    return Batch(lambda txn: txn.write_all(writes), len(writes), left_out)
+
+
+def _summed(records: list[Record], digest: Digest) -> Batch:
+    return Batch(Summed(records, digest.value), len(records), {})

@@ -30,12 +30,12 @@ _SMALL_BYTES: Final = 1 << 20
 """Its keys are hashed in a fraction of a second: so no store is filled with a wrong one, and has to be cleared."""
 
 
-def check_file(path: Path, name: FileName, cluster_id: str) -> Header:
-    """As `check`; of a small checkpoint both steps. Raises OSError, too."""
+def check_file(path: Path, name: FileName, cluster_id: str, *, is_doubted: bool = False) -> Header:
+    """As `check`; of a checkpoint that is small or doubted, both steps. Raises OSError, too."""
     with path.open("rb") as file:
         header = check(file, name, cluster_id)
         is_small = file.tell() <= _SMALL_BYTES
-    if name.is_checkpoint and is_small:
+    if name.is_checkpoint and (is_small or is_doubted):
         for _ in summed_frames(path, frozenset()):
             pass
     return header
@@ -46,8 +46,7 @@ def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
     header = read_header(file)
     if name_of(header) != name or header.cluster_id != cluster_id:
         raise Damaged(f"it says that it is {name_of(header)} of cluster {header.cluster_id}")
-    if header.head is not None and header.head.number != header.last:
-        raise Damaged(f"it says that it leads to commit {header.head.number}")
+    _check_head(header)
     if name.is_checkpoint:
         for _ in PackedFrames(file):
             pass
@@ -61,7 +60,8 @@ def summed_frames(path: Path, wanted: frozenset[bytes]) -> Generator[tuple[Frame
     hash ahead of the caller where that is quicker, until this is closed. Raises Damaged, TooLate, OSError."""
     count, digest = 0, Digest()
     with path.open("rb") as file, closing(sums_by_children(path, wanted)) as known:
-        head, frames = read_header(file).head, PackedFrames(file)
+        header, frames = read_header(file), PackedFrames(file)
+        _check_head(header)
         for frame in frames:
             summed = next(known, None)
             if summed is None or summed.checksum != frame.checksum:
@@ -70,8 +70,13 @@ def summed_frames(path: Path, wanted: frozenset[bytes]) -> Generator[tuple[Frame
             digest.add(summed.digest)
             yield frame, summed
     frames.require_records(count)
-    if head is not None and digest.value != head.digest:
+    if header.head is not None and digest.value != header.head.digest:
         raise Damaged("its keys do not add up to what they did")
+
+
+def _check_head(header: Header) -> None:
+    if header.head is not None and header.head.number != header.last:
+        raise Damaged(f"it says that it leads to commit {header.head.number}")
 
 
 def _check_commits(file: BinaryIO, header: Header) -> None:

@@ -10,7 +10,8 @@ import io
 import logging
 import os
 import shutil
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
@@ -79,10 +80,12 @@ async def fetch(
     sources: Sequence[Joiner],
     folder: Path,
     here: Sequence[Mapping[FileName, Path]],
-    without: Collection[Copy] = (),
+    without: Collection[Copy],
+    doubted: Collection[FileName],
 ) -> Fetched:
     """Bring the chain that leads furthest to `folder`, over the files of all sources, and those that are `here`, each
-    group of them of one past, and may lie in `folder` already, but for those that turned out to be wrong.
+    group of them of one past, and may lie in `folder` already, but for those that turned out to be wrong. The
+    keys of `doubted` checkpoints are hashed, however many they are.
 
     Raises InvalidArgument where the sources' copies have parted; Unavailable where none is complete and right (what was
     wrong with which file is logged), or one is of a level that this build does not know: an older one must not take its
@@ -109,7 +112,8 @@ async def fetch(
     while (chain := best_chain(name for name, urls in where.items() if urls)) is not None:
         for name in chain.files:
             if name not in had:
-                header = await _fetch_one(session, where[name], name, sources[0].cluster_id, folder / str(name), tip)
+                check = partial(check_file, name=name, cluster_id=sources[0].cluster_id, is_doubted=name in doubted)
+                header = await _fetch_one(session, where[name], name, check, folder / str(name), tip)
                 if header is None:
                     break
                 had[name] = header, where[name][0]
@@ -163,13 +167,18 @@ async def _branches(
 
 
 async def _fetch_one(
-    session: PeerSession, urls: list[str], name: FileName, cluster_id: str, path: Path, tip: Header | None
+    session: PeerSession,
+    urls: list[str],
+    name: FileName,
+    check: Callable[[Path], Header],
+    path: Path,
+    tip: Header | None,
 ) -> Header | None:
     """From the first of `urls` whose file can be used, which then is the first one; None where none is left."""
     while urls:
         try:
             await _bring(session, urls[0], name, path)
-            header = await asyncio.to_thread(check_file, path, name, cluster_id)
+            header = await asyncio.to_thread(check, path)
             if tip is None or is_past(header, tip):
                 return header
             reason: Exception | str = f"it leads to {described(header)}, and the newest copy does not go on from there"

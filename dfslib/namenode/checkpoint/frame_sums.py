@@ -32,7 +32,7 @@ log = logging.getLogger("dfs.checkpoint")
 _SHARE_BYTES: Final = 1 << 20
 """Of the file, for each process at least: with fewer keys it takes as long to start as it saves."""
 _CHILDREN_MAX: Final = 4
-"""More are of use to nobody who fills a store meanwhile, and of little to who only checks."""
+"""With more, the time goes into filling the store, or into reading the file."""
 _PATIENCE_S: Final = 30.0
 """For one frame, which takes a millisecond, and for a process's start before its first one."""
 _ANSWER: Final = struct.Struct(f"<II{HASH_BYTES}s?")

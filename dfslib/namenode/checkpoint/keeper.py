@@ -24,7 +24,7 @@ from dfslib.namenode.checkpoint.backup import Backup, lacking, members_for, reco
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.checkpoint.ending import Ending
 from dfslib.namenode.checkpoint.fetching import survey
-from dfslib.namenode.checkpoint.format import Header, name_of
+from dfslib.namenode.checkpoint.format import FileName, Header, name_of
 from dfslib.namenode.checkpoint.gate import Gate
 from dfslib.namenode.checkpoint.opening import HOW_TO_BEGIN, Joiner, NewCluster, Opening, Restore, Survey, Wait
 from dfslib.namenode.checkpoint.quorum import Outdated, Undecided, Verdict
@@ -98,6 +98,7 @@ class Keeper:
         self._opening = Opening(new_cluster=new_cluster)
         self._admission = Admission(session, engine, self.cluster, clock.monotonic_s)
         self._reason = ""
+        self._doubted: set[FileName] = set()
         """Why the last attempt to restore failed; told once."""
         self._busy = asyncio.Lock()
         """Held while a restore runs, so that an operator's and our own do not meet."""
@@ -373,7 +374,9 @@ class Keeper:
         folder = self._folder / "restore"
 
         async def from_copies(progress: Callable[[str], None]) -> int:
-            found = await recover(self._engine, self._session, plan.sources, ours, folder, self._gate.aside, progress)
+            found = await recover(
+                self._engine, self._session, plan.sources, ours, folder, self._gate.aside, progress, self._doubted
+            )
             return len(found.paths)
 
         await self._fill(from_copies)

@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from dfslib.errors import InputOutput
+from dfslib.namenode.checkpoint.batches import WrongCheckpoint
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched, fetch
 from dfslib.namenode.checkpoint.format import FileName
 from dfslib.namenode.checkpoint.log_files import bring_logs
@@ -37,12 +39,14 @@ async def recover(
     folder: Path,
     aside: Callable[[Path], Mapping[FileName, Path]],
     progress: Callable[[str], None],
+    doubted: set[FileName],
 ) -> Fetched:
     """Fill the store with the best of what `sources` have, in an epoch later than all that `members`, datanodes of the
     same cluster, or any file tell of. `folder` is this function's own, for the files. `aside` tells which ones lie
-    here, of a store that was set aside, and may make some in a folder that it is given.
+    here, of a store that was set aside, and may make some in a folder that it is given. A checkpoint that is wrong
+    gets into `doubted`: each copy of those is hashed before the store is filled with it, also by later calls.
 
-    Raises what `fetch` and `apply` raise, but for NotAsWritten.
+    Raises what `fetch` and `apply` raise, but for NotAsWritten and WrongCheckpoint.
     """
     without: set[Copy] = set()
     wrong: set[bytes] = set()
@@ -52,8 +56,8 @@ async def recover(
         await asyncio.to_thread(_emptied, folder)  # of a restore that was broken off, too
         progress("looking for the newest copy")
         here = [*await bring_logs(session, sources, folder), await asyncio.to_thread(aside, folder)]
-        fetched = await fetch(session, sources, folder, here, without)
-        hashes = await asyncio.to_thread(_hashes, fetched) if wrong else {}
+        fetched = await fetch(session, sources, folder, here, without, doubted)
+        hashes = await asyncio.to_thread(_hashes, fetched) if suspicious else {}
         if tried := {copy for copy, digest in hashes.items() if digest in wrong}:
             without |= tried  # each datanode may have them, and to fill a large store takes minutes
             continue
@@ -69,13 +73,20 @@ async def recover(
             await apply(
                 engine, fetched, epoch, level, lambda done: progress(f"{done} keys written"), one_by_one=suspicious
             )
+        except WrongCheckpoint as error:
+            await clear(engine)  # at once: there may be no other copy, and its tokens would count
+            name, url = fetched.copies[0]
+            if name in doubted:
+                raise InputOutput(f"{name} was right when it came, and is not any more: {error}") from error
+            log.warning(event("copy cannot be used", name=name, url=url, reason=error, action="checking all of them"))
+            doubted.add(name)
+            continue
         except NotAsWritten as error:
             log.critical(event("copies do not lead to what they should", where=error, action="trying others"))
-            if error.copy is None:
-                suspicious = True
-            else:
+            if error.copy is not None:
                 without.add(error.copy)
-                wrong.add((await asyncio.to_thread(_hashes, fetched))[error.copy])
+                wrong.add(hashes[error.copy])
+            suspicious = True
             continue
         await asyncio.to_thread(shutil.rmtree, folder)
         _tell_of_what_is_missing(fetched, members)

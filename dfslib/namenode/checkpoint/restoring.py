@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InputOutput, Unavailable
 from dfslib.model import InodeId
-from dfslib.namenode.checkpoint.batches import KEPT, Batch, WrongCheckpoint, batches_of
+from dfslib.namenode.checkpoint.batches import KEPT, Batch, batches_of
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched
 from dfslib.namenode.checkpoint.format import Damaged, Header
 from dfslib.namenode.checkpoint.salvage import salvage
@@ -78,9 +78,9 @@ def _clear_some(txn: Txn) -> int:
 class NotAsWritten(Exception):
     """After a file was applied, the store is not what it was where the file was made."""
 
-    def __init__(self, copy: Copy | None, reason: object = "its keys do not add up to what they did") -> None:
+    def __init__(self, copy: Copy | None) -> None:
         """`copy`: the first of which that is known."""
-        super().__init__(f"{copy[0]} at {copy[1]}: {reason}" if copy else f"the whole chain: {reason}")
+        super().__init__(f"what {copy[0]} at {copy[1]} leads to" if copy else "what the copies lead to")
         self.copy = copy
 
 
@@ -98,10 +98,10 @@ async def apply(
     later one that the copy tells. Datanodes that have met a level accept none that is earlier: where the upgrade's end
     is not in the copy, it is made good. `make_up` changes what else cannot stay as it was, in the last transaction.
 
-    `progress` is told how many keys have been written. Raises NotAsWritten where the checkpoint is wrong in itself, or
-    the keys do not add up to what they did at the end of a file, looked at `one_by_one` or at the end of all, where
-    `salvage` may explain it; InputOutput where a file has changed since it was checked, or is no cluster's; Unavailable
-    where it is of a later level than this build knows; what the store's disk says.
+    `progress` is told how many keys have been written. Raises NotAsWritten where the keys do not add up to what they
+    did at the end of a file, looked at `one_by_one` or at the end of all, where `salvage` may explain it;
+    WrongCheckpoint; InputOutput where a file has changed since it was checked, or is no cluster's; Unavailable where it
+    is of a later level than this build knows; what the store's disk says.
     """
     done = 0
     empty = engine.history.head.digest
@@ -112,8 +112,7 @@ async def apply(
         nonlocal done, copied_mark
         await engine.transact(batch.transaction)
         done += batch.keys
-        if batch.mark is not None:
-            copied_mark = batch.mark or None
+        copied_mark = batch.left_out.get(keys.RESTORING, copied_mark)
         progress(done)
 
     try:
@@ -124,8 +123,6 @@ async def apply(
                     raise NotAsWritten(copy)
         else:
             await for_each(batches_of(fetched.paths), write)
-    except WrongCheckpoint as error:
-        raise NotAsWritten(fetched.copies[0], error) from error
     except Damaged as error:
         raise InputOutput(f"a copy of the metadata that was right when it came is not any more: {error}") from error
     last = fetched.headers[-1]

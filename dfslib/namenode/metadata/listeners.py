@@ -71,16 +71,12 @@ class Listeners:
                 self.follower.committed(number)
             except Exception:
                 log.exception("the follower of commits failed behind commit %d", number)
-        self.tell_journal(number, writes)
-        self._tell_watches(number)
-
-    def tell_journal(self, number: int, writes: Writes) -> None:
-        """As `tell`, and nobody else."""
         if self.journal is not None:
             try:
                 self.journal(number, writes)
             except Exception:
                 log.exception("the journal of commits failed at commit %d", number)
+        self._tell_watches(number)
 
     def _tell_watches(self, number: int) -> None:
         """Of that commit, unless they have heard of it."""

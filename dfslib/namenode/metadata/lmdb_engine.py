@@ -538,6 +538,7 @@ class LmdbEngine:
         step = self._recorder.step_by_sum(number, summed.digest)
         if RUNS in step.records:
             return False
+        self._listeners.prepare(Upcoming(self.history.head, step.history.head, (), {}), ())
         with self._writing(), self._env.begin(write=True) as txn:
             store, is_loaded = LmdbTxn(txn), False
             with contextlib.suppress(lmdb.BadValsizeError):  # a key that is empty or too long: a draft says so
@@ -548,7 +549,7 @@ class LmdbEngine:
             store.write_commits(Memtable(base, number, number, step.records, list(step.records), 0))
         self._full = False
         self._recorder.adopted(step)
-        self._listeners.tell_journal(number, LazyWrites([*summed.records, *step.records.items()]))
+        self._listeners.tell(number, LazyWrites([*summed.records, *step.records.items()]))
         self._on_stored()
         return True
 

@@ -11,7 +11,7 @@ from dfslib.namenode.metadata.engine import KEY_MAX, UNCOUNTED, ReadTxn, Writes
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.memtable import add_keys, scan_over
 
-_ENGINES_KEYS: Final = OWN_KEYS | {UNCOUNTED}
+ENGINES_KEYS: Final = OWN_KEYS | {UNCOUNTED}
 
 
 class WriteBuffer:
@@ -57,7 +57,7 @@ class WriteBuffer:
 
     def write_all(self, writes: Writes) -> None:
         are_short = max(map(len, writes), default=0) <= KEY_MAX
-        if are_short and b"" not in writes and writes.keys().isdisjoint(_ENGINES_KEYS) and not self._steps:
+        if are_short and b"" not in writes and writes.keys().isdisjoint(ENGINES_KEYS) and not self._steps:
             self._writes.update(writes)
         else:
             for key, value in writes.items():
@@ -66,7 +66,7 @@ class WriteBuffer:
     def put(self, key: bytes, value: bytes | None) -> None:
         if not 0 < len(key) <= KEY_MAX:  # here, where one function fails, not in the commit, where its whole group does
             raise ValueError(f"a key has 1 to {KEY_MAX} bytes, not {len(key)}")
-        if key in _ENGINES_KEYS:
+        if key in ENGINES_KEYS:
             raise ValueError(f"the engine alone writes {key!r}")
         self._writes[key] = value
         if self._steps:

@@ -177,9 +177,10 @@ def _look(folder: Path) -> Verdict:
             record, restoring = records.get_cluster(txn), records.get_restoring(txn)
             _expected(txn)
             runs_of(txn)
-            records.get_restored(txn)
-            records.get_totals(txn)
-            records.last_inode(txn)
+            if restoring is None:  # else they may be a wrong copy's, and are going to be cleared
+                records.get_restored(txn)
+                records.get_totals(txn)
+                records.last_inode(txn)
             if record is not None and record.level > NEWEST_LEVEL:
                 return Verdict("", record.cluster_id, None, txn.number)
             if record is not None and restoring is None:

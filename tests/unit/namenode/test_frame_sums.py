@@ -22,6 +22,7 @@ from dfslib.namenode.checkpoint.backup import Backup, examine, recover_from
 from dfslib.namenode.checkpoint.checking import check_file, summed_frames
 from dfslib.namenode.checkpoint.format import Damaged, Encoder, Frame, Header, Record, name_of, records_in
 from dfslib.namenode.metadata import lineage
+from dfslib.namenode.metadata.engine import CHECKSUMS, Summed
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, scan_digest
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
@@ -132,6 +133,25 @@ def test_the_sum_of_another_frame_is_not_taken(tmp_path: Path, monkeypatch: pyte
         examine(path)
 
 
+def test_a_frame_that_is_missing_is_found_where_no_sum_is_told(tmp_path: Path) -> None:
+    encoder = Encoder()
+    frames = [encoder.records(frame) for frame in FRAMES]
+    head = encoder.header(Header("checkpoint", CLUSTER, 1, 0, 5, 0))
+    (tmp_path / "file").write_bytes(b"".join([head, *frames[1:], encoder.end()]))
+    with pytest.raises(Damaged, match="records are missing"):
+        examine(tmp_path / "file")
+
+
+@pytest.mark.parametrize("bound", ["_BATCH_KEYS", "_BATCH_BYTES"])
+def test_batches_are_bounded_and_the_cluster_s_record_comes_last(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str
+) -> None:
+    monkeypatch.setattr(batches, bound, {"_BATCH_KEYS": 6, "_BATCH_BYTES": 50}[bound])
+    write(tmp_path / "file", [[(CHECKSUMS, b"")], *FRAMES])
+    found = [(batch.keys, isinstance(batch.transaction, Summed)) for batch in batches.batches_of([tmp_path / "file"])]
+    assert found == [(1, False), (6, True), (6, True), (6, True), (0, False), (2, True), (1, False)]
+
+
 def test_a_file_that_rots_here_is_no_fault_of_the_copy(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write(path, FRAMES)
@@ -147,7 +167,7 @@ def test_the_children_end_with_a_restore_that_is_cancelled(
 ) -> None:
     write(tmp_path / "file", FRAMES)
     backup, is_cancelled = examine(tmp_path / "file"), threading.Event()
-    monkeypatch.setattr(batches, "_SUMMED_BYTES", 1)
+    monkeypatch.setattr(batches, "_BATCH_BYTES", 1)
 
     async def cancelled(engine: LmdbEngine) -> None:
         loop = asyncio.get_running_loop()
@@ -180,14 +200,14 @@ def test_the_children_end_with_a_restore_that_is_cancelled(
 def test_the_store_adds_up_to_what_its_lineage_says(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, batch: int, more: list[list[Record]]
 ) -> None:
-    monkeypatch.setattr(batches, "_SUMMED_BYTES", batch)
+    monkeypatch.setattr(batches, "_BATCH_BYTES", batch)
     write(tmp_path / "file", [*FRAMES, *more])
     restore(tmp_path / "store", examine(tmp_path / "file"))
 
 
 @pytest.mark.parametrize("batch", [1, 1000])
 def test_a_key_that_is_counted_twice_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, batch: int) -> None:
-    monkeypatch.setattr(batches, "_SUMMED_BYTES", batch)
+    monkeypatch.setattr(batches, "_BATCH_BYTES", batch)
     write(tmp_path / "file", [*FRAMES, FRAMES[0]])
     with pytest.raises(InputOutput, match="not what it leads to"):
         restore(tmp_path / "store", examine(tmp_path / "file"))

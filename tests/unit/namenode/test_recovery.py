@@ -23,6 +23,7 @@ from dfslib.namenode.checkpoint.format import (
     Commit,
     Encoder,
     FileName,
+    Frame,
     Header,
     commit_of,
     lineage_in,
@@ -32,6 +33,7 @@ from dfslib.namenode.checkpoint.format import (
     read_header,
     run_begun_in,
 )
+from dfslib.namenode.checkpoint.frame_sums import FrameSum, sum_of
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.recovery import recover
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
@@ -139,6 +141,7 @@ class Restored:
         self.nodes = nodes
         self.engine = LmdbEngine(folder / "restored", SYSTEM)
         self.folder = folder
+        self.doubted: set[FileName] = set()
         self.here: dict[str, bytes] = {}
         """Files that lie here, of a store that was set aside."""
 
@@ -161,7 +164,7 @@ class Restored:
     async def restore(self, *positions: str) -> State:
         sources = self.joiners(*positions)
         folder = self.folder / "fetched"
-        await recover(self.engine, self.session, sources, sources, folder, self.aside, lambda _: None)
+        await recover(self.engine, self.session, sources, sources, folder, self.aside, lambda _: None, self.doubted)
         assert self.engine.read(lambda txn: list(check(txn))) == []
         return self.engine.read(everything)
 
@@ -462,7 +465,7 @@ def test_a_large_checkpoint_that_is_wrong_gives_way_when_it_has_filled_the_store
     tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, key: bytes
 ) -> None:
     monkeypatch.setattr(checking, "_SMALL_BYTES", 0)
-    monkeypatch.setattr(batches, "_SUMMED_BYTES", 1)
+    monkeypatch.setattr(batches, "_BATCH_BYTES", 1)
     asyncio.run(source.engine.transact(lambda txn: txn.put(CHECKSUMS, b"")))
     older, before = source.write("a").checkpoint(), source.state
     name, state = source.write("b").checkpoint(), source.state
@@ -475,8 +478,11 @@ def test_a_large_checkpoint_that_is_wrong_gives_way_when_it_has_filled_the_store
     async def alone(made: Restored) -> None:
         with pytest.raises(Unavailable, match="no complete copy"):
             await made.restore()
-        assert made.engine.read(records.get_restoring) is not None
-        assert made.engine.read(records.get_cluster) is None
+        assert made.engine.read(lambda txn: {key for key, _ in txn.scan(b"", UNCOUNTED)}) == {keys.RESTORING, *OWN_KEYS}
+        before = made.engine.history.head
+        with pytest.raises(Unavailable, match="no complete copy"):
+            await made.restore()
+        assert made.engine.history.head == before
 
     async def leads_to(wanted: State, made: Restored) -> None:
         assert await made.restore() == wanted
@@ -485,7 +491,28 @@ def test_a_large_checkpoint_that_is_wrong_gives_way_when_it_has_filled_the_store
     run(tmp_path / "1", alone, {name: bad})
     run(tmp_path / "2", partial(leads_to, before), {name: bad, older: source.files[older]})
     run(tmp_path / "3", partial(leads_to, state), {name: bad}, {name: bad}, source.files)
-    assert caplog.text.count("do not lead to what they should") == 3
+    assert caplog.text.count("checking all of them") == 3
+
+
+def test_a_right_checkpoint_is_not_given_up_for_one_sum_that_went_wrong(
+    tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source.write("a").checkpoint()
+    source.write("b").checkpoint()
+    state, errors = source.state, [bytes(16)]
+    source.close()
+
+    def flipping(frame: Frame, wanted: frozenset[bytes]) -> FrameSum:
+        right = sum_of(frame, wanted)
+        return right._replace(digest=errors.pop()) if errors else right
+
+    async def scenario(made: Restored) -> None:
+        assert await made.restore() == state
+        assert made.doubted
+
+    monkeypatch.setattr(checking, "_SMALL_BYTES", 0)
+    monkeypatch.setattr(checking, "sum_of", flipping)
+    run(tmp_path, scenario, source.files)
 
 
 class Lying:
