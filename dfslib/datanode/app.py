@@ -21,7 +21,7 @@ from dfslib.errors import Unavailable
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import errors_as_json
+from dfslib.transfer.http_errors import answering
 from dfslib.transfer.refusals import telling_refusals
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import messages, routes
@@ -39,7 +39,7 @@ def make_app(
 
     Raises from its start what `services` raises.
     """
-    app = web.Application(middlewares=[telling_refusals(monotonic), errors_as_json, guard(names, origins), admitted])
+    app = web.Application(middlewares=[answering(telling_refusals(monotonic)), guard(names, origins), admitted])
     app.on_response_prepare.append(origins.tell)
 
     async def life(running: web.Application) -> AsyncIterator[None]:

@@ -26,7 +26,7 @@ from dfslib.security.signatures import Message
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import error_response, errors_as_json
+from dfslib.transfer.http_errors import answering, error_response
 from dfslib.transfer.refusals import telling_refusals
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import exports as wire
@@ -46,7 +46,7 @@ def make_app(
     monotonic: Callable[[], float],
 ) -> web.Application:
     """`services` is entered when it starts and left when it ends; its start raises what that raises."""
-    app = web.Application(middlewares=[telling_refusals(monotonic), errors_as_json, guard(names, origins)])
+    app = web.Application(middlewares=[answering(telling_refusals(monotonic)), guard(names, origins)])
     app.on_response_prepare.append(origins.tell)
 
     async def life(running: web.Application) -> AsyncIterator[None]:

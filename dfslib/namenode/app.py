@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import chain
 from typing import Final
 
@@ -16,7 +16,7 @@ from dfslib.namenode.metrics import Metrics
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import Handler, errors_as_json, in_doubt
+from dfslib.transfer.http_errors import Handler, Listener, answering, in_doubt
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import messages, routes
 from dfslib.wire.events import CONTENT_TYPE
@@ -38,10 +38,6 @@ _ALWAYS: Final = frozenset(
 """What a namenode that waits for its metadata answers as well."""
 
 
-_OF_FILES: Final = (routes.FS, routes.BROWSE, routes.BATCH, routes.CLUSTER_ENTRIES, routes.CLUSTER_COPIES)
-"""Where files, and names of files, are looked at or changed."""
-
-
 def make_app(
     route_tables: Sequence[Sequence[web.RouteDef]],
     metrics: Metrics,
@@ -51,31 +47,25 @@ def make_app(
     names: HostNames,
     origins: Origins,
     admission: Middleware,
-    refusals: Middleware,
-    free: Callable[[web.Request], Awaitable[None]],
+    refusals: Listener,
 ) -> web.Application:
     """`life` starts and ends what runs beside the requests. Until the cluster is open, none but those of `_ALWAYS` are
     answered. `admission` refuses those whom an address is not for; `refusals` tells of whatever was refused.
-    `check_writable` raises what a write would be answered with now. `free` returns when mounts have told all that they
-    have done to what a request is about."""
+    `check_writable` raises what a write would be answered with now."""
 
     @web.middleware
     async def gated(request: web.Request, handler: Handler) -> web.StreamResponse:
         if cluster.state is not State.OPEN and not _is_always_there(request):
             cluster.require_open()
-        return await handler(request)
+        try:
+            return await handler(request)
+        except Undecided as error:  # 503 would say that nothing has changed
+            if request.method in routes.SAFE_METHODS:
+                raise
+            return in_doubt(str(error))
 
-    @web.middleware
-    async def fresh(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if request.path.startswith(_OF_FILES):
-            await free(request)
-        return await handler(request)
-
-    @web.middleware
-    async def counted(request: web.Request, handler: Handler) -> web.StreamResponse:
-        response = await handler(request)
+    def count(request: web.Request, response: web.StreamResponse) -> None:
         metrics.count(request.method, response.status)
-        return response
 
     async def healthz(request: web.Request) -> web.Response:
         if routes.READY in request.query and cluster.state is State.OPEN:
@@ -85,24 +75,11 @@ def make_app(
     async def scrape(_: web.Request) -> web.Response:
         return web.Response(body=metrics.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    app = web.Application(
-        middlewares=[counted, refusals, errors_as_json, _doubted, guard(names, origins), gated, admission, fresh]
-    )
+    app = web.Application(middlewares=[answering(refusals, count), guard(names, origins), gated, admission])
     app.on_response_prepare.append(origins.tell)
     add_routes(app, [*chain(*route_tables), web.get(routes.HEALTHZ, healthz), web.get(routes.METRICS, scrape)])
     app.cleanup_ctx.append(life)
     return app
-
-
-@web.middleware
-async def _doubted(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """503 would say that nothing has changed."""
-    try:
-        return await handler(request)
-    except Undecided as error:
-        if request.method in routes.SAFE_METHODS:
-            raise
-        return in_doubt(str(error))
 
 
 def _is_always_there(request: web.Request) -> bool:

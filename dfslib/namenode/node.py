@@ -162,9 +162,10 @@ class NameNode:
             lambda: blocks.deferral.check_space(given.replication),
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
-            admission(clients, copies.keeper.cluster, limits),
+            admission(
+                clients, copies.keeper.cluster, limits, partial(free_for, store.engine, files.sessions.delegations)
+            ),
             telling_refusals(ports.clock.monotonic_s, name_of),
-            partial(free_for, store.engine, files.sessions.delegations),
         )
 
         async def end_what_waits(_: web.Application) -> None:

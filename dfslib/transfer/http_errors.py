@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from aiohttp import web
+from aiohttp.typedefs import Middleware
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, LimitReached, NoSpace, NoSuchAddress
 from dfslib.runtime.logs import event, traceback_of
@@ -23,6 +24,7 @@ _DISCARDED_MAX: Final = 64 << 10
 """Of a body that nobody wants, with which a connection is still worth keeping."""
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+Listener = Callable[[web.Request, web.StreamResponse], None]
 
 
 def error_response(error: DfsError, headers: dict[str, str] | None = None, status: int = 0) -> web.Response:
@@ -42,16 +44,31 @@ def in_doubt(text: str) -> web.Response:
     return web.Response(status=502, text=f"{text}\n")
 
 
-@web.middleware
-async def errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Every failure as our JSON. An unforeseen one is logged with its traceback and is EIO outside.
+def answering(*listeners: Listener) -> Middleware:
+    """The middleware that makes our JSON of every failure, and tells the listeners of each answer. An unforeseen one is
+    logged with its traceback and is EIO outside.
 
     Where the answer comes before the body, it says that the connection ends: a client that sees it stops sending.
     """
-    response = await _answered(request, handler)
-    if not request.content.is_eof() and not response.prepared and _is_long(request):
-        response.force_close()
-    return response
+
+    @web.middleware
+    async def answered(request: web.Request, handler: Handler) -> web.StreamResponse:
+        try:
+            response = await handler(request)
+        except Exception as error:
+            if isinstance(error, web.HTTPException) and error.status < 400:
+                raise
+            response = _of_failure(request, error)
+        if not request.content.is_eof() and not response.prepared and _is_long(request):
+            response.force_close()
+        for listener in listeners:
+            listener(request, response)
+        return response
+
+    return answered
+
+
+errors_as_json: Final = answering()
 
 
 def _is_long(request: web.Request) -> bool:
@@ -60,26 +77,21 @@ def _is_long(request: web.Request) -> bool:
     return length is None or length > _DISCARDED_MAX or "Expect" in request.headers
 
 
-async def _answered(request: web.Request, handler: Handler) -> web.StreamResponse:
-    try:
-        return await handler(request)
-    except DfsError as error:
+def _of_failure(request: web.Request, error: Exception) -> web.Response:
+    if isinstance(error, DfsError):
         return error_response(error)
-    except web.HTTPException as error:
-        if error.status < 400:
-            raise
+    if isinstance(error, web.HTTPException):
         return _of_http(request, error)
-    except ConnectionError as error:  # the client has gone, or was cut off on purpose: nobody to answer
+    if isinstance(error, ConnectionError):  # the client has gone, or was cut off on purpose: nobody to answer
         log.debug(event("connection ended", method=request.method, path=request.path, error=error))
         if request.transport is not None:
             request.transport.abort()
         return web.Response(status=_CLIENT_GONE)
-    except Exception as error:
-        told = event("request failed", method=request.method, path=request.path, reason=repr(error))
-        log.exception(told, exc_info=traceback_of(error))
-        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-            return error_response(NoSpace("the server's disk is full"))
-        return error_response(InputOutput(f"unforeseen {type(error).__name__}; the server's log tells more"))
+    told = event("request failed", method=request.method, path=request.path, reason=repr(error))
+    log.error(told, exc_info=traceback_of(error))
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return error_response(NoSpace("the server's disk is full"))
+    return error_response(InputOutput(f"unforeseen {type(error).__name__}; the server's log tells more"))
 
 
 def _of_http(request: web.Request, error: web.HTTPException) -> web.Response:

@@ -6,13 +6,12 @@ from collections.abc import Callable
 from typing import Final
 
 from aiohttp import web
-from aiohttp.typedefs import Middleware
 
 from dfslib.errors import AccessDenied, NoToken, NotPermitted, Unproven
 from dfslib.runtime.audit import NOBODY_KNOWN, tell
 from dfslib.runtime.rates import Rate
 from dfslib.security.signatures import parse_signature
-from dfslib.transfer.http_errors import Handler
+from dfslib.transfer.http_errors import Listener
 from dfslib.wire import messages, routes
 
 _CODES: Final = frozenset(error.code for error in (AccessDenied, NoToken, NotPermitted, Unproven))
@@ -21,20 +20,17 @@ _AGAIN_S: Final = 60.0
 
 def telling_refusals(
     monotonic: Callable[[], float], name: Callable[[web.Request], str] = lambda _: NOBODY_KNOWN
-) -> Middleware:
-    """The middleware, which is to come before the one that makes answers of errors. `name`: of who asks."""
+) -> Listener:
+    """For `http_errors.answering`. `name`: of who asks."""
     unproven = Rate(1 / _AGAIN_S, monotonic, burst_s=0.0)
 
-    @web.middleware
-    async def telling(request: web.Request, handler: Handler) -> web.StreamResponse:
-        response = await handler(request)
+    def telling(request: web.Request, response: web.StreamResponse) -> None:
         code = response.headers.get(routes.HEADER_ERROR)
         if code not in _CODES or _is_told_for_whom(request, response):
-            return response
+            return
         # A datanode that waits to be let in asks every few seconds.
         if code != Unproven.code or unproven.take(f"{request.remote} {request.path}", 1, 0.0) <= 0:
             tell("refused", request, name(request), reason=_reason(response))
-        return response
 
     return telling
 

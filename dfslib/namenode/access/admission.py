@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import binascii
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from aiohttp import web
@@ -28,14 +28,16 @@ from dfslib.wire.api import Who, asked_of_namenode
 
 _WHO: Final = web.RequestKey("who", Principal)
 COOKIE: Final = "dfs_token"
-_RUNNING_IT: Final = frozenset({Who.ADMIN, Who.KEEPER})
+_RUNNING_IT: Final = (Who.ADMIN, Who.KEEPER)
 _READING: Final = frozenset({"GET", "HEAD"})
 _FORWARDED: Final = ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via")
 
 
-def admission(clients: Clients, cluster: Cluster, limits: Limits) -> Middleware:
-    """The middleware that lets a handler answer none but those whom its address is for; who that is, is in
-    `who_asks`."""
+def admission(
+    clients: Clients, cluster: Cluster, limits: Limits, free: Callable[[web.Request], Awaitable[None]]
+) -> Middleware:
+    """The middleware that lets a handler answer none but those whom its address is for; who that is, is in `who_asks`.
+    They wait for `free` first: it returns when mounts have told all that they have done to what a request is about."""
 
     @web.middleware
     async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -48,6 +50,7 @@ def admission(clients: Clients, cluster: Cluster, limits: Limits) -> Middleware:
                 finally:  # who is not let in has asked, too
                     if (wait_s := limits.ask(payer_of(request))) > 0:
                         await asyncio.sleep(wait_s)
+            await free(request)
             response = await handler(request)
         except (NoToken, AccessDenied):  # told with all others (transfer/refusals.py)
             raise

@@ -21,6 +21,8 @@ from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.wire import routes
 from dfslib.wire.paths import encode_path, parse_query
 
+_OF_FILES: Final = (routes.FS, routes.BROWSE, routes.BATCH, routes.CLUSTER_ENTRIES, routes.CLUSTER_COPIES)
+"""Where files, and names of files, are looked at or changed."""
 _ROUNDS: Final = 4
 """What a mount tells may lead a path elsewhere. Where that goes on, all directories are given back."""
 _LOOKED_AT_MAX: Final = 2000
@@ -46,6 +48,8 @@ class _Noting:
 
 async def free_for(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
     """Return when the metadata has all that mounts have done to what the request is about."""
+    if not request.path.startswith(_OF_FILES):
+        return
     await delegations.free(())  # mounts from before a restart may have done anything
     if not delegations:
         return
