@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
-from operator import attrgetter
+from itertools import compress, count, pairwise
+from operator import attrgetter, is_not
 
 from msgspec.structs import replace
 
@@ -17,6 +17,7 @@ from dfslib.namenode.namespace.records import BlockRecord
 
 _offset = attrgetter("offset")
 _end = attrgetter("end")
+_block = attrgetter("block")
 
 
 def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
@@ -26,10 +27,10 @@ def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
     return result
 
 
-def first_from(extents: list[Extent], start: int, count: int) -> list[Extent]:
-    """The first `count` extents of the bytes from `start` on, cut to that."""
+def first_from(extents: list[Extent], start: int, most: int) -> list[Extent]:
+    """The first `most` extents of the bytes from `start` on, cut to that."""
     first = bisect_right(extents, start, key=_end)
-    return cut(extents[first : first + count], 0, start)
+    return cut(extents[first : first + most], 0, start)
 
 
 def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
@@ -118,8 +119,8 @@ def store_chunk(txn: Txn, ino: InodeId, index: int, old: list[Extent], new: list
     """
     gone, come = _differences(old, new)
     before, after = bytes_by_block(gone), bytes_by_block(come)
-    stay = {extent.block for extent in new if extent.block in before}
-    were = {extent.block for extent in old if extent.block in after}
+    stay = before.keys() & map(_block, new) if before else ()
+    were = after.keys() & map(_block, old)
     for block in before.keys() | after.keys():
         is_new = block in after and block not in were
         is_gone = block in before and block not in stay
@@ -168,7 +169,7 @@ def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], li
     """The two lists without the very extents that begin and end both: a write changes a few of the thousands that a
     chunk may have."""
     shorter = min(len(old), len(new))
-    first = next((index for index in range(shorter) if old[index] is not new[index]), shorter)
+    first = next(compress(count(), map(is_not, old, new)), shorter)
     last = 0
     while last < shorter - first and old[-1 - last] is new[-1 - last]:
         last += 1
