@@ -117,11 +117,7 @@ class BlockWriter:
 
     def check_space(self, copies: int, size: int = 0) -> None:
         """Raise NotEnoughDatanodes or NoSpace if a write has no chance now, of `size` bytes as far as that is known."""
-        self._takers(copies)
-        if not size:
-            return
-        now = self._monotonic()
-        free = [node.free for node in self._registry.alive(now) if self._registry.is_writable(node, now)]
+        free = [node.free for node in self._writable(copies)]
         # No datanode has two copies of a block, so more room than one copy takes is of no use on it.
         if sum(min(one, size) for one in free) < size * self.required(copies):
             raise NoSpace(f"{size} bytes do not fit: {len(free)} datanodes have {sum(free)} bytes left for all copies")
@@ -329,18 +325,22 @@ class BlockWriter:
         return [Candidate(node.id, node.host, node.free) for node in self._takers(copies)]
 
     def _takers(self, copies: int) -> list[Datanode]:
-        """Those that take new blocks now. Raises NotEnoughDatanodes or NoSpace where they are too few."""
+        """Those that take new blocks now. Raises as `_writable`."""
+        now, writable = self._monotonic(), self._writable(copies)
+        quick = [node for node in writable if not self._registry.is_slow(node, now)]
+        return quick if len(quick) >= self.required(copies) else writable
+
+    def _writable(self, copies: int) -> list[Datanode]:
+        """Slow ones, too. Raises NotEnoughDatanodes or NoSpace where they are too few."""
         now = self._monotonic()
         required = self.required(copies)
         writable = [node for node in self._registry.all() if self._registry.is_writable(node, now)]
-        quick = [node for node in writable if not self._registry.is_slow(node, now)]
-        chosen = quick if len(quick) >= required else writable
-        if len(chosen) < required:
+        if len(writable) < required:
             alive = self._registry.alive(now)
             if len(alive) >= required:
                 raise NoSpace(f"{len(alive) - len(writable)} of {len(alive)} datanodes are full")
             raise NotEnoughDatanodes(f"{len(alive)} datanodes are alive, a write needs {required}")
-        return chosen
+        return writable
 
     def accept(self, result: FanOutResult, copies: int) -> BlockRef:
         """The block, if enough datanodes have it; what failed is noted about the others."""
