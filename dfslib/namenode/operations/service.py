@@ -11,7 +11,7 @@ What is refused at any of them has changed nothing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, Stale
@@ -105,9 +105,9 @@ class Service:
             context.identity.check(before.asked)
             return Outcome(before.done, True, [])
 
-    async def transact(self, run: Callable[[Txn], T], by: object = None) -> T:
+    def transact(self, run: Callable[[Txn], T], by: object = None) -> Awaitable[T]:
         """The last step alone, for a change of the tree that no client asks for."""
-        return await (self._engine.transact(run, by) if self._recalls is None else self._free(run, by, self._recalls))
+        return self._engine.transact(run, by) if self._recalls is None else self._free(run, by, self._recalls)
 
     async def _free(self, run: Callable[[Txn], T], by: object, recalls: Recalls) -> T:
         """`transact`, once nobody else relies on what is changed."""

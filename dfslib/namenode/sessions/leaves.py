@@ -12,7 +12,6 @@ first that it is going to change. Each side notes what it does before it looks a
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
@@ -47,7 +46,7 @@ class Leaves:
         self._monotonic = monotonic
         self._is_late = is_late
         self._lock = executor.lock()
-        self._changing: Counter[Told] = Counter()
+        self._changing: dict[Told, int] = {}
         """By how many requests."""
         self._free: dict[Told, set[str]] = {}
         """By which sessions, of those, it was given back."""
@@ -61,7 +60,8 @@ class Leaves:
         new = touched.keys() - change.noted
         change.noted |= new
         with self._lock:
-            self._changing.update(new)
+            for one in new:
+                self._changing[one] = self._changing.get(one, 0) + 1
         now_s = self._monotonic()
         holders = {}
         for session in list(self._sessions.values()):
@@ -112,8 +112,9 @@ class Leaves:
     def _forget(self, changed: Iterable[Told]) -> None:
         with self._lock:
             for one in changed:
-                self._changing[one] -= 1
-                if not self._changing[one]:
+                if self._changing[one] > 1:
+                    self._changing[one] -= 1
+                else:
                     del self._changing[one]
                     self._free.pop(one, None)
 
