@@ -61,5 +61,9 @@ def kill_privileges(txn: Txn, ino: InodeId) -> None:
 
 def touch_parent(txn: Txn, parent: InodeId, now_ns: int, subdirectories: int = 0) -> None:
     """Note that a directory's entries changed, and by how many subdirectories (each counts as a link)."""
-    attr = records.get_directory(txn, parent)
+    touch_directory(txn, records.get_directory(txn, parent), now_ns, subdirectories)
+
+
+def touch_directory(txn: Txn, attr: Attr, now_ns: int, subdirectories: int) -> None:
+    """As `touch_parent`, for who has just read it."""
     records.put_attr(txn, replace(attr, mtime_ns=now_ns, ctime_ns=now_ns, nlink=attr.nlink + subdirectories))

@@ -43,12 +43,15 @@ def replace_content(txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent],
 
 def write_content(txn: Txn, ino: InodeId, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
     """Lay pieces, whose offsets count from `offset`, over the file; it grows as far as they reach."""
-    file = _regular(txn, ino)
+    return _write(txn, _regular(txn, ino), offset, pieces, now_ns)
+
+
+def _write(txn: Txn, file: Attr, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
     if offset < 0:
         raise InvalidArgument("an offset is not negative")
     moved = [Extent(offset + piece.offset, piece.length, piece.block, piece.block_offset) for piece in pieces]
     file = _resized(file, max([file.size, *(piece.end for piece in moved)]))
-    return _changed(txn, file, 0, _lay_all(txn, ino, moved), now_ns)
+    return _changed(txn, file, 0, _lay_all(txn, file.ino, moved), now_ns)
 
 
 def written(file: Attr, pieces: Sequence[tuple[int, int]], now_ns: int) -> Attr | None:
@@ -63,7 +66,8 @@ def written(file: Attr, pieces: Sequence[tuple[int, int]], now_ns: int) -> Attr 
 
 def append_content(txn: Txn, ino: InodeId, pieces: Sequence[Extent], now_ns: int) -> Attr:
     """Write at the end, wherever it is in this transaction: appends of several writers never overlap."""
-    return write_content(txn, ino, _regular(txn, ino).size, pieces, now_ns)
+    file = _regular(txn, ino)
+    return _write(txn, file, file.size, pieces, now_ns)
 
 
 def truncate(txn: Txn, ino: InodeId, size: int, now_ns: int) -> Attr:

@@ -10,7 +10,7 @@ from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory
 from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import records
-from dfslib.namenode.namespace.attrs import touch_parent
+from dfslib.namenode.namespace.attrs import touch_directory
 from dfslib.namenode.namespace.lookup import TreePath, resolve
 
 _SETGID = 0o2000
@@ -42,7 +42,8 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
         raise Exists
     if not 0 <= new.mode <= 0o7777:
         raise InvalidArgument("a mode is at most 7777, octal")
-    if not all(0 <= number < 1 << 32 for number in (new.uid, new.gid, new.rdev)):  # no kernel could be told of it
+    numbers = new.uid, new.gid, new.rdev
+    if min(numbers) < 0 or max(numbers) >= 1 << 32:  # no kernel could be told of it
         raise InvalidArgument("a uid, a gid and a device's number have 32 bits")
     if len(new.target) >= PATH_MAX:
         raise NameTooLong(f"a symbolic link's target has less than {PATH_MAX} bytes")
@@ -69,7 +70,7 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
     )
     records.put_attr(txn, attr)
     records.put_dentry(txn, parent, name, attr.ino, attr.type)
-    touch_parent(txn, parent, now_ns, subdirectories=int(is_dir))
+    touch_directory(txn, directory, now_ns, subdirectories=int(is_dir))
     records.add_totals(txn, files=int(not is_dir), directories=int(is_dir))
     return attr
 
