@@ -37,6 +37,9 @@ _BACKLOG = 1024
 _SWITCH_S = 0.0005
 """A thread that computes gives the interpreter back to the event loop after so long, several times in each request:
 with Python's 5 ms, a HEAD took 20 ms while the metadata's thread was busy."""
+_YOUNG_OBJECTS = 5000
+"""Cycles are looked for when there are so many more objects. With Python's 700, some requests under way are enough for
+that: it took 4 % of a busy namenode's time, and found next to none."""
 _HEAD_S = 75.0
 """A connection without a request under way is closed behind this time, also where a head is on its way. Not where a
 node's own protocol stands before the framework, which then does not know of all requests."""
@@ -138,6 +141,7 @@ def serve(
     where the process is to begin anew."""
     tune_malloc()
     sys.setswitchinterval(_SWITCH_S)
+    gc.set_threshold(_YOUNG_OBJECTS)
     factory = None
     if getattr(node, "event_loop", "asyncio") == "uvloop":
         import uvloop  # only the nodes that ask for it need it installed
