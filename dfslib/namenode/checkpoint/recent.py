@@ -455,9 +455,7 @@ def _level(level: LevelNumber, commits: list[Commit]) -> LevelNumber:
 
 def _last(commits: list[Commit], wanted: bytes) -> bytes | None:
     """What the commits have put there last, if they have."""
-    found = None
-    for _, changes in commits:
-        for key, value in changes:
-            if key == wanted and value is not None:
-                found = value
-    return found
+    for _, changes in reversed(commits):
+        if (value := dict(changes).get(wanted)) is not None:
+            return value
+    return None

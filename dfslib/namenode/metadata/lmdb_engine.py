@@ -579,7 +579,7 @@ class LmdbEngine:
 def _may_wait(memtable: Memtable, writes: Writes) -> bool:
     """Whether LMDB may be given this memtable later, whose last commit has these writes."""
     is_small = len(memtable.keys) <= _MEMTABLE_KEYS and memtable.size <= _MEMTABLE_BYTES
-    return is_small and not any(key in writes for key in _STORED_AT_ONCE)
+    return is_small and writes.keys().isdisjoint(_STORED_AT_ONCE)
 
 
 def _store_all(_: Txn) -> None:
