@@ -64,7 +64,7 @@ def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | Non
     gathered: list[Record] = []
     size, digest = 0, Digest()
     try:
-        with closing(summed_frames(path, _LOOKED_AT)) as frames:
+        with closing(summed_frames(path, _LOOKED_AT, busy_cores=1)) as frames:
             for frame, summed in frames:
                 records, frame_bytes = records_in(frame)
                 if not summed.has_wanted:

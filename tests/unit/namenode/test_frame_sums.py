@@ -192,7 +192,7 @@ def test_the_children_end_with_a_restore_that_is_cancelled(
         patch.object(subprocess.Popen, "kill", autospec=True, side_effect=subprocess.Popen.kill) as killed,
     ):
         asyncio.run(cancelled(engine))
-        assert killed.call_count == 3
+        assert killed.call_count == 2
 
 
 @pytest.mark.parametrize("batch", [1, 50, 1000])
