@@ -92,6 +92,21 @@ async def test_http_reads_a_file_that_a_mount_goes_on_writing(cluster: Cluster, 
 
 
 @scenario
+async def test_a_repetition_does_not_say_that_the_first_attempt_is_on_disk(
+    cluster: Cluster, a: Client, b: Client
+) -> None:
+    """A mount would leave out the sync. Here the size keeps the first attempt from being deferred; a mount's are alike,
+    and the first one finds too much deferred already."""
+    ino = (await a.attributes(file(name(), open=True))).attr.ino
+    seq = await a.send(wire.Write(ino, [wire.Piece(0, bytes(100 << 10))]))
+    await a.answer(seq)
+    await b.attributes(wire.Open(ino))
+    answer = await b.attributes(wire.Write(ino, [wire.Piece(0, b"x")], repeats=[f"{a.session}:{seq}"]))
+    assert not (await layout(b, ino)).deferred
+    assert not answer.synced
+
+
+@scenario
 async def test_a_large_write_is_not_deferred(cluster: Cluster, a: Client, b: Client) -> None:
     ino = (await a.attributes(file(name(), open=True))).attr.ino
     answer = await a.attributes(wire.Write(ino, [wire.Piece(0, bytes(100 << 10))]))

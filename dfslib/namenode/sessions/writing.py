@@ -103,8 +103,9 @@ class Writing:
             deferred = Deferred(block, data, admission.may_stay)
             operation = write_of(request, placed(request.pieces, block, 0), deferred=deferred)
             with admission, suppress(NotDeferred):
-                done = (await self._service.run(operation, context)).done
-                return _answer(done, request.append, len(data), synced=True)
+                done, repeated, _ = await self._service.run(operation, context)
+                # An earlier attempt may have gone to datanodes instead, without a sync.
+                return _answer(done, request.append, len(data), synced=not repeated)
         return _answer(await self._store(context, request, data, copies), request.append, len(data))
 
     async def _store(self, context: Context, request: wire.Write, data: bytes, copies: int) -> Done:
