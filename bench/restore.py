@@ -25,6 +25,7 @@ from dfslib.namenode.checkpoint.snapshot import write_snapshot
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
+from dfslib.runtime import serving
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.cluster.real_cluster import AT_ONCE, Cluster
 
@@ -51,6 +52,7 @@ def measure(folder: Path, path: Path) -> None:
     recent = Recent(folder / "recent", SYSTEM.disk, SYSTEM.executor)
     engine.journal(Journal(time.time_ns, recent, SYSTEM.executor).committed)
     gc.freeze()  # as a server does
+    gc.set_threshold(serving._YOUNG_OBJECTS)
     with path.open("rb") as file:
         header = read_header(file)
     began_s, before_s = time.perf_counter(), time.process_time()

@@ -141,7 +141,7 @@ def work(cluster: Cluster, files: int, goes_on: Callable[[], bool]) -> Waits:
 def lookups(cluster: Cluster, files: int) -> str:
     """In turns with a namenode that has one file: the machine's speed drifts by more than the two differ."""
     empty = Cluster(Path(tempfile.mkdtemp(dir=cluster.folder)), 3)
-    used_s = {cluster: 0.0, empty: 0.0}
+    used_s, before = {cluster: 0.0, empty: 0.0}, cold_pages(cluster)
     try:
         empty.start()
         requests.put(f"{empty.namenode.url}{path_of(0)}?parents=true", CONTENT, timeout=60).raise_for_status()
@@ -153,7 +153,16 @@ def lookups(cluster: Cluster, files: int) -> str:
     finally:
         empty.stop()
     full_us, empty_us = (seconds / _TURNS / _LOOKUPS * 1e6 for seconds in used_s.values())
-    return f"{full_us:.0f} µs of CPU time each, {empty_us:.0f} µs with one file: {full_us / empty_us:.2f} times"
+    pages = (cold_pages(cluster) - before) / _TURNS / _LOOKUPS
+    return (
+        f"{full_us:.0f} µs of CPU time and {pages:.2f} cold pages each, {empty_us:.0f} µs with one file: "
+        f"{full_us / empty_us:.2f} times"
+    )
+
+
+def cold_pages(cluster: Cluster) -> int:
+    """How often the namenode has waited for a page from the disk (`majflt` in proc_pid_stat(5))."""
+    return int(Path(f"/proc/{cluster.namenode.pid}/stat").read_text().rpartition(")")[2].split()[9])
 
 
 def cold_page_us(store: Path) -> float:

@@ -125,7 +125,7 @@ class ClusterStatus:
 
     @property
     def _is_there(self) -> bool:
-        """There is a store that can be read, with or without metadata in it. What fills one may turn out to be wrong."""
+        """There is a store that can be read, with or without metadata in it. What is being restored may be wrong."""
         return self._keeper.cluster.state not in (State.CHECKING, State.RESTORING)
 
     def metadata(self) -> MetadataBody:

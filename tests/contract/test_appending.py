@@ -39,7 +39,11 @@ def summed(writes: Writes) -> Summed:
     digest = Digest()
     for key, value in writes.items():
         digest.change(key, None, value)
-    return Summed([(key, value) for key, value in writes.items() if value is not None], digest.value)
+    return in_pairs([(key, value) for key, value in writes.items() if value is not None], digest.value)
+
+
+def in_pairs(records: list[tuple[bytes, bytes]], digest: bytes) -> Summed:
+    return Summed([records[at : at + 2].copy for at in range(0, len(records) + 1, 2)], digest)
 
 
 @pytest.mark.parametrize("first", [{}, {CHECKSUMS: b""}], ids=["plain", "with checksums"])
@@ -95,7 +99,7 @@ def test_another_namenode_repeats_them(tmp_path: Path) -> None:
 
 
 def test_new_keys_whose_sum_is_told_are_not_hashed(tmp_path: Path) -> None:
-    told = Summed([(b"a", b"1"), (b"b", b"")], b"sixteen bytes, 1")
+    told = in_pairs([(b"a", b"1"), (b"b", b"")], b"sixteen bytes, 1")
     journal: dict[int, Writes] = {}
     with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
         commit(engine, {CHECKSUMS: b""})
@@ -143,11 +147,11 @@ def test_any_summed_records_come_to_what_they_do_one_by_one(commits: list[list[t
             digest = Digest()
             digest.add_records(records)
             if all(0 < len(key) <= KEY_MAX and key not in {*OWN_KEYS, UNCOUNTED} for key, _ in records):
-                asyncio.run(engine.transact(Summed(records, digest.value)))
+                asyncio.run(engine.transact(in_pairs(records, digest.value)))
                 wanted.update(records)
             else:
                 with pytest.raises(ValueError, match=r"a key has|the engine alone"):
-                    asyncio.run(engine.transact(Summed(records, digest.value)))
+                    asyncio.run(engine.transact(in_pairs(records, digest.value)))
             found = engine.read(lambda txn: dict(txn.scan(b"", UNCOUNTED)))
             assert {key: value for key, value in found.items() if key not in OWN_KEYS} == wanted
             assert engine.read(scan_digest) == engine.history.head.digest

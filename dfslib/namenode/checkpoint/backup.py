@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint.branches import Branch, described, is_past
 from dfslib.namenode.checkpoint.chains import Chain
 from dfslib.namenode.checkpoint.checking import summed_frames
 from dfslib.namenode.checkpoint.fetching import Fetched, address_here
-from dfslib.namenode.checkpoint.format import Damaged, Header, name_of, read_header, records_in
+from dfslib.namenode.checkpoint.format import Damaged, Header, name_of, read_header, records_in, unpacked
 from dfslib.namenode.checkpoint.opening import Joiner, Opening
 from dfslib.namenode.checkpoint.restoring import NotAsWritten, apply, clear, mark
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
@@ -55,7 +55,7 @@ def examine(path: Path) -> Backup:
     if not name_of(header).is_checkpoint:
         raise Damaged("it has the changes of some seconds only, and no whole metadata")
     telling = (frame for frame, summed in summed_frames(path, _TOLD) if summed.has_wanted)
-    found = {key: value for frame in telling for key, value in records_in(frame)[0] if key in _TOLD}
+    found = {key: value for frame in telling for key, value in records_in(unpacked(frame)) if key in _TOLD}
     if keys.CLUSTER not in found:
         raise Damaged("it names no cluster")
     totals = msgspec.msgpack.decode(found[keys.TOTALS], type=Totals) if keys.TOTALS in found else Totals()

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from dfslib.namenode.checkpoint.checking import summed_frames
-from dfslib.namenode.checkpoint.format import Damaged, Record, Torn, name_of, read_commits, read_header, records_in
+from dfslib.namenode.checkpoint.format import Damaged, Torn, name_of, read_commits, read_header, records_in, unpacked
+from dfslib.namenode.checkpoint.frame_sums import FrameSum
 from dfslib.namenode.metadata.engine import CHECKSUMS, Summed, Txn, Writes
 from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.metadata.write_buffer import ENGINES_KEYS
@@ -40,6 +42,28 @@ class Batch(NamedTuple):
     left_out: Writes
 
 
+class _Gathered:
+    """Frames of a checkpoint for one transaction, with so many `keys`."""
+
+    def __init__(self) -> None:
+        self.keys = 0
+        self._frames: list[bytes] = []
+        self._digest = Digest()
+
+    def add(self, data: bytes, summed: FrameSum) -> None:
+        """Of a frame that is unpacked."""
+        self.keys += summed.records
+        self._frames.append(data)
+        self._digest.add(summed.digest)
+
+    @property
+    def is_full(self) -> bool:
+        return self.keys >= _BATCH_KEYS or sum(map(len, self._frames)) >= _BATCH_BYTES
+
+    def batch(self) -> Batch:
+        return Batch(Summed([partial(records_in, data) for data in self._frames], self._digest.value), self.keys, {})
+
+
 def batches_of(paths: Sequence[Path]) -> Generator[Batch, None, None]:
     """Of files that go on from one another, of which the first one may be a checkpoint. To be closed. Raises
     WrongCheckpoint, Damaged, OSError."""
@@ -61,21 +85,17 @@ def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | Non
     """Returns the cluster's record, to be written now that the file is known to be right: the engine reads it, and with
     a wrong one would not take the next copy."""
     last: dict[bytes, bytes | None] = {}
-    gathered: list[Record] = []
-    size, digest = 0, Digest()
+    gathered = _Gathered()
     try:
         with closing(summed_frames(path, _LOOKED_AT, busy_cores=1)) as frames:
             for frame, summed in frames:
-                records, frame_bytes = records_in(frame)
-                if not summed.has_wanted:
-                    gathered += records
-                    size += frame_bytes
-                    digest.add(summed.digest)
-                if gathered and (summed.has_wanted or size >= _BATCH_BYTES or len(gathered) >= _BATCH_KEYS):
-                    yield _summed(gathered, digest)
-                    gathered, size, digest = [], 0, Digest()
+                if summed.records and not summed.has_wanted:
+                    gathered.add(unpacked(frame), summed)
+                if gathered.keys and (summed.has_wanted or gathered.is_full):
+                    yield gathered.batch()
+                    gathered = _Gathered()
                 if summed.has_wanted:
-                    writes: dict[bytes, bytes | None] = dict(records)
+                    writes: dict[bytes, bytes | None] = dict(records_in(unpacked(frame)))
                     if keys.CLUSTER in writes:
                         last[keys.CLUSTER] = writes.pop(keys.CLUSTER)
                     yield _batch_of(writes)
@@ -83,8 +103,8 @@ def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | Non
         raise
     except Damaged as error:
         raise WrongCheckpoint(error) from error
-    if gathered:
-        yield _summed(gathered, digest)
+    if gathered.keys:
+        yield gathered.batch()
     return last
 
 
@@ -92,7 +112,3 @@ def _batch_of(writes: dict[bytes, bytes | None]) -> Batch:
     """Takes the keys of the copied store itself out of `writes`: this one's own mark stands until the end."""
     left_out = {key: writes.pop(key) for key in KEPT if key in writes}
     return Batch(lambda txn: txn.write_all(writes), len(writes), left_out)
-
-
-def _summed(records: list[Record], digest: Digest) -> Batch:
-    return Batch(Summed(records, digest.value), len(records), {})

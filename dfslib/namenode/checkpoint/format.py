@@ -238,22 +238,22 @@ def read_commits(file: BinaryIO) -> Iterator[list[Commit]]:
     """The frames of a journal, behind its header. Raises Damaged."""
     frames, count = PackedFrames(file), 0
     for frame in frames:
-        commits = _decoded(_unpacked(frame.payload), list[Commit])
+        commits = _decoded(unpacked(frame), list[Commit])
         count += len(commits)
         yield commits
     frames.require_records(count)
 
 
-def records_in(frame: Frame) -> tuple[list[Record], int]:
-    """Of a checkpoint; and how many bytes they take. Raises Damaged."""
-    data = _unpacked(frame.payload)
-    return _decoded(data, list[Record]), len(data)
+def records_in(data: bytes) -> list[Record]:
+    """Of a checkpoint's frame that is `unpacked`. Raises Damaged."""
+    return _decoded(data, list[Record])
 
 
-def _unpacked(payload: bytes) -> bytes:
+def unpacked(frame: Frame) -> bytes:
+    """Raises Damaged."""
     unpacker = zlib.decompressobj()
     try:
-        data = unpacker.decompress(payload, _UNPACKED_MAX)
+        data = unpacker.decompress(frame.payload, _UNPACKED_MAX)
     except zlib.error as error:
         raise Damaged(f"a frame cannot be unpacked: {error}") from None
     if unpacker.unconsumed_tail:

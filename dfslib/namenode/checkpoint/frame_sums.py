@@ -6,6 +6,7 @@ and ends at the first one that nobody reads: so it outlives no parent by more th
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import select
@@ -22,7 +23,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from dfslib.namenode.checkpoint.format import Damaged, Frame, PackedFrames, read_header, records_in
+from dfslib.namenode.checkpoint.format import Damaged, Frame, PackedFrames, read_header, records_in, unpacked
 from dfslib.namenode.metadata.lineage import HASH_BYTES, Digest
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import event
@@ -59,7 +60,7 @@ class _Share(msgspec.Struct, frozen=True):
 
 def sum_of(frame: Frame, wanted: frozenset[bytes]) -> FrameSum:
     """`wanted`: keys that the caller looks for. Raises Damaged."""
-    (records, _), digest = records_in(frame), Digest()
+    records, digest = records_in(unpacked(frame)), Digest()
     digest.add_records(records)
     has_wanted = not wanted.isdisjoint(map(itemgetter(0), records))
     return FrameSum(frame.checksum, len(records), digest.value, has_wanted)
@@ -109,6 +110,7 @@ def _read_answer(pipe: int) -> bytes:
 
 def _main() -> None:
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    gc.disable()  # it makes no cycles
     share = msgspec.json.decode(sys.argv[1], type=_Share)
     with Path(os.fsdecode(share.path)).open("rb") as file, suppress(Damaged):  # the parent meets that, too
         read_header(file)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import Unavailable
@@ -118,13 +119,19 @@ class Txn(ReadTxn, Protocol):
 class Summed:
     """A transaction that puts keys, and knows what they add up to with their values (lineage.Digest). Where they are in
     order and all new, an engine may take its word for that and hash none. It tells no watch of them then: this is for a
-    store that is being filled, and not served."""
+    store that is being filled, and not served.
 
-    records: Sequence[tuple[bytes, bytes]]
+    Each of the `parts` gives some keys with their values, as often as it is called. They are made one part at a time,
+    since all of them together are too many for the processor's cache and for Python's collector."""
+
+    parts: Sequence[Callable[[], Sequence[tuple[bytes, bytes]]]]
     digest: bytes
 
+    def writes(self) -> dict[bytes, bytes]:
+        return dict(chain.from_iterable(part() for part in self.parts))
+
     def __call__(self, txn: Txn) -> None:
-        txn.write_all(dict(self.records))
+        txn.write_all(self.writes())
 
 
 class MetadataReader(Protocol):

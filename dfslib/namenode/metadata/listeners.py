@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import ItemsView, Iterator, Mapping, Sequence, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from functools import cached_property
 
 from dfslib.namenode.metadata.engine import Follower, Journal, ReadTxn, Upcoming, Watch, Writes
@@ -15,13 +15,12 @@ log = logging.getLogger("dfs.metadata")
 class LazyWrites(Mapping[bytes, bytes | None]):
     """The `Writes` of a commit with many keys, for a listener that mostly does not look at them."""
 
-    def __init__(self, records: Sequence[tuple[bytes, bytes]]) -> None:
-        """No key is there twice."""
-        self._records = records
+    def __init__(self, make: Callable[[], dict[bytes, bytes]]) -> None:
+        self._make = make
 
     @cached_property
     def _by_key(self) -> dict[bytes, bytes]:
-        return dict(self._records)
+        return self._make()
 
     def __getitem__(self, key: bytes) -> bytes:
         return self._by_key[key]
@@ -30,7 +29,7 @@ class LazyWrites(Mapping[bytes, bytes | None]):
         return iter(self._by_key)
 
     def __len__(self) -> int:
-        return len(self._records)
+        return len(self._by_key)
 
     def items(self) -> ItemsView[bytes, bytes]:
         return self._by_key.items()

@@ -532,7 +532,7 @@ class LmdbEngine:
     def _load(self, summed: Summed, base: bytes | None) -> bool:
         """Commit it behind `base`, with no step for each key but LMDB's; whether that can be. It cannot where others
         need the keys one by one."""
-        if self._agree or self._listeners.follower or self.undo.is_kept or self._memtable.writes or not summed.records:
+        if self._agree or self._listeners.follower or self.undo.is_kept or self._memtable.writes:
             return False
         number = self.history.head.number + 1
         step = self._recorder.step_by_sum(number, summed.digest)
@@ -542,14 +542,14 @@ class LmdbEngine:
         with self._writing(), self._env.begin(write=True) as txn:
             store, is_loaded = LmdbTxn(txn), False
             with contextlib.suppress(lmdb.BadValsizeError):  # a key that is empty or too long: a draft says so
-                is_loaded = store.load(summed.records)
+                is_loaded = store.load(part() for part in summed.parts)
             if not is_loaded:
                 txn.abort()
                 return False
             store.write_commits(Memtable(base, number, number, step.records, list(step.records), 0))
         self._full = False
         self._recorder.adopted(step)
-        self._listeners.tell(number, LazyWrites([*summed.records, *step.records.items()]))
+        self._listeners.tell(number, LazyWrites(lambda: summed.writes() | step.records))
         self._on_stored()
         return True
 

@@ -139,20 +139,25 @@ class LmdbTxn:
                 self.write(key, value)
         return True
 
-    def load(self, records: Sequence[tuple[bytes, bytes]]) -> bool:
+    def load(self, parts: Iterable[Sequence[tuple[bytes, bytes]]]) -> bool:
         """Write keys that are in order, none of which says how the store is read, into an empty stretch behind nearly
-        all of the store's; whether they are such. If not, the transaction is to be given up. It needs one at least."""
-        first, last = records[0][0], records[-1][0]
-        if any(first <= key <= last for key in (CHECKSUMS, FORMAT, UNCOUNTED)):
-            return False
-        if (behind := self._take_out_from(first)) is None or (behind and behind[0][0] <= last):
-            return False
-        stored = ((key, value + _pack_checksum(crc32c(key + value))) for key, value in records)  # no call for each
-        if self._put_at_end(stored if self._has_checksums else records) != len(records):
-            return False
-        for key, value in behind:
+        all of the store's; whether they are such, and one at least. If not, the transaction is to be given up."""
+        behind = None
+        for records in filter(None, parts):
+            first, last = records[0][0], records[-1][0]
+            if any(first <= key <= last for key in (CHECKSUMS, FORMAT, UNCOUNTED)):
+                return False
+            if behind is None:
+                behind = self._take_out_from(first)
+            if behind is None or (behind and behind[0][0] <= last):
+                return False
+            # As `_with_checksum`, without a call for each.
+            stored = ((key, value + _pack_checksum(crc32c(key + value))) for key, value in records)
+            if self._put_at_end(stored if self._has_checksums else records) != len(records):
+                return False
+        for key, value in behind or ():
             self.write(key, value)
-        return True
+        return behind is not None
 
     def _take_out_from(self, start: bytes) -> list[tuple[bytes, bytes]] | None:
         """LMDB appends behind its last key only. So delete the few from here on, and return them to be put back; None

@@ -20,7 +20,7 @@ from dfslib.errors import InputOutput
 from dfslib.namenode.checkpoint import batches, checking, frame_sums
 from dfslib.namenode.checkpoint.backup import Backup, examine, recover_from
 from dfslib.namenode.checkpoint.checking import check_file, summed_frames
-from dfslib.namenode.checkpoint.format import Damaged, Encoder, Frame, Header, Record, name_of, records_in
+from dfslib.namenode.checkpoint.format import Damaged, Encoder, Frame, Header, Record, name_of, unpacked
 from dfslib.namenode.metadata import lineage
 from dfslib.namenode.metadata.engine import CHECKSUMS, Summed
 from dfslib.namenode.metadata.history import Lineage
@@ -161,7 +161,7 @@ def test_a_file_that_rots_here_is_no_fault_of_the_copy(tmp_path: Path) -> None:
         restore(tmp_path / "store", backup)
 
 
-@pytest.mark.parametrize("held_in", ["records_in", "progress"])
+@pytest.mark.parametrize("held_in", ["unpacked", "progress"])
 def test_the_children_end_with_a_restore_that_is_cancelled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, held_in: str
 ) -> None:
@@ -172,16 +172,16 @@ def test_the_children_end_with_a_restore_that_is_cancelled(
     async def cancelled(engine: LmdbEngine) -> None:
         loop = asyncio.get_running_loop()
 
-        def slowly(frame: Frame) -> tuple[list[Record], int]:
+        def slowly(frame: Frame) -> bytes:
             loop.call_soon_threadsafe(task.cancel)
             assert is_cancelled.wait(DEADLINE_S)
-            return records_in(frame)
+            return unpacked(frame)
 
         def progress(_: str) -> None:
             task.cancel()
 
-        if held_in == "records_in":
-            monkeypatch.setattr(batches, "records_in", slowly)
+        if held_in == "unpacked":
+            monkeypatch.setattr(batches, "unpacked", slowly)
         task = asyncio.create_task(recover_from(engine, backup, [], 0, progress))
         await asyncio.wait([task])
         is_cancelled.set()
