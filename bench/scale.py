@@ -39,6 +39,8 @@ IN_DIRECTORY: Final = 1000
 CLIENTS: Final = 16
 _BATCH: Final = 1_000_000
 _LOOKUPS: Final = 1000
+_MAP_LOCKED: Final = 0x2000
+"""Of mmap(2)."""
 _TURNS: Final = 10
 _WORK_S: Final = 30.0
 _PATIENCE_S: Final = 3600.0
@@ -177,10 +179,15 @@ def cold_page_us(store: Path) -> float:
         return (time.thread_time() - began_s) / len(places) * 1e6
 
 
-def read_into_cache(store: Path) -> None:
-    with store.open("rb", buffering=0) as file:
-        while file.read(1 << 20):
-            pass
+def cached_lookups(cluster: Cluster, files: int, store: Path) -> str:
+    """The store is locked into memory meanwhile: some machines drop pages that they have just read."""
+    with store.open("rb") as file:
+        try:
+            pages = mmap.mmap(file.fileno(), 0, flags=mmap.MAP_SHARED | _MAP_LOCKED, prot=mmap.PROT_READ)
+        except OSError as error:
+            return f"not measured: `ulimit -l` is below the store's size ({error})"
+        with pages:
+            return lookups(cluster, files)
 
 
 def seconds_to_serve(cluster: Cluster, path: str) -> float:
@@ -230,8 +237,7 @@ def measure(cluster: Cluster, files: int) -> None:
     print(f"checkpoint of {made.stat().st_size >> 20} MiB on a datanode after {time.perf_counter() - began_s:.0f} s")
     page_us = cold_page_us(folder / DATA)
     print(f"lookups, cold: {lookups(cluster, files)}; one cold page alone: {page_us:.0f} µs")
-    read_into_cache(folder / DATA)
-    print("lookups, cached:", lookups(cluster, files))
+    print("lookups, cached:", cached_lookups(cluster, files, folder / DATA))
     wait_until(is_followed, "a datanode follows the log", _PATIENCE_S)
     began_s = time.perf_counter()
     print(f"{CLIENTS} clients: {work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S)}")
