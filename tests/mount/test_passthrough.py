@@ -62,7 +62,8 @@ def open_until_copied(mount: Mount, name: str) -> None:
         return mount.log.read_text().count("the kernel reads a file itself")
 
     def again() -> bool:
-        run(f"head -c 1 {name} > /dev/null", mount.path)
+        # Not read: the kernel releases a file only when it has read ahead, and until then opens it in the same way.
+        run(f": < {name}", mount.path)
         return copies() > before
 
     before = copies()
