@@ -87,7 +87,7 @@ def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | Non
     last: dict[bytes, bytes | None] = {}
     gathered = _Gathered()
     try:
-        with closing(summed_frames(path, _LOOKED_AT, busy_cores=1)) as frames:
+        with closing(summed_frames(path, _LOOKED_AT, is_busy=True)) as frames:
             for frame, summed in frames:
                 if summed.records and not summed.has_wanted:
                     gathered.add(unpacked(frame), summed)

@@ -56,13 +56,13 @@ def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
 
 
 def summed_frames(
-    path: Path, wanted: frozenset[bytes], busy_cores: int = 0
+    path: Path, wanted: frozenset[bytes], *, is_busy: bool = False
 ) -> Generator[tuple[Frame, FrameSum], None, None]:
     """The frames of a checkpoint, each with its sum; they are known to be right behind the last one. Other processes
     hash ahead of the caller where that is quicker (`sums_by_children`), until this is closed. Raises Damaged, TooLate,
     OSError."""
     count, digest = 0, Digest()
-    with path.open("rb") as file, closing(sums_by_children(path, wanted, busy_cores)) as known:
+    with path.open("rb") as file, closing(sums_by_children(path, wanted, is_busy)) as known:
         header, frames = read_header(file), PackedFrames(file)
         _check_head(header)
         for frame in frames:

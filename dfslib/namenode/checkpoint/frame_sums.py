@@ -66,10 +66,11 @@ def sum_of(frame: Frame, wanted: frozenset[bytes]) -> FrameSum:
     return FrameSum(frame.checksum, len(records), digest.value, has_wanted)
 
 
-def sums_by_children(path: Path, wanted: frozenset[bytes], busy_cores: int) -> Generator[FrameSum, None, None]:
+def sums_by_children(path: Path, wanted: frozenset[bytes], is_busy: bool) -> Generator[FrameSum, None, None]:
     """Of the frames in their order. It gives none of a small file, and no more once a process has failed: the caller
-    sums up the others, and so finds what is wrong with the file. `busy_cores`: 1 where the caller has other work
-    meanwhile, else 0. For a thread, and to be closed. Raises OSError."""
+    sums up the others, and so finds what is wrong with the file. `is_busy`: the caller has other work
+    meanwhile. For a thread, and to be closed. Raises OSError."""
+    busy_cores = 1 if is_busy else 0
     count = min(_cores() - busy_cores, _CHILDREN_MAX, path.stat().st_size // _SHARE_BYTES)
     if count + busy_cores < 2:
         return

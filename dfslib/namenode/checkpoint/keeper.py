@@ -98,8 +98,9 @@ class Keeper:
         self._opening = Opening(new_cluster=new_cluster)
         self._admission = Admission(session, engine, self.cluster, clock.monotonic_s)
         self._reason = ""
-        self._doubted: set[FileName] = set()
         """Why the last attempt to restore failed; told once."""
+        self._doubted: set[FileName] = set()
+        """See `recover`."""
         self._busy = asyncio.Lock()
         """Held while a restore runs, so that an operator's and our own do not meet."""
 

@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import suppress
 from random import Random
 from typing import Final
 
@@ -22,7 +23,7 @@ from dfslib.namenode.membership.registry import Datanode
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.patience import Patience
-from dfslib.runtime.tasks import staying_cancelled
+from dfslib.runtime.tasks import for_each, staying_cancelled
 from dfslib.transfer.log_connection import LogConnection, open_log
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire.log import BATCH_BYTES, Append, Batch, Change, Keep
@@ -192,12 +193,9 @@ class SecondLog:
             return False
 
     async def _send_file(self, connection: LogConnection, queue: LogQueue, file: Written) -> None:
-        batches = _batches(file)
-        try:
-            while records := await asyncio.to_thread(next, batches, None):
-                await self._send(connection, [Append(queue.named(file.path.name), records)])
-        except FileNotFoundError:
-            return  # a datanode has all of it by now
+        name = queue.named(file.path.name)
+        with suppress(FileNotFoundError):  # a datanode has all of it by now
+            await for_each(_batches(file), lambda records: self._send(connection, [Append(name, records)]))
 
     async def _send(self, connection: LogConnection, changes: list[Change]) -> None:
         """Return once it is on the datanode's disk."""
@@ -245,7 +243,7 @@ class SecondLog:
             self._end_of_patience = None
 
 
-def _batches(file: Written) -> Iterator[list[bytes]]:
+def _batches(file: Written) -> Generator[list[bytes], None, None]:
     """Records of a file, so many together as are to be sent at a time. Raises OSError."""
     records = read_written(file)
     while first := next(records, None):

@@ -147,7 +147,7 @@ def _hasher_for(key_bytes: int) -> blake2b:
 
 
 def _sum_of(digests: Sequence[bytes]) -> int:
-    """As of `_number_of` each, in a third of the time."""
+    """As of `_number_of` each, without a step of Python's for each."""
     halves = struct.unpack(f"<{2 * len(digests)}Q", b"".join(digests))
     return int(sum(halves[::2]) + (sum(halves[1::2]) << 64))
 
