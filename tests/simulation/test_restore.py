@@ -115,12 +115,12 @@ async def test_the_status_tells_that_small_files_are_on_one_disk_at_first(scene:
 
 
 @scenario(DFS_LOG_COPIES="0", DFS_MIN_REPLICAS="2")
-async def test_the_status_does_not_where_they_go_to_datanodes_first(scene: Scene) -> None:
-    assert not await tells_of_small_files_alone(scene)
+async def test_also_where_only_those_of_mounts_are(scene: Scene) -> None:
+    assert await tells_of_small_files_alone(scene)
 
 
 @scenario(namenodes=3, DFS_LOG_COPIES="0")
-async def test_nor_does_that_of_a_group(scene: Scene) -> None:
+async def test_that_of_a_group_does_not(scene: Scene) -> None:
     assert not await tells_of_small_files_alone(scene)
 
 

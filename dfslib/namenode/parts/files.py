@@ -98,7 +98,8 @@ class Files:
         receiver = Receiver(writer, packer)
 
         def is_log_enough() -> bool:
-            return given.keeps_alone or given.relies_on_own_disk or copies.second_log.node is not None
+            is_one_disk_enough = given.relies_on_own_disk and given.settings["DFS_MIN_REPLICAS"] is None
+            return given.keeps_alone or is_one_disk_enough or copies.second_log.node is not None
 
         file_routes = FileRoutes(
             engine,

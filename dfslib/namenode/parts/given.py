@@ -47,8 +47,8 @@ class Given(NamedTuple):
 
     @property
     def relies_on_own_disk(self) -> bool:
-        """Whether an operator has said that the last changes need no other one, small files among them."""
-        return self.shared is None and self.log_copies == 0 and self.settings["DFS_MIN_REPLICAS"] is None
+        """Whether an operator has said that the last changes need no other one, mounts' small writes among them."""
+        return self.shared is None and self.log_copies == 0
 
     def may_answer(self) -> bool:
         """Whether no other namenode can lead the group at this moment."""
