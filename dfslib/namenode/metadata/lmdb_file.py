@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
@@ -45,12 +45,12 @@ class DamagedStore(Exception):
     """The store is not what was written; says in what respect."""
 
 
-def read_through(path: Path) -> None:
-    """Read a file in its order, so that what reads it in another one finds it in memory; raises OSError where the disk
-    does not give it."""
+def read_through(path: Path, rest: Callable[[], None]) -> None:
+    """Read a file in its order, so that what reads it in another one finds it in memory; `rest` is called behind each
+    MiB. Raises OSError where the disk does not give it."""
     with path.open("rb", buffering=0) as file:
         while file.read(_READ_BYTES):
-            pass
+            rest()
 
 
 def verify_at_rest(folder: Path) -> None:

@@ -20,10 +20,14 @@ from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.verification.store_check import Verdict, check_store, copy_store, look_at_store
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.parent_death import die_with_parent
-from dfslib.runtime.system import DISK, EXECUTOR
+from dfslib.runtime.priority import Share
+from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
 
 _NICE: Final = 10
 """Requests come first."""
+_READING_SHARE: Final = 0.2
+"""Of the time, while it brings the store into memory. At full speed that keeps the disk from commits and cold lookups,
+and the slowest requests take two to three times as long."""
 _READ_BYTES: Final = 1 << 16
 
 
@@ -73,24 +77,25 @@ def main() -> None:
     if order.in_turn:
         with contextlib.suppress(OSError):
             os.nice(_NICE)
-    answer(order, _say, DISK)
+    share = Share(_READING_SHARE if order.in_turn else 1.0, CLOCK.monotonic_s, EXECUTOR.event().wait)
+    answer(order, _say, DISK, share.rest)
 
 
-def answer(order: Order, say: Callable[[bytes], object], disk: Disk) -> None:
-    """Carry it out, and say each line of the output."""
+def answer(order: Order, say: Callable[[bytes], object], disk: Disk, rest: Callable[[], None] = lambda: None) -> None:
+    """Carry it out, and say each line of the output. `rest`: as of `check_store`."""
 
     def tell(line: Line) -> None:
         say(msgspec.json.encode(line) + b"\n")
 
     try:
-        verdict = _carry_out(order, lambda keys: tell(Progress(keys)), disk)
+        verdict = _carry_out(order, lambda keys: tell(Progress(keys)), disk, rest)
     except OSError as error:
         tell(Refused(str(error)))
     else:
         tell(Done(verdict))
 
 
-def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk) -> Verdict:
+def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk, rest: Callable[[], None]) -> Verdict:
     """Raises OSError."""
     folder = Path(order.folder)
     if order.copy:
@@ -98,7 +103,7 @@ def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk) -> Ver
     if not order.whole:
         return look_at_store(folder)
     checkpoint = (order.header, Path(order.checkpoint)) if order.header is not None else None
-    return check_store(folder, disk, progress, at_rest=order.at_rest, checkpoint=checkpoint, undo=order.undo)
+    return check_store(folder, disk, progress, at_rest=order.at_rest, checkpoint=checkpoint, undo=order.undo, rest=rest)
 
 
 def _read_line() -> bytes:

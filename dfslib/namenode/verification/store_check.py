@@ -112,16 +112,17 @@ def check_store(
     at_rest: bool,
     checkpoint: tuple[Header, Path] | None = None,
     undo: int | None = None,
+    rest: Callable[[], None] = lambda: None,
 ) -> Verdict:
     """Check all of a store's last commit; `at_rest`: nobody has it open, so that its pages and its log are checked.
-    Else `undo` keeps it from growing meanwhile (metadata/undo.py).
+    Else `undo` keeps it from growing meanwhile (metadata/undo.py). `rest`: as of `read_through`.
 
     `checkpoint` asks for a file of it, about which the header tells: durable when this returns, and there only where
     the verdict names no damage. Some 13 s for a million files. Raises OSError for what the disk refuses, but for
     reading; no damage of a store at rest ends the process, for others see `reading`.
     """
     try:
-        read_through(folder / DATA)
+        read_through(folder / DATA, rest)
     except OSError as error:
         if error.errno not in UNREADABLE:
             raise

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import lmdb
 import msgspec
+import pytest
 
 from dfslib.namenode.verification.child import Order
 from tests.children import child, pidfd_open
@@ -25,6 +26,13 @@ WITH_ENDLESS_WORK = """
 import os, signal
 from dfslib.namenode.verification import child
 child.answer = lambda *_: (print(os.getpid(), flush=True), signal.pause())
+child.main()
+"""
+WITH_RESTS_THAT_ARE_TOLD = """
+import sys
+from dfslib.namenode.verification import child
+from dfslib.runtime.priority import Share
+child.Share = lambda part, clock, _: Share(part, clock, lambda seconds: print(seconds, file=sys.stderr))
 child.main()
 """
 WITH_FEW_DESCRIPTORS = """
@@ -91,3 +99,16 @@ def test_the_kernel_ends_a_check_with_its_namenode(tmp_path: Path) -> None:
             ended = select.poll()
             ended.register(check, select.POLLIN)
             assert ended.poll(DEADLINE_S * 1000)
+
+
+@pytest.mark.parametrize("in_turn", [True, False])
+def test_it_rests_behind_each_mib_where_others_are_served(tmp_path: Path, in_turn: bool) -> None:
+    with lmdb.open(str(tmp_path)) as env, env.begin(write=True) as txn:
+        txn.put(b"key", bytes(3 << 20))
+    order = Order(str(tmp_path), whole=True, at_rest=False, in_turn=in_turn)
+    reading, writing = os.pipe()
+    with os.fdopen(reading, "rb") as theirs, os.fdopen(writing, "wb", buffering=0) as ours:
+        ours.write(msgspec.json.encode(order) + b"\n")
+        command = [sys.executable, "-c", WITH_RESTS_THAT_ARE_TOLD]
+        ended = subprocess.run(command, stdin=theirs, capture_output=True, cwd=ROOT, timeout=DEADLINE_S, check=True)
+    assert [float(seconds) > 0 for seconds in ended.stderr.split()] == [in_turn] * 4
