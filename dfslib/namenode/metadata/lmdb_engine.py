@@ -16,7 +16,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -59,6 +59,7 @@ from dfslib.namenode.metadata.memtable import EMPTY, Memtable
 from dfslib.namenode.metadata.read_cache import ReadCache
 from dfslib.namenode.metadata.reader import Reader
 from dfslib.namenode.metadata.sequencer import Queued, Sequencer, Settlement
+from dfslib.namenode.metadata.store_file import StoreFile, WrittenByOthers
 from dfslib.namenode.metadata.undo import UndoLog, past_commit
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
@@ -82,10 +83,6 @@ leaves a gap in the journal, where the process ends within it."""
 _STORED_AT_ONCE: Final = (FORMAT, CHECKSUMS, RUNS)
 """Keys that say how the store is read. The last one is written by the first commit of each opening: so that leaves
 nothing in the log of the opening before."""
-
-
-class _WrittenByOthers(DamagedMetadata):
-    pass
 
 
 class LmdbEngine:
@@ -146,6 +143,7 @@ class LmdbEngine:
         self._has_asked = False
         """Whether the commit that is being made was given to a log, which may have it whatever is raised."""
         self._env: Any = None
+        self._file: StoreFile
         self._recorder: Recorder
         self._turn = ports.executor.reentrant_lock()
         """Guards the four below, and that nothing is asked for behind the sequencer's end."""
@@ -155,12 +153,6 @@ class LmdbEngine:
         self._closed = False
         self._failure = ""
         self._readers = 0
-        self._file = -1
-        """The store, opened to ask when it was written last."""
-        self._name = str(path / DATA)
-        self._inode = 0
-        self._written_ns: int | None = None
-        """When this engine has written last; None while it writes, and once somebody else has."""
         self._listeners = Listeners(ports.executor)
         self.undo: Final = UndoLog(path, ports.executor)
         """For long reads of other processes, too."""
@@ -187,9 +179,7 @@ class LmdbEngine:
                     sync_log(self._path, self._ports.disk)
                     self._memtable = read_log(self._path, store)  # without room it may have less now
                 self._recorder = Recorder.load(self._memtable.over(store), run, self._ports.clock.wall_ns)
-            self._file = os.open(self._path / DATA, os.O_RDONLY | os.O_CLOEXEC)
-            self._inode = os.fstat(self._file).st_ino
-            self._written_ns = os.fstat(self._file).st_mtime_ns
+            self._file = StoreFile(self._path)
         except BaseException as error:
             if self._env is not None:
                 self._env.close()
@@ -227,7 +217,7 @@ class LmdbEngine:
             self._require_open()
             self._readers += 1
         try:
-            self._require_untouched()
+            self._file.require_untouched()
             memtable = self._memtable
             if undo is None:
                 with Reader(self._env) as txn:
@@ -239,7 +229,7 @@ class LmdbEngine:
                 with past_commit(self._env, undo) as commit:
                     result = fn(memtable.over(commit))
             if undo is not None or cached.has_read_file:
-                self._require_untouched()  # what was read may have been written meanwhile
+                self._file.require_untouched()  # what was read may have been written meanwhile
             if self._may_read is not None:  # asked afterwards: this process may have been stopped since it began
                 self._require_newest()
             return result
@@ -263,39 +253,12 @@ class LmdbEngine:
         if self._may_read is not None and not self._may_read():
             raise Unavailable("another namenode may have taken over: ask again")
 
-    def _require_untouched(self) -> None:
-        """What LMDB reads is the file as it is now: raise where somebody else has written into it, until `on_damage`
-        says that it is served all the same."""
-        written_ns = self._written_ns
-        if written_ns is None or os.fstat(self._file).st_mtime_ns == written_ns:
-            return
-        if self._written_ns == written_ns:  # else this engine has begun to write meanwhile
-            raise _WrittenByOthers(f"somebody else has written into {DATA}")
-
     def _require_in_place(self) -> None:
-        """As `_require_untouched`, and with one call of the system, too. An open file takes commits that no start would
-        find, where it has lost its name: then this engine ends."""
-        try:
-            status = os.stat(self._name)  # noqa: PTH116 - before each commit
-        except FileNotFoundError:
-            status = None
-        if status is None or status.st_ino != self._inode:
+        """An open file takes commits that no start would find, where it has lost its name: then this engine ends."""
+        if not self._file.is_in_place():
             error = OSError(f"{DATA} was deleted, moved or replaced")
             self._fail(error, logging.CRITICAL)
             raise error
-        if status.st_mtime_ns != self._written_ns:
-            self._require_untouched()
-
-    @contextlib.contextmanager
-    def _writing(self) -> Iterator[None]:
-        """Raises DamagedMetadata as `_require_untouched`."""
-        self._require_untouched()
-        was_untouched, self._written_ns = self._written_ns is not None, None
-        try:
-            yield
-        finally:
-            if was_untouched:
-                self._written_ns = os.fstat(self._file).st_mtime_ns
 
     def _require_open(self) -> None:
         """The caller has `_state`."""
@@ -310,8 +273,8 @@ class LmdbEngine:
             return for_callers(error)
         self._cache.clear()
         is_served = self._on_damage(str(error))
-        if is_served and isinstance(error, _WrittenByOthers):
-            self._written_ns = None
+        if is_served and isinstance(error, WrittenByOthers):
+            self._file.give_up_watching()
         return Unavailable(f"the metadata is damaged, or was taken for it: {error}")
 
     def _commit_failure(self, error: Exception) -> Exception:
@@ -398,7 +361,7 @@ class LmdbEngine:
             self._failure = f"the metadata cannot be written: {error}"
             raise InputOutput(self._failure, str(self._path)) from error
         finally:
-            os.close(self._file)
+            self._file.close()
             if self._failure:
                 self._forget_pages()
             self._give_up_folder()
@@ -492,9 +455,8 @@ class LmdbEngine:
         free pages for one commit where the disk has none for a memtable."""
         if not self._memtable.writes and not (self._has_log and self._may_lag(store)):
             return False
-        return (
-            free_bytes(self._file, self._ports.disk) >= FULL_BYTES + _MEMTABLE_KEYS * _PAGES_BYTES + 2 * _MEMTABLE_BYTES
-        )
+        needed = FULL_BYTES + _MEMTABLE_KEYS * _PAGES_BYTES + 2 * _MEMTABLE_BYTES
+        return free_bytes(self._file.fd, self._ports.disk) >= needed
 
     def _make_durable(self, draft: Draft, *, may_lag: bool) -> None:
         """And have it seen, and told."""
@@ -539,7 +501,7 @@ class LmdbEngine:
         if RUNS in step.records:
             return False
         self._listeners.prepare(Upcoming(self.history.head, step.history.head, (), {}), ())
-        with self._writing(), self._env.begin(write=True) as txn:
+        with self._file.writing(), self._env.begin(write=True) as txn:
             store, is_loaded = LmdbTxn(txn), False
             with contextlib.suppress(lmdb.BadValsizeError):  # a key that is empty or too long: a draft says so
                 is_loaded = store.load(part() for part in summed.parts)
@@ -555,7 +517,7 @@ class LmdbEngine:
 
     def _store(self, memtable: Memtable, chain: bytes) -> None:
         """Give these commits to LMDB; `chain` is that of the last one."""
-        with self._writing(), self._env.begin(write=True) as txn:
+        with self._file.writing(), self._env.begin(write=True) as txn:
             store = LmdbTxn(txn)
             self.undo.note(memtable, chain, store)
             store.write_commits(memtable)
@@ -569,10 +531,10 @@ class LmdbEngine:
         """Raise NoSpace where the disk may be too small for a commit: before others have it, and before it fills the
         disk with a file that never shrinks. LMDB writes anew each page on the way to a key, and all where the commit
         `converts`: the checksums come or go."""
-        file_bytes = os.fstat(self._file).st_size
+        file_bytes = os.fstat(self._file.fd).st_size
         pages = min(len(memtable.keys) * _PAGES_BYTES, file_bytes)
         size = memtable.size + (file_bytes if converts else 0)
-        if free_bytes(self._file, self._ports.disk) < FULL_BYTES + pages + 2 * size:
+        if free_bytes(self._file.fd, self._ports.disk) < FULL_BYTES + pages + 2 * size:
             raise NoSpace("the namenode's disk is full")
 
 
