@@ -111,6 +111,15 @@ def test_new_keys_whose_sum_is_told_are_not_hashed(tmp_path: Path) -> None:
         assert journal == {2: {b"a": b"1", b"b": b"", LINEAGE: engine.read(lambda txn: txn.get(LINEAGE))}}
 
 
+def test_whoever_waits_for_lmdb_is_told_of_them_behind_the_journal(tmp_path: Path) -> None:
+    told: list[object] = []
+    with closing(LmdbEngine(tmp_path, SYSTEM, on_stored=lambda: told.append("stored"))) as engine:
+        engine.journal(lambda number, _: told.append(number))
+        commit(engine, {CHECKSUMS: b""})
+        asyncio.run(engine.transact(summed({b"a": b"new"})))
+        assert told == [1, "stored", 2, "stored"]
+
+
 def test_a_follower_is_told_of_keys_whose_sum_is_told(tmp_path: Path) -> None:
     follower = Mock(Follower)
     with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:

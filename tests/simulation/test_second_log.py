@@ -182,6 +182,7 @@ async def test_a_part_of_what_has_filled_a_store_is_not_restored(scene: Scene) -
 
     with (
         patch.object(batches, "_BATCH_KEYS", 20),
+        patch.object(batches, "_TIMES_ALONE", 1),
         patch.object(second_log, "BATCH_BYTES", 1),
         patch.object(LogConnection, "send", send_slowly),
     ):

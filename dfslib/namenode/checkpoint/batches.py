@@ -24,6 +24,8 @@ _BATCH_KEYS: Final = 20_000
 """Keys in one transaction: few fsyncs for millions of keys. A group wants room for 16 KiB with each."""
 _BATCH_BYTES: Final = 4 << 20
 """Of a checkpoint's keys and values, with which a transaction is full, too."""
+_TIMES_ALONE: Final = 5
+"""So much more of a checkpoint goes into a transaction that no group repeats: that saves an eighth of the time."""
 KEPT: Final = ENGINES_KEYS | {keys.RESTORING}
 """Keys of the store itself: neither cleared nor taken over from a copy."""
 _LOOKED_AT: Final = KEPT | {CHECKSUMS, keys.CLUSTER}
@@ -56,22 +58,21 @@ class _Gathered:
         self._frames.append(data)
         self._digest.add(summed.digest)
 
-    @property
-    def is_full(self) -> bool:
-        return self.keys >= _BATCH_KEYS or sum(map(len, self._frames)) >= _BATCH_BYTES
+    def is_full(self, times: int) -> bool:
+        return self.keys >= times * _BATCH_KEYS or sum(map(len, self._frames)) >= times * _BATCH_BYTES
 
     def batch(self) -> Batch:
         return Batch(Summed([partial(records_in, data) for data in self._frames], self._digest.value), self.keys, {})
 
 
-def batches_of(paths: Sequence[Path]) -> Generator[Batch, None, None]:
-    """Of files that go on from one another, of which the first one may be a checkpoint. To be closed. Raises
-    WrongCheckpoint, Damaged, OSError."""
+def batches_of(paths: Sequence[Path], *, is_shared: bool) -> Generator[Batch, None, None]:
+    """Of files that go on from one another, of which the first one may be a checkpoint. `is_shared`: as the
+    engine's. To be closed. Raises WrongCheckpoint, Damaged, OSError."""
     writes: dict[bytes, bytes | None] = {}
     for path in paths:
         with path.open("rb") as file:
             if name_of(read_header(file)).is_checkpoint:
-                writes = yield from _of_checkpoint(path)
+                writes = yield from _of_checkpoint(path, 1 if is_shared else _TIMES_ALONE)
                 continue
             for commits in read_commits(file):
                 writes.update(change for _, changes in commits for change in changes)
@@ -81,7 +82,7 @@ def batches_of(paths: Sequence[Path]) -> Generator[Batch, None, None]:
     yield _batch_of(writes)
 
 
-def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | None]]:
+def _of_checkpoint(path: Path, times: int) -> Generator[Batch, None, dict[bytes, bytes | None]]:
     """Returns the cluster's record, to be written now that the file is known to be right: the engine reads it, and with
     a wrong one would not take the next copy."""
     last: dict[bytes, bytes | None] = {}
@@ -91,7 +92,7 @@ def _of_checkpoint(path: Path) -> Generator[Batch, None, dict[bytes, bytes | Non
             for frame, summed in frames:
                 if summed.records and not summed.has_wanted:
                     gathered.add(unpacked(frame), summed)
-                if gathered.keys and (summed.has_wanted or gathered.is_full):
+                if gathered.keys and (summed.has_wanted or gathered.is_full(times)):
                     yield gathered.batch()
                     gathered = _Gathered()
                 if summed.has_wanted:

@@ -118,11 +118,11 @@ async def apply(
     try:
         if one_by_one:
             for header, path, copy in zip(fetched.headers, fetched.paths, fetched.copies, strict=True):
-                await for_each(batches_of([path]), write)
+                await for_each(batches_of([path], is_shared=engine.is_shared), write)
                 if not _adds_up(engine.history.head.digest, empty, header, copied_mark):
                     raise NotAsWritten(copy)
         else:
-            await for_each(batches_of(fetched.paths), write)
+            await for_each(batches_of(fetched.paths, is_shared=engine.is_shared), write)
     except Damaged as error:
         raise InputOutput(f"a copy of the metadata that was right when it came is not any more: {error}") from error
     last = fetched.headers[-1]

@@ -191,6 +191,11 @@ class MetadataEngine(MetadataReader, Protocol):
         ...
 
     @property
+    def is_shared(self) -> bool:
+        """Whether other namenodes repeat its commits."""
+        ...
+
+    @property
     def run(self) -> bytes:
         """What this opening of the store is called in its history."""
         ...

@@ -340,6 +340,10 @@ class LmdbEngine:
         return (memtable.first - 1, memtable.last) if memtable.writes else (last, last)
 
     @property
+    def is_shared(self) -> bool:
+        return self._agree is not None
+
+    @property
     def run(self) -> bytes:
         return self._recorder.run
 

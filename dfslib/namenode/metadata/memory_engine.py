@@ -151,6 +151,10 @@ class MemoryEngine:
         return self.history.head.number, self.history.head.number
 
     @property
+    def is_shared(self) -> bool:
+        return False
+
+    @property
     def run(self) -> bytes:
         return self._recorder.run
 

@@ -61,6 +61,7 @@ def test_ended_after_each_transaction_it_becomes_no_other_cluster(
 ) -> None:
     monkeypatch.setattr(restoring, "_CLEARED_KEYS", 20)
     monkeypatch.setattr(batches, "_BATCH_KEYS", 20)
+    monkeypatch.setattr(batches, "_TIMES_ALONE", 1)
     folder = tmp_path / "store"
     for transactions in range(1000):
         engine = LmdbEngine(folder, SYSTEM)

@@ -90,6 +90,10 @@ class Mortal:
         return self._engine.positions
 
     @property
+    def is_shared(self) -> bool:
+        return self._engine.is_shared
+
+    @property
     def run(self) -> bytes:
         return self._engine.run
 
@@ -180,6 +184,7 @@ def test_ended_after_each_transaction_it_begins_anew_and_never_opens_half(
 ) -> None:
     monkeypatch.setattr(restoring, "_CLEARED_KEYS", 20)
     monkeypatch.setattr(batches, "_BATCH_KEYS", 20)
+    monkeypatch.setattr(batches, "_TIMES_ALONE", 1)
     fetched, wanted = make_copy(tmp_path / "copy")
     folder = tmp_path / "store"
     for transactions in range(1000):
@@ -210,6 +215,7 @@ def test_what_is_out_of_date_is_set_aside_whatever_ends_the_process(
 ) -> None:
     monkeypatch.setattr(restoring, "_CLEARED_KEYS", 20)
     monkeypatch.setattr(batches, "_BATCH_KEYS", 20)
+    monkeypatch.setattr(batches, "_TIMES_ALONE", 1)
     folder = tmp_path / "store"
     engine = LmdbEngine(folder, SYSTEM)
     asyncio.run(engine.transact(begin))

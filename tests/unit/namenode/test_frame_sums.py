@@ -146,10 +146,13 @@ def test_a_frame_that_is_missing_is_found_where_no_sum_is_told(tmp_path: Path) -
 def test_batches_are_bounded_and_the_cluster_s_record_comes_last(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str
 ) -> None:
-    monkeypatch.setattr(batches, bound, {"_BATCH_KEYS": 6, "_BATCH_BYTES": 50}[bound])
+    monkeypatch.setattr(batches, bound, {"_BATCH_KEYS": 6, "_BATCH_BYTES": 80}[bound])
     write(tmp_path / "file", [[(CHECKSUMS, b"")], *FRAMES])
-    found = [(batch.keys, isinstance(batch.transaction, Summed)) for batch in batches.batches_of([tmp_path / "file"])]
-    assert found == [(1, False), (6, True), (6, True), (6, True), (0, False), (2, True), (1, False)]
+    monkeypatch.setattr(batches, "_TIMES_ALONE", 2)
+    for is_shared, sizes in [(True, [6, 6, 6]), (False, [12, 6])]:
+        made = batches.batches_of([tmp_path / "file"], is_shared=is_shared)
+        found = [(batch.keys, isinstance(batch.transaction, Summed)) for batch in made]
+        assert found == [(1, False), *((size, True) for size in sizes), (0, False), (2, True), (1, False)]
 
 
 def test_a_file_that_rots_here_is_no_fault_of_the_copy(tmp_path: Path) -> None:
