@@ -102,12 +102,12 @@ class Journal:
             self._recent.end_file()
         if commits and (run := run_begun_in(commits[0])) is not None:
             before = run.before
-        return Pending(_without_passing(commits), now_ns, lost, head, before)
+        return Pending(commits, now_ns, lost, head, before)
 
 
-def _without_passing(commits: list[Commit]) -> list[Commit]:
+def without_passing(commits: list[Commit]) -> list[Commit]:
     """The commits without the bytes of deferred blocks that have gone on to datanodes since: what is taken together
-    is written and restored together, and most of them are here for a second only."""
+    is written and restored together, and most of them are here for a second only. For a thread."""
     gone = {key for _, changes in commits for key, value in changes if value is None and key[:1] == keys.DEFERRED}
     if not gone:
         return commits

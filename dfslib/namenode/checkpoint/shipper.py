@@ -22,7 +22,7 @@ from dfslib.namenode.checkpoint.chains import Chain, best_chain
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.checkpoint.folder import Folder
 from dfslib.namenode.checkpoint.format import RUNS_KEPT, Header
-from dfslib.namenode.checkpoint.journal import Journal, Pending
+from dfslib.namenode.checkpoint.journal import Journal, Pending, without_passing
 from dfslib.namenode.checkpoint.sender import Sender
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
@@ -203,7 +203,7 @@ class Shipper:
             before=pending.before,
         )
         try:
-            made = await asyncio.to_thread(self._folder.write_journal, header, pending.commits)
+            made = await asyncio.to_thread(lambda: self._folder.write_journal(header, without_passing(pending.commits)))
         except OSError as error:
             log.warning(event("changes could not be written", reason=error, action="making a whole checkpoint"))
             return

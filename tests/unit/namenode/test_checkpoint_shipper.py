@@ -21,7 +21,7 @@ from dfslib.namenode.checkpoint import shipper as shipper_module
 from dfslib.namenode.checkpoint.chains import best_chain
 from dfslib.namenode.checkpoint.checking import check
 from dfslib.namenode.checkpoint.cluster import Cluster
-from dfslib.namenode.checkpoint.format import Header, parse_name, read_header
+from dfslib.namenode.checkpoint.format import Header, parse_name, read_commits, read_header
 from dfslib.namenode.checkpoint.generations import AGES_NS, HOUR_NS
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.recent import Recent
@@ -207,6 +207,23 @@ def test_a_checkpoint_then_journals_on_every_datanode(tmp_path: Path) -> None:
         assert {len(node.files) for node in made.nodes} == {2}
 
     run(tmp_path, 2, scenario)
+
+
+def test_a_journal_lacks_deferred_bytes_that_are_gone_by_its_end(tmp_path: Path) -> None:
+    async def scenario(made: Shipped) -> None:
+        (node,) = made.nodes
+        await made.commit(a="1")
+        await made.shipper.run_once()
+        await made.commit(w1="gone", w2="stays", b="no bytes of a file")
+        await made.commit(w1=None, b=None)
+        await made.shipper.run_once()
+        assert made.reach(node) == made.number()
+        file = io.BytesIO(node.files[max(node.files)])
+        read_header(file)
+        values = {value for commits in read_commits(file) for _, changes in commits for _, value in changes}
+        assert values & {b"gone", b"stays", b"no bytes of a file"} == {b"stays", b"no bytes of a file"}
+
+    run(tmp_path, 1, scenario)
 
 
 def test_every_file_tells_the_level_of_what_it_leads_to(tmp_path: Path) -> None:
