@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
+import threading
+from collections.abc import Generator
 
 import pytest
 
 from dfslib.errors import NoSpace, Unavailable
-from dfslib.runtime.tasks import HeldRequest, Tasks, run_forever
+from dfslib.runtime.tasks import HeldRequest, Tasks, for_each, run_forever
+from tests.deadline import DEADLINE_S
 
 
 def test_a_task_that_has_just_ended_is_not_waited_for() -> None:
@@ -111,3 +115,59 @@ def test_a_held_request_may_fail_behind_the_end_of_its_caller() -> None:
     asyncio.run(run())
     gc.collect()
     assert told == []
+
+
+@pytest.mark.parametrize(
+    ("failing", "wanted"),
+    [
+        ("", ["made 0", "took 0", "made 1", "took 1", "closed"]),
+        ("made 1", ["made 0", "took 0", "made 1", "closed"]),
+        ("took 0", ["made 0", "took 0", "closed"]),
+    ],
+)
+def test_each_item_is_taken_before_the_next_is_made(failing: str, wanted: list[str]) -> None:
+    steps: list[str] = []
+
+    def step(name: str) -> None:
+        steps.append(name)
+        if name == failing:
+            raise NoSpace
+
+    def make() -> Generator[int, None, None]:
+        try:
+            for number in range(2):
+                step(f"made {number}")
+                yield number
+        finally:
+            step("closed")
+
+    async def take(number: int) -> None:
+        step(f"took {number}")
+
+    items = make()
+    with pytest.raises(NoSpace) if failing else contextlib.nullcontext():
+        asyncio.run(for_each(items, take))
+    assert steps == wanted
+
+
+def test_items_whose_taker_is_cancelled_are_closed_once_the_thread_is_out_of_them() -> None:
+    async def run() -> None:
+        loop, may_go_on, closed = asyncio.get_running_loop(), threading.Event(), asyncio.Event()
+
+        def make() -> Generator[int, None, None]:
+            try:
+                loop.call_soon_threadsafe(task.cancel)
+                assert may_go_on.wait(DEADLINE_S)
+                yield 1
+            finally:
+                closed.set()
+
+        items = make()
+        task = asyncio.create_task(for_each(items, asyncio.sleep))
+        await asyncio.wait([task])
+        assert task.cancelled()
+        assert not closed.is_set()
+        may_go_on.set()
+        await asyncio.wait_for(closed.wait(), DEADLINE_S)
+
+    asyncio.run(run())
