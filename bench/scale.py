@@ -211,6 +211,21 @@ def anonymous_mib(cluster: Cluster) -> int:
     return int(status.partition("RssAnon:")[2].split()[0]) >> 10
 
 
+def restore(cluster: Cluster, files: int) -> str:
+    """The namenode is killed, and starts without its folder."""
+    folder = Path(cluster.namenode.env["DFS_DB_PATH"])
+    cluster.namenode.kill()
+    shutil.rmtree(folder)
+    took_s = seconds_to_serve(cluster, path_of(files - 1))
+    used_s = cpu_s(cluster.namenode.pid)
+    found = requests.get(f"{cluster.url}cluster/df", timeout=60).json()["files"]
+    assert found == files + 1, f"{found} files are restored"
+    return (
+        f"{took_s:.1f} s, {files / took_s:,.0f} files/s; {used_s:.1f} s of CPU time; "
+        f"the store has {(folder / DATA).stat().st_size >> 20:,} MiB, RssAnon: {anonymous_mib(cluster)} MiB"
+    )
+
+
 def measure(cluster: Cluster, files: int) -> None:
     folder, last = Path(cluster.namenode.env["DFS_DB_PATH"]), path_of(files - 1)
 
@@ -249,14 +264,10 @@ def measure(cluster: Cluster, files: int) -> None:
     began_s = time.perf_counter()
     beside = work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S and checkpoints() <= before)
     print(f"{CLIENTS} clients beside the checkpoint of that start: {beside}; the store has {store_mib():,} MiB")
-    cluster.namenode.kill()
-    shutil.rmtree(folder)
-    took_s = seconds_to_serve(cluster, last)
-    used_s = cpu_s(cluster.namenode.pid)
-    found = requests.get(f"{cluster.url}cluster/df", timeout=60).json()["files"]
-    assert found == files + 1, f"{found} files are restored"
-    print(f"restore: {took_s:.1f} s, {files / took_s:,.0f} files/s; {used_s:.1f} s of CPU time; {store_mib():,} MiB")
-    print(f"RssAnon: {anonymous_mib(cluster)} MiB")
+    print("restore, with the journals of these clients:", restore(cluster, files))
+    before = checkpoints()
+    wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
+    print("restore of a checkpoint alone:", restore(cluster, files))
 
 
 def main() -> None:
