@@ -1,11 +1,10 @@
-"""Background work lets others go first at the disk."""
+"""Background threads let others go first at the disk."""
 
 from __future__ import annotations
 
 import ctypes
 import platform
 import sys
-from collections.abc import Callable
 from typing import Final
 
 _IOPRIO_SET: Final = {"x86_64": 251, "aarch64": 30, "arm64": 30}.get(platform.machine())
@@ -14,28 +13,9 @@ _WHO_THREAD: Final = 1
 _LAST: Final = 2 << 13 | 7
 """The last level of those that get a share (ioprio_set(2)). Not the idle class: the thread may hold a lock while
 it waits for the disk. For the same reason its share of the processor stays: it holds the interpreter's lock."""
-_REST_MOST_S: Final = 0.1
-"""Behind one step: that may have taken hours, in a process that was stopped."""
 
 
 def give_way_at_disk() -> None:
     """Put the calling thread behind all others for the disk, where the system's scheduler has priorities."""
     if sys.platform == "linux" and _IOPRIO_SET is not None:
         ctypes.CDLL(None).syscall(_IOPRIO_SET, _WHO_THREAD, 0, _LAST)
-
-
-class Share:
-    """Keeps work that comes in short steps to a part of the time, however fast the disk is, and also where it has no
-    priorities. `part`: above 0, up to 1. `sleep` takes seconds."""
-
-    def __init__(self, part: float, monotonic_s: Callable[[], float], sleep: Callable[[float], object]) -> None:
-        self._part = part
-        self._monotonic_s = monotonic_s
-        self._sleep = sleep
-        self._began_s = monotonic_s()
-
-    def rest(self) -> None:
-        """Behind each step."""
-        step_s = self._monotonic_s() - self._began_s
-        self._sleep(min(step_s / self._part - step_s, _REST_MOST_S))
-        self._began_s = self._monotonic_s()

@@ -45,7 +45,7 @@ class DamagedStore(Exception):
     """The store is not what was written; says in what respect."""
 
 
-def read_through(path: Path, rest: Callable[[], None]) -> None:
+def read_through(path: Path, rest: Callable[[], object]) -> None:
     """Read a file in its order, so that what reads it in another one finds it in memory; `rest` is called behind each
     MiB. Raises OSError where the disk does not give it."""
     with path.open("rb", buffering=0) as file:

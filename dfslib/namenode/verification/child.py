@@ -11,6 +11,7 @@ import os
 import select
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -20,14 +21,13 @@ from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.verification.store_check import Verdict, check_store, copy_store, look_at_store
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.parent_death import die_with_parent
-from dfslib.runtime.priority import Share
-from dfslib.runtime.system import CLOCK, DISK, EXECUTOR
+from dfslib.runtime.system import DISK, EXECUTOR
 
 _NICE: Final = 10
 """Requests come first."""
-_READING_SHARE: Final = 0.2
-"""Of the time, while it brings the store into memory. At full speed that keeps the disk from commits and cold lookups,
-and the slowest requests take two to three times as long."""
+_REST_S: Final = 0.002
+"""Behind each MiB, while it brings the store into memory: at full speed that has the slowest requests take two to three
+times as long. It adds a tenth to a check. Longer rests on slower disks would use up the undo log, and time to stop."""
 _READ_BYTES: Final = 1 << 16
 
 
@@ -77,12 +77,11 @@ def main() -> None:
     if order.in_turn:
         with contextlib.suppress(OSError):
             os.nice(_NICE)
-    share = Share(_READING_SHARE if order.in_turn else 1.0, CLOCK.monotonic_s, EXECUTOR.event().wait)
-    answer(order, _say, DISK, share.rest)
+    answer(order, _say, DISK, partial(EXECUTOR.event().wait, _REST_S if order.in_turn else 0))
 
 
-def answer(order: Order, say: Callable[[bytes], object], disk: Disk, rest: Callable[[], None] = lambda: None) -> None:
-    """Carry it out, and say each line of the output. `rest`: as of `check_store`."""
+def answer(order: Order, say: Callable[[bytes], object], disk: Disk, rest: Callable[[], object] = lambda: None) -> None:
+    """Carry it out, and say each line of the output. `rest`: as of `check_store`; a copy is made without."""
 
     def tell(line: Line) -> None:
         say(msgspec.json.encode(line) + b"\n")
@@ -95,7 +94,7 @@ def answer(order: Order, say: Callable[[bytes], object], disk: Disk, rest: Calla
         tell(Done(verdict))
 
 
-def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk, rest: Callable[[], None]) -> Verdict:
+def _carry_out(order: Order, progress: Callable[[int], None], disk: Disk, rest: Callable[[], object]) -> Verdict:
     """Raises OSError."""
     folder = Path(order.folder)
     if order.copy:

@@ -112,7 +112,7 @@ def check_store(
     at_rest: bool,
     checkpoint: tuple[Header, Path] | None = None,
     undo: int | None = None,
-    rest: Callable[[], None] = lambda: None,
+    rest: Callable[[], object] = lambda: None,
 ) -> Verdict:
     """Check all of a store's last commit; `at_rest`: nobody has it open, so that its pages and its log are checked.
     Else `undo` keeps it from growing meanwhile (metadata/undo.py). `rest`: as of `read_through`.

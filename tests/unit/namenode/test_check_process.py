@@ -29,10 +29,9 @@ child.answer = lambda *_: (print(os.getpid(), flush=True), signal.pause())
 child.main()
 """
 WITH_RESTS_THAT_ARE_TOLD = """
-import sys
+import sys, types
 from dfslib.namenode.verification import child
-from dfslib.runtime.priority import Share
-child.Share = lambda part, clock, _: Share(part, clock, lambda seconds: print(seconds, file=sys.stderr))
+child.EXECUTOR.event = lambda: types.SimpleNamespace(wait=lambda seconds: print(seconds, file=sys.stderr))
 child.main()
 """
 WITH_FEW_DESCRIPTORS = """
