@@ -245,12 +245,13 @@ class SecondLog:
 
 def _batches(file: Written) -> Generator[list[bytes], None, None]:
     """Records of a file, so many together as are to be sent at a time. Raises OSError."""
-    records = read_written(file)
-    while first := next(records, None):
-        batch, size = [first], len(first)
-        for record in records:
-            batch.append(record)
-            size += len(record)
-            if size >= BATCH_BYTES:
-                break
+    batch: list[bytes] = []
+    size = 0
+    for record in read_written(file):
+        if batch and size + len(record) > BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+        batch.append(record)
+        size += len(record)
+    if batch:
         yield batch
