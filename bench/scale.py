@@ -229,8 +229,8 @@ def restore(cluster: Cluster, files: int) -> str:
 def measure(cluster: Cluster, files: int) -> None:
     folder, last = Path(cluster.namenode.env["DFS_DB_PATH"]), path_of(files - 1)
 
-    def checkpoints() -> set[Path]:
-        return set((cluster.folder / "data1" / "metadata").glob("checkpoint-*[0-9]"))
+    def checkpoints(epoch: int = 0) -> set[Path]:
+        return set((cluster.folder / "data1" / "metadata").glob(f"checkpoint-{epoch:06}-*[0-9]"))
 
     def store_mib() -> int:
         return (folder / DATA).stat().st_size >> 20
@@ -265,8 +265,7 @@ def measure(cluster: Cluster, files: int) -> None:
     beside = work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S and checkpoints() <= before)
     print(f"{CLIENTS} clients beside the checkpoint of that start: {beside}; the store has {store_mib():,} MiB")
     print("restore, with the journals of these clients:", restore(cluster, files))
-    before = checkpoints()
-    wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
+    wait_until(lambda: checkpoints(epoch=1), "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
     print("restore of a checkpoint alone:", restore(cluster, files))
 
 
