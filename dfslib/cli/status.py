@@ -85,7 +85,7 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
     elif is_open and metadata.log_alone:
         found.append("metadata: the last changes are on the namenode's disk alone: no datanode follows its log")
     elif is_open and metadata.small_files_alone:
-        found.append("metadata: new small files are on the namenode's disk alone for a second (DFS_LOG_COPIES=0)")
+        found.append("metadata: new small files may be on the namenode's disk alone for a second (DFS_LOG_COPIES=0)")
     if is_open and metadata.small_files is not None:
         found.append(f"no datanodes: small files are kept with the metadata (used: {human(metadata.small_files)})")
     if metadata.checked is not None:

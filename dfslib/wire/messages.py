@@ -143,7 +143,7 @@ class MetadataBody(msgspec.Struct, frozen=True):
     none; `log_alone`: there is to be one. `small_files`: there are no datanodes, and so many bytes of small files are
     kept with the metadata. `logged`, `stored`, `copied`: the numbers of the last commits that the log has, the store,
     and the copies on datanodes; None where that is not known.
-    `small_files_alone`: small files are acknowledged when the namenode's disk alone has them.
+    `small_files_alone`: small files, of mounts at least, are acknowledged when the namenode's disk alone has them.
     """
 
     state: str = "open"
