@@ -131,7 +131,9 @@ class Both:
         return await self._lookup(*await self.parent(path))
 
     async def _lookup(self, parent: InodeId, name: bytes) -> Attr:
-        await self._check_known(parent, name)
+        # The namenode shows a time of access before it answers who has told it, and that may be an earlier one.
+        async with self.vfs._files.accesses._telling:
+            await self._check_known(parent, name)
         return await self.vfs.lookup(CALLER, parent, name)
 
     async def _check_known(self, parent: InodeId, name: bytes) -> None:
