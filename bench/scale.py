@@ -211,6 +211,10 @@ def anonymous_mib(cluster: Cluster) -> int:
     return int(status.partition("RssAnon:")[2].split()[0]) >> 10
 
 
+def store_mib(folder: Path) -> int:
+    return (folder / DATA).stat().st_size >> 20
+
+
 def restore(cluster: Cluster, files: int) -> str:
     """The namenode is killed, and starts without its folder."""
     folder = Path(cluster.namenode.env["DFS_DB_PATH"])
@@ -222,7 +226,7 @@ def restore(cluster: Cluster, files: int) -> str:
     assert found == files + 1, f"{found} files are restored"
     return (
         f"{took_s:.1f} s, {files / took_s:,.0f} files/s; {used_s:.1f} s of CPU time; "
-        f"the store has {(folder / DATA).stat().st_size >> 20:,} MiB, RssAnon: {anonymous_mib(cluster)} MiB"
+        f"the store has {store_mib(folder):,} MiB, RssAnon: {anonymous_mib(cluster)} MiB"
     )
 
 
@@ -231,9 +235,6 @@ def measure(cluster: Cluster, files: int) -> None:
 
     def checkpoints(epoch: int = 0) -> set[Path]:
         return set((cluster.folder / "data1" / "metadata").glob(f"checkpoint-{epoch:06}-*[0-9]"))
-
-    def store_mib() -> int:
-        return (folder / DATA).stat().st_size >> 20
 
     def is_followed() -> bool:
         return bool(requests.get(f"{cluster.url}cluster", timeout=60).json()["metadata"]["log_copy"])
@@ -244,7 +245,7 @@ def measure(cluster: Cluster, files: int) -> None:
         del cluster.namenode.env[name]
     began_s, before = time.perf_counter(), checkpoints()
     fill(folder, files)
-    print(f"{files:,} files written in {time.perf_counter() - began_s:.0f} s: {store_mib():,} MiB")
+    print(f"{files:,} files written in {time.perf_counter() - began_s:.0f} s: {store_mib(folder):,} MiB")
     print(f"start: {seconds_to_serve(cluster, last):.1f} s")
     began_s = time.perf_counter()
     wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
@@ -263,7 +264,7 @@ def measure(cluster: Cluster, files: int) -> None:
     wait_until(is_followed, "a datanode follows the log", _PATIENCE_S)
     began_s = time.perf_counter()
     beside = work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S and checkpoints() <= before)
-    print(f"{CLIENTS} clients beside the checkpoint of that start: {beside}; the store has {store_mib():,} MiB")
+    print(f"{CLIENTS} clients beside the checkpoint of that start: {beside}; the store has {store_mib(folder):,} MiB")
     print("restore, with the journals of these clients:", restore(cluster, files))
     wait_until(lambda: checkpoints(epoch=1), "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
     print("restore of a checkpoint alone:", restore(cluster, files))
