@@ -58,8 +58,12 @@ async def get_file(session: PeerSession, url: str, name: str, path: Path) -> Non
 
 async def get_head(session: PeerSession, url: str, name: str, size: int) -> bytes:
     """The first `size` bytes, or all of a file that is shorter. Its checksum is not compared."""
+    return await _get_head(session, _address(url, name), size)
+
+
+async def _get_head(session: PeerSession, address: str, size: int) -> bytes:
     head = bytearray()
-    async with _request(session, "GET", _address(url, name)) as answer:
+    async with _request(session, "GET", address) as answer:
         async for piece in answer.content.iter_chunked(size):
             head += piece
             if len(head) >= size:
@@ -74,16 +78,25 @@ async def delete_file(session: PeerSession, url: str, name: str) -> None:
 
 async def list_log(session: PeerSession, url: str) -> list[str]:
     """Names of the files that a datanode has of the namenode's log."""
-    async with _request(session, "GET", url.rstrip("/") + routes.LOG) as answer:
+    async with _request(session, "GET", _log_address(url)) as answer:
         return messages.decode(await answer.read(), LogFilesBody).files
 
 
 async def get_log(session: PeerSession, url: str, name: str, path: Path) -> None:
     """Download one of them to `path`; its frames have checksums (wire/log.py)."""
-    async with _request(session, "GET", f"{url.rstrip('/')}{routes.LOG}/{name}") as answer:
+    async with _request(session, "GET", _log_address(url, name)) as answer:
         with path.open("wb") as file:
             async for piece in answer.content.iter_chunked(_PIECE_BYTES):
                 file.write(piece)
+
+
+async def get_log_head(session: PeerSession, url: str, name: str, size: int) -> bytes:
+    """The first `size` bytes of one of them, or all of one that is shorter."""
+    return await _get_head(session, _log_address(url, name), size)
+
+
+def _log_address(url: str, name: str = "") -> str:
+    return url.rstrip("/") + routes.LOG + (f"/{name}" if name else "")
 
 
 def _address(url: str, name: str = "") -> str:

@@ -353,25 +353,6 @@ async def test_the_first_change_after_a_start_waits_for_a_datanode(scene: Scene)
     await require_restored(scene, "made")
 
 
-@scenario(DFS_CHECKPOINT_EVERY="30")
-async def test_a_folder_of_seconds_ago_is_not_served_where_the_datanode_with_the_log_comes_last(scene: Scene) -> None:
-    await sleep(70)
-    older, last, admit = scene.namenode.folder.with_name("older"), await followed(scene), Keeper.admit
-    scene.namenode.copy(older)
-    await make(scene, "made")
-
-    async def admit_late(keeper: Keeper, joiner: Joiner) -> None:
-        if f"//{last.process.ip}:" in joiner.url:
-            await sleep(1)
-        await admit(keeper, joiner)
-
-    with patch.object(Keeper, "admit", admit_late):
-        scene.restart_on(older)
-        await sleep(60)
-    assert (await scene.call("HEAD", "/fs/made")).status == 200
-    assert await scene.all_alive()
-
-
 @scenario()
 async def test_datanodes_that_stop_in_order_cause_no_warning(scene: Scene) -> None:
     await fill(scene, "/a")

@@ -1,7 +1,7 @@
 """Where the newest commit that a datanode was ever brought stands towards this store's history.
 
-A datanode tells the commit when it joins. One that does not know, or runs a release that keeps no positions, is asked
-for its copies, and their newest one for its header.
+A datanode tells the commit when it joins. Where it does not know, or the commit is of a run that this store has never
+heard of, its newest copy and its log tell: they name the runs before theirs.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from dfslib.namenode.checkpoint.branches import described, described_commit
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.checkpoint.fetching import newest_header
 from dfslib.namenode.checkpoint.format import FileName, Header, parse_name
+from dfslib.namenode.checkpoint.log_files import logged_header
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.quorum import Heard
 from dfslib.namenode.metadata.engine import MetadataEngine
@@ -37,11 +38,18 @@ Newest = Header | FileName | None
 """The header of a datanode's newest copy, or its name alone where that cannot be read; None where it has none."""
 
 
+class _Held(NamedTuple):
+    """What a datanode has. `logged`: what its log leads to at least."""
+
+    newest: Newest
+    logged: Header | None
+
+
 class _Asked(NamedTuple):
     """Lasts over several joins, where a datanode takes long to answer."""
 
     joiner: Joiner
-    task: asyncio.Task[Newest | DfsError]
+    task: asyncio.Task[_Held | DfsError]
 
 
 class Comparing:
@@ -58,7 +66,9 @@ class Comparing:
         brought = f"was brought commit {told.number} of epoch {told.epoch} by run {told.run.hex()}" if told else ""
         if told is not None and (place := self.place(told)) is not Kinship.APART:
             return self._heard(joiner, place, brought)
-        newest = await self._newest(joiner)
+        newest, logged = await self._held(joiner)
+        if logged is not None and self._place_of_copy(logged) is Kinship.LATER:
+            return self._heard(joiner, Kinship.LATER, f"has {described(logged)} in its log")
         if isinstance(newest, Header) and (position := newest.position) is not None and (told or position) <= position:
             return self._heard(joiner, self._place_of_copy(newest), f"has {described(newest)}")
         if told is not None:
@@ -100,7 +110,7 @@ class Comparing:
         ours = (self._cluster.epoch, history.head.number)
         return Kinship.LATER if (newest.epoch, newest.last) > ours else Kinship.PAST
 
-    async def _newest(self, joiner: Joiner) -> Newest:
+    async def _held(self, joiner: Joiner) -> _Held:
         """Raises Unavailable."""
         asked = self._asked.get(joiner.node)
         if asked is None or asked.joiner != joiner:
@@ -124,19 +134,22 @@ class Comparing:
             raise Unavailable("the copies of the metadata on many datanodes are being looked at")
         return _Asked(joiner, asyncio.create_task(self._ask(joiner.url), name=f"newest copy of {joiner.url}"))
 
-    async def _ask(self, url: str) -> Newest | DfsError:
+    async def _ask(self, url: str) -> _Held | DfsError:
         try:
             async with asyncio.timeout(_ASK_S):
-                names = [name for file in await list_files(self._session, url) if (name := parse_name(file.name))]
-                if not names:
-                    return None
-                newest = max(names, key=lambda name: (name.epoch, name.last, name.first))
-                try:
-                    return await newest_header(self._session, url, names) or newest
-                except Unavailable as error:  # it reads and checks all of a file before it sends any of it
-                    log.warning(event("copies cannot be looked at", url=url, reason=error))
-                    return newest
+                return _Held(await self._newest(url), await logged_header(self._session, url))
         except TimeoutError:
             return Unavailable("it takes too long")
         except DfsError as error:
             return error
+
+    async def _newest(self, url: str) -> Newest:
+        names = [name for file in await list_files(self._session, url) if (name := parse_name(file.name))]
+        if not names:
+            return None
+        newest = max(names, key=lambda name: (name.epoch, name.last, name.first))
+        try:
+            return await newest_header(self._session, url, names) or newest
+        except Unavailable as error:  # it reads and checks all of a file before it sends any of it
+            log.warning(event("copies cannot be looked at", url=url, reason=error))
+            return newest

@@ -1,23 +1,44 @@
-"""What datanodes have of a namenode's log, made journals: for a restore, to go on from the copies with."""
+"""What datanodes have of a namenode's log: how far it leads, and journals of it with which a restore goes on."""
 
 from __future__ import annotations
 
 import asyncio
+import io
 import logging
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
-from dfslib.errors import DfsError, NotFound
-from dfslib.namenode.checkpoint.format import FileName
+from dfslib.errors import DfsError, InputOutput, NotFound
+from dfslib.namenode.checkpoint.format import FileName, Header
 from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.recent import as_journals
+from dfslib.namenode.checkpoint.recent import as_journals, header_of
 from dfslib.runtime.logs import event
-from dfslib.transfer.metadata_files import get_log, list_log
+from dfslib.transfer.metadata_files import get_log, get_log_head, list_log
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire.frames import frame
 from dfslib.wire.log import read_log
 
 log = logging.getLogger("dfs.checkpoint")
+
+_TRIES: Final = 3
+"""Files that are looked at, the newest ones, until one has a commit."""
+_HEAD_BYTES: Final = 1 << 20
+"""Of a file. All its commits are of one run, and the first one tells where that began; anybody may be a datanode."""
+
+
+async def logged_header(session: PeerSession, url: str) -> Header | None:
+    """What a datanode's log leads to at least; None where it has none that can be read. Raises Unavailable."""
+    try:
+        for name in sorted(await list_log(session, url), reverse=True)[:_TRIES]:
+            head = io.BytesIO(await get_log_head(session, url, name, _HEAD_BYTES))
+            if (header := header_of(record for _, record in read_log(head))) is not None:
+                return header
+    except NotFound:
+        pass  # a build of before keeps none
+    except InputOutput as error:
+        log.warning(event("the log on a datanode cannot be read", url=url, reason=error))
+    return None
 
 
 async def bring_logs(session: PeerSession, sources: Sequence[Joiner], folder: Path) -> list[dict[FileName, Path]]:

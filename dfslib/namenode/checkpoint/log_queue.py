@@ -21,6 +21,12 @@ class Gap(Exception):
     """Commits are missing that no datanode has: nothing is gained by sending later ones, and no datanode has failed."""
 
 
+def position_of(name: str, commit: Commit | None) -> str:
+    """What a commit in the file of that name leads to; empty where that is not known."""
+    head = None if commit is None else lineage_in(commit)
+    return "" if head is None else str(Position(int(name[:6]), head.number, head.run, head.chain))
+
+
 class LogQueue:
     """A `recent.Mirror`. `bytes`: of the records that wait."""
 
@@ -37,10 +43,9 @@ class LogQueue:
         return f"{name}-{self._connection}"
 
     def appended(self, name: str, record: bytes, commit: Commit | None) -> None:
-        head = None if commit is None else lineage_in(commit)
-        position = "" if head is None else str(Position(int(name[:6]), head.number, head.run, head.chain))
+        append = Append(self.named(name), [record], position_of(name, commit))
         with self._lock:
-            self._waiting.append((Append(self.named(name), [record], position), 0 if commit is None else commit[0]))
+            self._waiting.append((append, 0 if commit is None else commit[0]))
             self.bytes += len(record)
             if self.bytes > _BYTES_MAX:
                 self._broken = Unavailable("it takes the log too slowly")

@@ -365,27 +365,40 @@ def as_journals(recent: Path, target: Path) -> dict[FileName, Path]:
         about, commits = _read(_whole(path))
         if about is None or not commits or _is_half_filled(commits):
             continue
-        first, last = commits[0][0], commits[-1][0]
-        head, run = lineage_in(commits[-1]), run_begun_in(commits[0])
+        header, run = _header(about, commits), run_begun_in(commits[0])
         if run is not None:
-            before = first - 1, run.before
-        header = Header(
-            "journal",
-            about.cluster_id,
-            about.epoch,
-            first,
-            last,
-            head.time_ns if head is not None else 0,
-            _level(about.level, commits),
-            head=head,
-            runs=_runs(about.runs, commits),
-            before=before[1] if before[0] == first - 1 else b"",
-        )
-        _make(target, header, commits, made)
+            before = header.first - 1, run.before
+        _make(target, replace(header, before=before[1] if before[0] == header.first - 1 else b""), commits, made)
         if begins_empty(commits[0]):
-            _make(target, Header("checkpoint", about.cluster_id, about.epoch, 0, first - 1, 0, about.level), [], made)
-        before = last, head.chain if head is not None else b""
+            empty = Header("checkpoint", about.cluster_id, about.epoch, 0, header.first - 1, 0, about.level)
+            _make(target, empty, [], made)
+        before = header.last, header.head.chain if header.head is not None else b""
     return made
+
+
+def header_of(first_records: Iterator[bytes]) -> Header | None:
+    """What the first records of a file lead to; None where they are no commits. Raises InputOutput."""
+    try:
+        about, commits = _decode(first_records)
+    except UNDECODABLE:
+        return None
+    return _header(about, commits) if commits else None
+
+
+def _header(about: _About, commits: list[Commit]) -> Header:
+    """Of a journal of them."""
+    head = lineage_in(commits[-1])
+    return Header(
+        "journal",
+        about.cluster_id,
+        about.epoch,
+        commits[0][0],
+        commits[-1][0],
+        head.time_ns if head is not None else 0,
+        _level(about.level, commits),
+        head=head,
+        runs=_runs(about.runs, commits),
+    )
 
 
 def begins_empty(commit: Commit) -> bool:
@@ -418,20 +431,31 @@ def _whole(path: Path) -> Written:
 
 
 def _read(file: Written) -> tuple[_About | None, list[Commit]]:
-    """Commits one after the other, as far as they can be read and none is missing."""
-    commits: list[Commit] = []
-    frames = read_written(file)
     try:
-        about = msgspec.msgpack.decode(next(frames, b""), type=_About)
-        for payload in frames:
-            commit = msgspec.msgpack.decode(payload, type=Commit)
-            if commits and commit[0] != commits[-1][0] + 1:
-                break
-            commits.append(commit)
+        return _decode(read_written(file))
     except UNDECODABLE as error:
         log.warning(event("commits beside the store cannot be read", path=file.path, reason=error))
         return None, []
+
+
+def _decode(payloads: Iterator[bytes]) -> tuple[_About, list[Commit]]:
+    """Commits one after the other, as far as none is missing. Raises one of UNDECODABLE."""
+    about = msgspec.msgpack.decode(next(payloads, b""), type=_About)
+    commits: list[Commit] = []
+    for payload in payloads:
+        commit = msgspec.msgpack.decode(payload, type=Commit)
+        if commits and commit[0] != commits[-1][0] + 1:
+            break
+        commits.append(commit)
     return about, commits
+
+
+def commit_in(record: bytes) -> Commit | None:
+    """None for the first record of a file, and for what cannot be read."""
+    try:
+        return msgspec.msgpack.decode(record, type=Commit)
+    except UNDECODABLE:
+        return None
 
 
 def read_written(written: Written) -> Iterator[bytes]:

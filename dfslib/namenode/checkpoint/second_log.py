@@ -17,8 +17,8 @@ from typing import Final
 
 from dfslib.errors import DfsError
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint.log_queue import Gap, LogQueue
-from dfslib.namenode.checkpoint.recent import Followed, Recent, Written, read_written
+from dfslib.namenode.checkpoint.log_queue import Gap, LogQueue, position_of
+from dfslib.namenode.checkpoint.recent import Followed, Recent, Written, commit_in, read_written
 from dfslib.namenode.membership.registry import Datanode
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
@@ -193,9 +193,8 @@ class SecondLog:
             return False
 
     async def _send_file(self, connection: LogConnection, queue: LogQueue, file: Written) -> None:
-        name = queue.named(file.path.name)
         with suppress(FileNotFoundError):  # a datanode has all of it by now
-            await for_each(_batches(file), lambda records: self._send(connection, [Append(name, records)]))
+            await for_each(_appends(file, queue.named(file.path.name)), lambda one: self._send(connection, [one]))
 
     async def _send(self, connection: LogConnection, changes: list[Change]) -> None:
         """Return once it is on the datanode's disk."""
@@ -243,15 +242,16 @@ class SecondLog:
             self._end_of_patience = None
 
 
-def _batches(file: Written) -> Generator[list[bytes], None, None]:
-    """Records of a file, so many together as are to be sent at a time. Raises OSError."""
+def _appends(file: Written, name: str) -> Generator[Append, None, None]:
+    """Records of a file, so many together as are to be sent at a time. Only the last ones tell what they lead to: a
+    part of what has filled a store leads nowhere. Raises OSError."""
     batch: list[bytes] = []
     size = 0
     for record in read_written(file):
         if batch and size + len(record) > BATCH_BYTES:
-            yield batch
+            yield Append(name, batch)
             batch, size = [], 0
         batch.append(record)
         size += len(record)
     if batch:
-        yield batch
+        yield Append(name, batch, position_of(name, commit_in(batch[-1])))
