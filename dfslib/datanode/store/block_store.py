@@ -17,7 +17,7 @@ import os
 from array import array
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -302,42 +302,46 @@ class BlockStore:
     ) -> None:
         path = self.path(block)
         kept = self._quarantine / f"{format_block(block)}.{self.wall_ns()}"
-        with self._names:
-            with self._tables:
-                self._removals += 1
-                self._forget(block)
-            try:
-                if inode is not None and path.stat().st_ino != inode:
-                    return  # a good copy has taken its place already
-                path = path.rename(kept)
-                # Else a power cut brings the bad block back, after its repair was thought unneeded.
-                self.disk.sync_directory(self._quarantine)
-                self._sync_names(block)
-            except FileNotFoundError:
-                return  # another reader has found it first
-            except OSError as failure:
-                # It is not served all the same, and the namenode has to know.
-                log.error(event("bad block cannot be moved", block=format_block(block), reason=failure))  # noqa: TRY400
-            with self._tables:
-                self._index.remove(block)
-            self.unsynced.lost(block)
-        log.error(event(f"{finding.value} block quarantined", block=format_block(block), reason=error, kept=path))
-        self._on_finding(block, finding)
+        with ExitStack() as until_noted:
+            with self._names:
+                with self._tables:
+                    self._removals += 1
+                    self._forget(block)
+                try:
+                    if inode is not None and path.stat().st_ino != inode:
+                        return  # a good copy has taken its place already
+                    until_noted.enter_context(self.unsynced.losing(block))
+                    path = path.rename(kept)
+                    # Else a power cut brings the bad block back, after its repair was thought unneeded.
+                    self.disk.sync_directory(self._quarantine)
+                    self._sync_names(block)
+                except FileNotFoundError:
+                    return  # another reader has found it first
+                except OSError as failure:
+                    # It is not served all the same, and the namenode has to know.
+                    log.error(event("bad block cannot be moved", block=format_block(block), reason=failure))  # noqa: TRY400
+                with self._tables:
+                    self._index.remove(block)
+                self.unsynced.gone(block)
+            log.error(event(f"{finding.value} block quarantined", block=format_block(block), reason=error, kept=path))
+            self._on_finding(block, finding)
         self.set_aside.append(SetAside(block, path))
 
     def _miss(self, block: BlockId) -> None:
         """Note that a block's file is not there, if it should be."""
-        with self._names:  # nobody is deleting or publishing it now
-            if self.path(block).exists():
-                return
-            with self._tables:
-                if not self._index.remove(block):
+        with ExitStack() as until_noted:
+            with self._names:  # nobody is deleting or publishing it now
+                if self.path(block).exists():
                     return
-                self._doomed.discard(block)
-                self._forget(block)
-            self.unsynced.lost(block)
-        log.error(event("block has vanished", block=format_block(block), path=self.path(block)))
-        self._on_finding(block, Finding.MISSING)
+                with self._tables:
+                    if not self._index.remove(block):
+                        return
+                    self._doomed.discard(block)
+                    self._forget(block)
+                until_noted.enter_context(self.unsynced.losing(block))
+                self.unsynced.gone(block)
+            log.error(event("block has vanished", block=format_block(block), path=self.path(block)))
+            self._on_finding(block, Finding.MISSING)
 
     def _take_up(self, block: BlockId) -> None:
         """Note a file that is there, if nobody knows of it."""

@@ -11,6 +11,7 @@ lost, until the namenode has been told
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
@@ -27,6 +28,8 @@ class Unsynced:
         self._unsynced: set[BlockId] = set()
         self._doubtful: set[BlockId] = set()
         self._lost: set[BlockId] = set()
+        self._leaving: Counter[BlockId] = Counter()
+        """Blocks that are being lost, and are not among those yet that the namenode is to be told of."""
         self._confirmed: set[BlockId] | None = set()
         """Until a sync of the volume: the blocks that are known to be on disk all the same, whatever a process before
         this one has left. None after that."""
@@ -38,7 +41,7 @@ class Unsynced:
     def is_synced(self, block: BlockId) -> bool:
         """Whether a block that is here is known to be on disk."""
         with self._lock:
-            return block not in self._unsynced and (self._confirmed is None or block in self._confirmed)
+            return self._is_synced(block)
 
     @property
     def is_new(self) -> bool:
@@ -102,22 +105,31 @@ class Unsynced:
         self.is_failing = False
 
     def gone(self, block: BlockId) -> None:
-        """It was deleted, and nobody counts on it."""
+        """It is not here any more."""
         with self._lock:
             self._forget(block)
 
-    def lost(self, block: BlockId) -> None:
-        """It is not here any more, and somebody may count on it."""
+    @contextmanager
+    def losing(self, block: BlockId) -> Iterator[None]:
+        """For a block that somebody may count on: from before a sync can miss its file until its loss is noted."""
         with self._lock:
-            if block in self._unsynced:
+            if not self._is_synced(block):
                 self._lost.add(block)
-            self._forget(block)
+            self._leaving[block] += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._leaving -= Counter([block])
 
     def count_lost(self, is_told: Callable[[BlockId], bool]) -> int:
         """How many were lost before they were known to be on disk, but for those of which the namenode was told."""
         with self._lock:
-            self._lost = {block for block in self._lost if not is_told(block)}
+            self._lost = {block for block in self._lost if block in self._leaving or not is_told(block)}
             return len(self._lost)
+
+    def _is_synced(self, block: BlockId) -> bool:
+        return block not in self._unsynced and (self._confirmed is None or block in self._confirmed)
 
     def _forget(self, block: BlockId) -> None:
         self._unsynced.discard(block)

@@ -29,6 +29,7 @@ from dfslib.datanode.store.volume_sync import GIVE_UP_S, VolumeSync, _is_on_disk
 from dfslib.errors import DfsError, Exists, InputOutput
 from dfslib.model import BlockId
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR
+from dfslib.transfer.block_file import BadBlock
 from tests.unit.datanode.failing_disk import FailingDisk
 
 DIRECTORY = 1 << 30
@@ -154,9 +155,14 @@ def test_a_process_syncs_what_the_one_before_it_left(datanode: Datanode) -> None
     assert datanode.has(ONE)
 
 
-def test_a_process_vouches_for_no_block_that_a_power_cut_has_left_without_its_bytes(
-    datanode: Datanode, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def read_torn(datanode: Datanode) -> None:
+    with pytest.raises(BadBlock), datanode.store.opened(ONE):
+        pass
+
+
+@pytest.fixture
+def torn(datanode: Datanode, monkeypatch: pytest.MonkeyPatch) -> Datanode:
+    """Has begun behind a power cut, which has left ONE without its bytes."""
     monkeypatch.setattr(volume_sync, "_is_on_disk", _is_on_disk)  # the true one, which reads the file
     datanode.sync.sync()
     datanode.put(ONE, b"one", sync=False)
@@ -164,10 +170,36 @@ def test_a_process_vouches_for_no_block_that_a_power_cut_has_left_without_its_by
     datanode.end()
     os.truncate(datanode.store.path(ONE), 0)
     datanode.start()
+    return datanode
+
+
+@pytest.mark.parametrize("is_read_first", [False, True])
+def test_a_process_vouches_for_no_block_that_a_power_cut_has_left_without_its_bytes(
+    torn: Datanode, is_read_first: bool
+) -> None:
+    if is_read_first:
+        read_torn(torn)
     with pytest.raises(InputOutput, match="1 blocks were lost"):
-        datanode.sync.sync()
-    assert datanode.tell() == {ONE}
-    datanode.sync.sync()
+        torn.sync.sync()
+    assert torn.tell() == {ONE}
+    torn.sync.sync()
+
+
+@pytest.mark.parametrize("step", ["_sync_names", "_on_finding"])
+def test_nor_while_a_reader_takes_it_to_the_quarantine(
+    torn: Datanode, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    go_on = getattr(torn.store, step)
+
+    def sync_first(*arguments: object) -> None:
+        with pytest.raises(InputOutput, match="1 blocks were lost"):
+            torn.sync.sync()
+        go_on(*arguments)
+
+    monkeypatch.setattr(torn.store, step, sync_first)
+    read_torn(torn)
+    with pytest.raises(InputOutput, match="1 blocks were lost"):
+        torn.sync.sync()
 
 
 def test_a_process_reads_no_block_that_was_noted_as_synced(datanode: Datanode, monkeypatch: pytest.MonkeyPatch) -> None:
