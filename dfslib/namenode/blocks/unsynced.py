@@ -144,13 +144,15 @@ class Unsynced:
         Raises InputOutput where a block is lost, and after a time Unavailable or what the datanodes answered.
         """
         blocks = dict(self._blocks.get(ino, {}))
-        dues = {node: due for node, debts in self._nodes.items() if (due := debts.due(ino))}
+        dues = {node: debts.due(ino) for node, debts in self._nodes.items()}
         uncounted = ino not in self._counted
         if uncounted:
             found = await asyncio.to_thread(self._engine.read, lambda txn: _blocks_of(txn, ino))
             blocks = dict.fromkeys(found, 1) | blocks
         began_s = self._monotonic()
         while True:
+            # One that has come since may have lost its power before.
+            dues |= {node: debts.due(ino) for node, debts in self._nodes.items() if node not in dues}
             runs = self._collect(dues)
             unpaid = {node for node, due in dues.items() if not self._nodes[node].has_paid(due)}
             short = await self._look_at(ino, blocks, unpaid)

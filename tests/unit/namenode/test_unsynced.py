@@ -359,6 +359,20 @@ def test_a_datanode_that_joins_again_owes_everything() -> None:
     run(test)
 
 
+def test_a_datanode_that_first_comes_while_an_fsync_waits_owes_everything() -> None:
+    async def test() -> None:
+        async with cluster(1) as namenode:
+            (datanode,), unsynced, block = namenode.datanodes, namenode.unsynced, BlockId(100)
+            await namenode.enter(block, "late")
+            await namenode.engine.transact(partial(_put_extent, A, block))
+            await namenode.write(A, "n0")
+            datanode.on_sync = lambda: unsynced.joined(NodeId("late"))
+            with pytest.raises(Unavailable):
+                await unsynced.sync(A)
+
+    run(test)
+
+
 def test_without_its_datanodes_a_file_is_not_synced() -> None:
     async def test() -> None:
         async with cluster(1) as namenode:
