@@ -163,7 +163,11 @@ class NameNode:
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
             admission(
-                clients, copies.keeper.cluster, limits, partial(free_for, store.engine, files.sessions.delegations)
+                clients,
+                copies.keeper.cluster,
+                limits,
+                copies.second_log.before_change,
+                partial(free_for, store.engine, files.sessions.delegations),
             ),
             telling_refusals(ports.clock.monotonic_s, name_of),
         )

@@ -16,9 +16,9 @@ import aiohttp
 
 from dfslib.errors import Unavailable
 from dfslib.namenode.checkpoint import batches, fetching, journal, log_files, second_log, sender
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.recent import Recent
+from dfslib.namenode.membership.hearing import Said
+from dfslib.namenode.membership.reporting import Reporting
 from dfslib.namenode.verification.guard import Guard
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
@@ -351,6 +351,37 @@ async def test_the_first_change_after_a_start_waits_for_a_datanode(scene: Scene)
     await scene.until(scene.all_alive, "the metadata is open", every_s=0.01)
     await make(scene, "made")
     await require_restored(scene, "made")
+
+
+async def make_right_after_a_restore(scene: Scene, *, datanodes_late_s: float) -> None:
+    report = Reporting.report
+
+    async def report_late(reporting: Reporting, said: Said) -> object:
+        await sleep(datanodes_late_s)
+        return await report(reporting, said)
+
+    async def is_open() -> bool:
+        return (await scene.status()).metadata.state == "open"
+
+    await sleep(10)
+    with patch.object(Reporting, "report", report_late):
+        scene.restart_on()
+        await sleep(1)
+        await scene.until(is_open, "the metadata is restored", every_s=0.01)
+        await make(scene, "made")
+
+
+@scenario()
+async def test_a_change_waits_for_the_datanodes_of_a_namenode_that_has_just_opened(scene: Scene) -> None:
+    await make_right_after_a_restore(scene, datanodes_late_s=0.1)
+    await require_restored(scene, "made")
+
+
+@scenario(DFS_LOG_COPIES="1")
+async def test_where_they_take_long_the_namenode_says_that_it_is_alone(scene: Scene) -> None:
+    await make_right_after_a_restore(scene, datanodes_late_s=5)
+    assert not await scene.all_alive()
+    assert [line for line in scene.world.warnings if "disk alone" in line]
 
 
 @scenario()

@@ -34,10 +34,15 @@ _FORWARDED: Final = ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via")
 
 
 def admission(
-    clients: Clients, cluster: Cluster, limits: Limits, free: Callable[[web.Request], Awaitable[None]]
+    clients: Clients,
+    cluster: Cluster,
+    limits: Limits,
+    before_change: Callable[[], Awaitable[None]],
+    free: Callable[[web.Request], Awaitable[None]],
 ) -> Middleware:
     """The middleware that lets a handler answer none but those whom its address is for; who that is, is in `who_asks`.
-    They wait for `free` first: it returns when mounts have told all that they have done to what a request is about."""
+    They wait for `free` first: it returns when mounts have told all that they have done to what a request is about.
+    Who may change something waits for `before_change`, too."""
 
     @web.middleware
     async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -50,6 +55,8 @@ def admission(
                 finally:  # who is not let in has asked, too
                     if (wait_s := limits.ask(payer_of(request))) > 0:
                         await asyncio.sleep(wait_s)
+                if cluster.state is State.OPEN and (request.method not in _READING or path == routes.SESSION):
+                    await before_change()
             await free(request)
             response = await handler(request)
         except (NoToken, AccessDenied):  # told with all others (transfer/refusals.py)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from random import Random
 from typing import Final
@@ -19,7 +19,7 @@ from dfslib.errors import DfsError
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.log_queue import Gap, LogQueue, position_of
 from dfslib.namenode.checkpoint.recent import Followed, Recent, Written, commit_in, read_written
-from dfslib.namenode.membership.registry import Datanode
+from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.patience import Patience
@@ -50,7 +50,7 @@ class SecondLog:
         self,
         session: PeerSession,
         recent: Recent,
-        datanodes: Callable[[], Sequence[Datanode]],
+        registry: Registry,
         epoch: Callable[[], int],
         monotonic: Callable[[], float],
         chance: Random,
@@ -58,10 +58,10 @@ class SecondLog:
         *,
         copies: int | None,
     ) -> None:
-        """`datanodes`: those that can be asked. `copies`: 0 or 1; None: 1 where there are several datanodes."""
+        """`copies`: 0 or 1; None: 1 where there are several datanodes."""
         self._session = session
         self._recent = recent
-        self._datanodes = datanodes
+        self._registry = registry
         self._epoch = epoch
         self._monotonic = monotonic
         self._chance = chance
@@ -69,7 +69,10 @@ class SecondLog:
         self._copies = copies
         self._failed_s: dict[NodeId, float] = {}
         self._is_new = True
-        """Until the first answer for which a datanode is there."""
+        """Until a datanode is there that can follow."""
+        self._opened_s = monotonic()
+        self._may_change = asyncio.Event()
+        """Clients wait for that datanode no longer."""
         self._is_awaited = False
         """Whether answers wait until a datanode has what they tell of."""
         self._waiting: deque[tuple[int, Callable[[], object]]] = deque()
@@ -83,16 +86,40 @@ class SecondLog:
 
     @property
     def is_wanted(self) -> bool:
-        return len(self._datanodes()) > 1 if self._copies is None else self._copies > 0
+        return self._is_wanted_of(len(self._datanodes()))
+
+    def opened(self) -> None:
+        """The metadata is served from now on."""
+        self._opened_s = self._monotonic()
+
+    def datanode_came(self) -> None:
+        """Answers wait for a copy from when the first one is there that can follow."""
+        if self._is_new and self._choose() is not None:
+            self._is_new = False
+            self._may_change.set()
+            self._more.set()
+            if not self._is_awaited:
+                self._is_awaited = True
+                self._begin_patience()
+
+    async def before_change(self) -> None:
+        """For a client's request. Clients are back sooner than datanodes when the metadata is opened, and commits
+        cannot wait for those: they join by commits."""
+        if self._may_change.is_set():
+            return
+        expected = sum(not node.dead and not node.drained for node in self._registry.all())
+        if expected and self._is_wanted_of(expected):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._opened_s + _PATIENCE_S - self._monotonic()):
+                    await self._may_change.wait()
+            if not self._may_change.is_set():
+                self._go_alone("no datanode has come that can follow its log")
+        self._may_change.set()
 
     def when_copied(self, number: int, answer: Callable[[], object]) -> None:
         """Call `answer` once a datanode has this commit and all before it, or none follows. On the event loop, once the
         commit is in the files."""
-        if self._is_new and self._choose() is not None:  # clients are quicker after a start than `run`
-            self._is_new = False
-            if not self._is_awaited:
-                self._is_awaited = True
-                self._begin_patience()
+        self.datanode_came()  # also one that was only silent, or whose drain was taken back
         if not self._is_awaited or number <= self._copied:
             answer()
         else:
@@ -128,6 +155,12 @@ class SecondLog:
                     self._recent.unfollow()
         finally:
             self._end_waiting()
+
+    def _datanodes(self) -> list[Datanode]:
+        return self._registry.alive(self._monotonic())
+
+    def _is_wanted_of(self, datanodes: int) -> bool:
+        return datanodes > 1 if self._copies is None else self._copies > 0
 
     def _choose(self) -> Datanode | None:
         """Who has not failed of late, if a datanode is to follow at all."""

@@ -55,11 +55,13 @@ class ClusterRoutes:
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
         on_joined: Callable[[NodeId], None],
+        on_alive: Callable[[], None],
         on_drain: Callable[[], object],
         on_lost: Callable[[NodeId, Sequence[int]], None],
     ) -> None:
         """`on_joined` is told of datanodes that come anew: what was known of their state may not hold. `on_drain` is
-        called when a drain has begun or was taken back, before that is answered. `on_lost`: as `Reporting`'s."""
+        called when a drain has begun or was taken back, before that is answered. `on_alive`, `on_lost`: as
+        `Reporting`'s."""
         self._on_drain = on_drain
         self._engine = engine
         self._trust = trust
@@ -74,7 +76,7 @@ class ClusterRoutes:
         )
         self._reporting = Reporting(
             engine, trust, acceptance, keeper, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
-            on_lost,
+            on_alive, on_lost,
         )  # fmt: skip
 
     def routes(self) -> list[web.RouteDef]:

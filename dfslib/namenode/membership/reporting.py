@@ -52,9 +52,12 @@ class Reporting:
         survey: Survey,
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
+        on_alive: Callable[[], None],
         on_lost: Callable[[NodeId, Sequence[int]], None],
     ) -> None:
-        """`on_lost` is told of the blocks that a datanode has no more."""
+        """`on_alive` is called when a datanode has reported all its blocks; `on_lost` is told of those that one has no
+        more."""
+        self._on_alive = on_alive
         self._on_lost = on_lost
         self._engine = engine
         self._trust = trust
@@ -88,6 +91,7 @@ class Reporting:
         self._registry.report(node, self._monotonic(), first=message.after == 0, last=message.last)
         if message.last:
             self._repair.changed()
+            self._on_alive()
             log.info(event("datanode is alive", node=node.id, url=node.url))
         node.answered_s = self._monotonic()
         return messages.ReportAnswer(unknown)

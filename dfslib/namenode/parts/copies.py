@@ -53,6 +53,7 @@ class Copies:
             self.sync_recent()
             peers.trust.readings.opened(engine.read(get_generation))
             self.feed.opened()
+            self.second_log.opened()
             on_open()
 
         def is_newest() -> bool:
@@ -94,7 +95,7 @@ class Copies:
         self.second_log: Final = SecondLog(
             peers.session,
             recent,
-            lambda: registry.alive(clock.monotonic_s()),
+            registry,
             lambda: self.keeper.cluster.epoch,
             clock.monotonic_s,
             given.ports.chance,

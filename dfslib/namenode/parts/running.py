@@ -85,6 +85,7 @@ class Running:
             monotonic_s,
             wall_ns,
             joined,
+            copies.second_log.datanode_came,
             files.sessions.tell_nodes,
             blocks.writer.lost_at,
         )
