@@ -79,6 +79,9 @@ class HttpFiles:
     async def put(self, path: str, data: bytes) -> None:
         await self.ask("PUT", path, "parents=true", data)
 
+    async def append(self, path: str, data: bytes) -> None:
+        await self.ask("POST", path, "op=append", data)
+
     async def get(self, path: str) -> bytes:
         return (await self.ask("GET", path))[1]
 
@@ -156,6 +159,21 @@ class MountFiles:
             self.begun.remove(path.rpartition("/")[0] + f"/{new}")
 
         await self.do(put)
+
+    async def append(self, path: str, data: bytes) -> None:
+        """With O_APPEND, and fsync."""
+
+        async def append(vfs: VFS) -> None:
+            folder, flags = await self._folder(vfs, path), os.O_WRONLY | os.O_CREAT | os.O_APPEND
+            attr, opened = await again_where_stale(lambda: vfs.create(caller(), folder, _name(path), 0o644, flags))
+            try:
+                await vfs.write(caller(), opened.handle, attr.size, data, append=True)
+                self.written(attr.ino)
+                await vfs.fsync(opened.handle, data_only=False)
+            finally:
+                await close(vfs, opened.handle)
+
+        await self.do(append)
 
     async def get(self, path: str) -> bytes:
         async def get(vfs: VFS) -> bytes:

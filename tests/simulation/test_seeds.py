@@ -60,6 +60,7 @@ def test_new_seeds_find_nothing() -> None:
         ("reads", 10),
         ("ranges", 10),
         ("failed_syncs", 10),
+        ("restores", 10),
     ],
 )
 def test_new_seeds_of_a_narrow_trial_find_nothing(trial: str, seeds: int) -> None:

@@ -24,6 +24,7 @@ from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
 from tests.simulation.ranges import read_ranges
 from tests.simulation.reads import read_beside_changes
+from tests.simulation.restores import lose_folders
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
 from tests.simulation.views import compare_views
@@ -149,6 +150,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "reads": read_beside_changes,
     "ranges": read_ranges,
     "failed_syncs": fail_syncs,
+    "restores": lose_folders,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
