@@ -104,7 +104,7 @@ class Parts:
             self.service, asking, self.sessions, self.writer, packer, self.deferral,
             Unsynced(
                 stand_in, self.engine, self.registry, self.in_flight, self.monotonic, lambda: 1,
-                lambda blocks, without: None,
+                lambda blocks, without: None, lambda node, block: asyncio.sleep(0),
             ),
         )  # fmt: skip
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)

@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -22,9 +23,10 @@ from dfslib.model import BlockId, BlockRef, InodeId, NodeId, format_block
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import content, records
+from dfslib.namenode.namespace import content, holders, records
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession, sync_datanode
+from dfslib.transfer.proofs import has_block
 
 log = logging.getLogger("dfs.unsynced")
 
@@ -53,6 +55,8 @@ class _Datanode:
     def __init__(self) -> None:
         self.inodes: set[InodeId] = set()
         self.before_join = True
+        self.doubted: set[BlockId] = set()
+        """Blocks that the metadata says it has, and that it may have lost before they were entered."""
         self.syncing: frozenset[InodeId] = frozenset()
         self.syncing_all = False
         self.run: asyncio.Task[None] | None = None
@@ -96,11 +100,12 @@ class Unsynced:
         monotonic: Callable[[], float],
         required: Callable[[], int],
         make_up: Callable[[Mapping[BlockId, int], Collection[NodeId]], None],
+        lacks: Callable[[NodeId, BlockId], Awaitable[None]],
         patience_s: float = _PATIENCE_S,
     ) -> None:
         """`required`: copies that a write needs where its file has as many. `make_up` is called with blocks that need
-        so many copies, and the datanodes whose copies do not count for now. `patience_s`: how long an fsync waits for
-        datanodes that are away."""
+        so many copies, and the datanodes whose copies do not count for now. `lacks` enters that a datanode has no
+        copy. `patience_s`: how long an fsync waits for datanodes that are away."""
         self._session = session
         self._engine = engine
         self._registry = registry
@@ -108,6 +113,7 @@ class Unsynced:
         self._monotonic = monotonic
         self._required = required
         self._make_up = make_up
+        self._lacks = lacks
         self._patience_s = patience_s
         self._nodes: dict[NodeId, _Datanode] = {}
         self._blocks: dict[InodeId, dict[BlockId, int]] = {}
@@ -119,6 +125,13 @@ class Unsynced:
     def joined(self, node: NodeId) -> None:
         """What it holds from before is not known."""
         self._nodes.setdefault(node, _Datanode()).before_join = True
+
+    def doubt(self, node: NodeId, block: BlockId) -> None:
+        """A datanode may have lost a block while it was in flight, of which no report tells. To be called before anyone
+        is told of the commit: the copy counts once the datanode has shown it."""
+        if self._engine.read(lambda txn: holders.is_holder(txn, node, block)):
+            self.joined(node)
+            self._nodes[node].doubted.add(block)
 
     def note(self, ino: InodeId, blocks: Collection[BlockRef]) -> None:
         """Blocks of a file are committed that their datanodes have in memory. To be called before anyone is told of
@@ -225,7 +238,8 @@ class Unsynced:
         paid = self._nodes.keys() - unpaid
         found = _Short({}, None)
         for some in _batches(sorted(blocks)):
-            left = self._engine.read(lambda txn, some=some: _short_of(txn, {one: blocks[one] for one in some}, paid))  # type: ignore[misc]
+            sure = {node for node in paid if self._nodes[node].doubted.isdisjoint(some)}
+            left = self._engine.read(partial(_short_of, {one: blocks[one] for one in some}, sure))
             if len(found.blocks) < _MADE_UP_MAX:
                 found = _Short(found.blocks | left.blocks, found.lost or left.lost)
             if (noted := self._blocks.get(ino)) is not None:
@@ -247,7 +261,7 @@ class Unsynced:
     async def _run(self, node: NodeId, debts: _Datanode) -> None:
         done = False
         try:
-            await self._request(node)
+            await self._request(node, debts.doubted)
             done = True
             debts.done, debts.failure = debts.begun, None
         except DfsError as error:
@@ -259,11 +273,25 @@ class Unsynced:
                 debts.before_join |= debts.syncing_all
             debts.run, debts.syncing, debts.syncing_all = None, frozenset(), False
 
-    async def _request(self, node: NodeId) -> None:
+    async def _request(self, node: NodeId, doubted: set[BlockId]) -> None:
         datanode = self._registry.get(node)
         if datanode is None:
             raise Unavailable(f"datanode {node} is gone")
+        for block in sorted(doubted):
+            await self._settle(node, datanode.url, block)
+            doubted.discard(block)
         await sync_datanode(self._session, datanode.url)
+
+    async def _settle(self, node: NodeId, url: str, block: BlockId) -> None:
+        """Have the metadata say whether a datanode has a block. Raises DfsError."""
+        record = self._engine.read(lambda txn: records.find_block(txn, block))
+        if record is None or node not in record.nodes:
+            return
+        is_there = await has_block(self._session, url, block, record.size, record.crc32c)
+        if is_there is None:
+            raise Unavailable(f"datanode {node} does not tell whether it has block {format_block(block)}")
+        if not is_there:
+            await self._lacks(node, block)
 
 
 def _batches(blocks: list[BlockId]) -> Iterator[list[BlockId]]:
@@ -272,7 +300,7 @@ def _batches(blocks: list[BlockId]) -> Iterator[list[BlockId]]:
         yield some
 
 
-def _short_of(txn: ReadTxn, blocks: Mapping[BlockId, int], paid: Collection[NodeId]) -> _Short:
+def _short_of(blocks: Mapping[BlockId, int], paid: Collection[NodeId], txn: ReadTxn) -> _Short:
     """Those that a file has, and that are on fewer disks than they have to be."""
     short: dict[BlockId, int] = {}
     lost: BlockId | None = None

@@ -46,11 +46,13 @@ class BlockWriter:
         min_replicas: int | None,
         stall_timeout_s: float,
         on_short: Callable[[], None] = lambda: None,
+        on_doubt: Callable[[NodeId, BlockId], None] = lambda node, block: None,
         writing: Callable[[NodeId, BlockId], str] = lambda node, block: "",
         tls: ClientTls | None = None,
     ) -> None:
-        """`on_short` is called when a block was accepted with fewer copies than it was placed for. `writing` gives the
-        pass for a new block at a datanode."""
+        """`on_short` is called when a block was accepted with fewer copies than it was placed for, `on_doubt` where a
+        datanode may have lost one that was in flight until now. `writing` gives the pass for a new block at a
+        datanode."""
         self._session = session
         self._registry = registry
         self._in_flight = in_flight
@@ -67,6 +69,7 @@ class BlockWriter:
         """Those of mounts for which no commit is under way."""
         self._client = BlockClient(tls)
         self._on_short = on_short
+        self._on_doubt = on_doubt
         self._writing = writing
 
     async def close(self) -> None:
@@ -214,7 +217,7 @@ class BlockWriter:
         if not self._in_flight.is_held(block):
             self._granted.discard(block)
             sent_to = self._sent_to.pop(block, {})
-            self._doubt_successors(sent_to)
+            self._doubt_successors(block, sent_to)
             if any((datanode := self._registry.get(node)) is not None and datanode.drained for node in sent_to):
                 self._on_short()
         if unsure:
@@ -252,13 +255,14 @@ class BlockWriter:
         for node in nodes:
             self._registry.slowed(node, self._monotonic())
 
-    def _doubt_successors(self, sent_to: Mapping[NodeId, int]) -> None:
+    def _doubt_successors(self, block: BlockId, sent_to: Mapping[NodeId, int]) -> None:
         """What a process had acknowledged before it ended, its successor may lack: it may have been in memory only,
         or the volume is a copy. No report told that while the block was in flight, so the next one has to. The same
         holds for a datanode that failed, and may have the block all the same."""
         for node, joins in sent_to.items():
             if (datanode := self._registry.get(node)) is not None and datanode.joins != joins:
                 self._registry.gave_up(node)
+                self._on_doubt(node, block)
 
     async def _complete(
         self,

@@ -104,6 +104,7 @@ class Blocks:
             min_replicas=given.settings["DFS_MIN_REPLICAS"],
             stall_timeout_s=given.settings["DFS_STALL_TIMEOUT"],
             on_short=self.repair.changed,
+            on_doubt=lambda node, block: self.unsynced.doubt(node, block),
             writing=trust.writing,
             tls=peers.tls,
         )
@@ -115,6 +116,7 @@ class Blocks:
             monotonic_s,
             lambda: self.writer.required(REPLICATION_ALL),
             self.repair.make_up,
+            lacks,
         )
         self.status: Final = ClusterStatus(
             engine,
