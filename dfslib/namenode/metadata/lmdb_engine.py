@@ -165,10 +165,10 @@ class LmdbEngine:
     def open(self) -> None:
         """Open the store, or begin it. Raises OSError, DfsError; then the folder is given up."""
         try:
-            if self._agree is not None:
+            if self.is_shared:
                 absorb_log(self._path, self._ports.disk)
             shared = Syncs.ALL_BUT_LAST if self._on_fixed is None else Syncs.FIXED
-            self._env = open_durably(self._path, self._ports.disk, Syncs.ALL if self._agree is None else shared)
+            self._env = open_durably(self._path, self._ports.disk, shared if self.is_shared else Syncs.ALL)
             if self._on_fixed is not None:
                 self._fixed = FixedCommit(self._path / DATA, self._env, self._ports.disk, self._ports.executor)
                 self._on_fixed(self._fixed.number)
@@ -279,7 +279,7 @@ class LmdbEngine:
 
     def _commit_failure(self, error: Exception) -> Exception:
         """What those get whose commit has raised this; an operator is told."""
-        may_be_agreed = self._has_asked and self._agree is not None
+        may_be_agreed = self._has_asked and self.is_shared
         failure = self._judged(error, logging.WARNING if may_be_agreed else logging.CRITICAL)
         is_for_room = isinstance(failure, NoSpace)
         if is_for_room and self._give_way is not None and (ending := self._give_way()) is not None:
@@ -377,7 +377,7 @@ class LmdbEngine:
             (self._fixed.give_up if self._failure else self._fixed.close)()
             return
         with contextlib.closing(self._env):
-            if self._agree is not None and not self._failure:
+            if self.is_shared and not self._failure:
                 self._ports.disk.sync_store(self._env)
         # An opening that has made no commit may not have served: the journal may still lack what the log has.
         if not self._failure and not self._memtable.writes and self.history.head.run == self.run:
@@ -470,7 +470,7 @@ class LmdbEngine:
         self._listeners.prepare(Upcoming(head, step.history.head, draft.steps, draft.before), draft.each)
         lags = may_lag and _may_wait(memtable, writes)
         converts = CHECKSUMS in writes and writes[CHECKSUMS] != draft.before[CHECKSUMS]
-        if converts or (self._agree is not None and not lags):
+        if converts or (self.is_shared and not lags):
             self._require_room(memtable, converts=converts)
         if self._agree is not None:
             if draft.size > _AGREED_BYTES:
@@ -492,13 +492,13 @@ class LmdbEngine:
         self._listeners.tell(draft.number, writes)
         if not lags:
             self._on_stored()
-        elif self._agree is None and max(self._log.used, len(memtable.keys) / _MEMTABLE_KEYS) >= _NEARLY_FULL:
+        elif not self.is_shared and max(self._log.used, len(memtable.keys) / _MEMTABLE_KEYS) >= _NEARLY_FULL:
             self._store_by_s = self._ports.clock.monotonic_s()
 
     def _load(self, summed: Summed, base: bytes | None) -> bool:
         """Commit it behind `base`, with no step for each key but LMDB's; whether that can be. It cannot where others
         need the keys one by one."""
-        if self._agree or self._listeners.follower or self.undo.is_kept or self._memtable.writes:
+        if self.is_shared or self._listeners.follower or self.undo.is_kept or self._memtable.writes:
             return False
         number = self.history.head.number + 1
         step = self._recorder.step_by_sum(number, summed.digest)
