@@ -34,7 +34,6 @@ from tests.stale import again_where_stale
 
 _HARMS: Final = 6
 _SETTINGS: Final = {
-    "DFS_LOG_COPIES": "1",
     "DFS_SUSPECT_AFTER": "2",
     "DFS_GARBAGE_DELAY": "3",
     "DFS_SESSION_GRACE": str(GRACE_S),

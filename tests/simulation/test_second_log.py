@@ -353,6 +353,16 @@ async def test_the_first_change_after_a_start_waits_for_a_datanode(scene: Scene)
     await require_restored(scene, "made")
 
 
+@scenario(2)
+async def test_the_last_of_several_datanodes_follows_while_the_other_is_away(scene: Scene) -> None:
+    await sleep(10)
+    await scene.stop(away := await followed(scene))
+    await sleep(6)
+    await make(scene, "made")
+    away.start()
+    await require_restored(scene, "made")
+
+
 async def make_right_after_a_restore(scene: Scene, *, datanodes_late_s: float) -> None:
     report = Reporting.report
 

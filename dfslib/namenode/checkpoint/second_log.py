@@ -58,7 +58,7 @@ class SecondLog:
         *,
         copies: int | None,
     ) -> None:
-        """`copies`: 0 or 1; None: 1 where there are several datanodes."""
+        """`copies`: 0 or 1; None: 1 where the cluster has several datanodes, however many of them are away."""
         self._session = session
         self._recent = recent
         self._registry = registry
@@ -86,7 +86,9 @@ class SecondLog:
 
     @property
     def is_wanted(self) -> bool:
-        return self._is_wanted_of(len(self._datanodes()))
+        if self._copies is None:
+            return sum(not node.drained for node in self._registry.all()) > 1
+        return self._copies > 0
 
     def opened(self) -> None:
         """The metadata is served from now on."""
@@ -107,8 +109,7 @@ class SecondLog:
         cannot wait for those: they join by commits."""
         if self._may_change.is_set():
             return
-        expected = sum(not node.dead and not node.drained for node in self._registry.all())
-        if expected and self._is_wanted_of(expected):
+        if self.is_wanted and self._registry.count:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._opened_s + _PATIENCE_S - self._monotonic()):
                     await self._may_change.wait()
@@ -158,9 +159,6 @@ class SecondLog:
 
     def _datanodes(self) -> list[Datanode]:
         return self._registry.alive(self._monotonic())
-
-    def _is_wanted_of(self, datanodes: int) -> bool:
-        return datanodes > 1 if self._copies is None else self._copies > 0
 
     def _choose(self) -> Datanode | None:
         """Who has not failed of late, if a datanode is to follow at all."""
@@ -259,7 +257,8 @@ class SecondLog:
         self._end_of_patience = loop.call_later(_PATIENCE_S, self._go_alone, "no datanode follows its log")
 
     def _go_alone(self, reason: str) -> None:
-        level = logging.WARNING if self.is_wanted else logging.INFO  # as when a cluster stops, datanodes first
+        is_stopping = all(node.leaving for node in self._registry.all())  # datanodes first
+        level = logging.WARNING if self.is_wanted and not is_stopping else logging.INFO
         log.log(level, event("the last changes are on the namenode's disk alone", reason=reason))
         self._end_waiting()
 
