@@ -60,7 +60,8 @@ def test_new_seeds_find_nothing() -> None:
         ("reads", 10),
         ("ranges", 10),
         ("failed_syncs", 10),
-        ("restores", 10),
+        ("restores", 5),
+        ("power_cuts", 5),
     ],
 )
 def test_new_seeds_of_a_narrow_trial_find_nothing(trial: str, seeds: int) -> None:

@@ -22,6 +22,7 @@ from tests.simulation.opens import count_opens
 from tests.simulation.operators import Operator
 from tests.simulation.orders import Orders
 from tests.simulation.own_directories import part
+from tests.simulation.power_cuts import cut_power
 from tests.simulation.ranges import read_ranges
 from tests.simulation.reads import read_beside_changes
 from tests.simulation.restores import lose_folders
@@ -151,6 +152,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "ranges": read_ranges,
     "failed_syncs": fail_syncs,
     "restores": lose_folders,
+    "power_cuts": cut_power,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
