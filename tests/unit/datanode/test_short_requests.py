@@ -283,3 +283,24 @@ def test_who_sends_much_and_reads_nothing_costs_little(tmp_path: Path, monkeypat
             assert most_in_a_turn == 1
 
     run(test())
+
+
+def test_what_is_sent_far_in_advance_waits_with_whoever_sends_it(tmp_path: Path) -> None:
+    """Else the datanode keeps all requests of somebody who takes no answers."""
+    data, size = b"a" * 100_000, 64 << 20
+
+    async def test() -> None:
+        async with serving(tmp_path) as server, server.connected(4096) as connection:
+            connection.writer.write(put(1, data))
+            assert (await connection.answer())[0] == 201
+            request = get(1, 0, len(data))
+            connection.writer.write(request * (size // len(request)))
+            async with server.connected() as other:
+                for _ in range(200):  # each gives the first connection turns, were it to have any
+                    other.writer.write(get(1, 0, 1))
+                    assert await other.answer() == (206, b"a")
+            unsent = connection.writer.transport.get_write_buffer_size()
+            connection.writer.transport.abort()
+            assert unsent > size // 2
+
+    run(test())

@@ -190,3 +190,32 @@ def test_what_a_mount_can_ask_for_again_is_not_kept_for_it() -> None:
         assert [session.answer_again(seq) for seq in (1, 2)] == [False, True]
 
     run(work)
+
+
+def test_requests_that_have_come_in_advance_are_taken_one_in_a_turn() -> None:
+    """Else one mount that sends many has everybody else wait for all of them."""
+
+    async def work(namenode: Namenode) -> None:
+        count = 200
+        this_turn = most_in_a_turn = 0
+
+        def next_turn() -> None:
+            nonlocal this_turn
+            this_turn = 0
+
+        def look(session: Session, operation: Operation) -> Done:
+            nonlocal this_turn, most_in_a_turn
+            asyncio.get_running_loop().call_soon(next_turn)
+            this_turn += 1
+            most_in_a_turn = max(most_in_a_turn, this_turn)
+            return Done()
+
+        namenode.requests.look = look
+        await namenode.greet(NEW)
+        for seq in range(count):
+            await namenode.socket.send_bytes(encode(Request(seq, GetSpace())))
+        for seq in range(count):
+            assert await namenode.frame() == Answer(seq, Done())
+        assert most_in_a_turn == 1
+
+    run(work)
