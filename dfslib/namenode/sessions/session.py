@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Final
@@ -29,6 +29,8 @@ WAITED_S: Final = LEAVE_S * 1.25
 _ANSWERS_BYTES: Final = 32 << 20
 """Of answers that are kept for a mount. The oldest are forgotten first: so much has been sent behind them that it has
 them."""
+_KEEPING_BYTES: Final = 200
+"""What it takes to keep one, beside its frame."""
 
 _CHANGES_MAX: Final = 1 << 10
 """Requests at work that change something; no more are taken before some are done. Programs have some dozens."""
@@ -76,11 +78,9 @@ class Session:
         self._room = asyncio.Event()
         self._room.set()
         self._rests_until_s = 0.0
-        self._answers: dict[int, bytes] = {}
+        self._answers: OrderedDict[int, bytes] = OrderedDict()
         """Frames, the oldest first, kept until the mount says that it has them."""
         self._answers_bytes = 0
-        self._has_below = 0
-        """The mount has the answers to all requests before this one."""
         self.heard_s = now_s
         """When it asked for something last."""
         self.may_rely = known_before
@@ -184,8 +184,10 @@ class Session:
             self.connection.send_frame(frame)
         short = _without_content(message)
         kept = frame if short is message else encode(short)
+        if message.seq in self._answers:
+            self._forget_answer(message.seq)
         self._answers[message.seq] = kept
-        self._answers_bytes += len(kept)
+        self._answers_bytes += len(kept) + _KEEPING_BYTES
         while self._answers_bytes > _ANSWERS_BYTES:
             self._forget_answer(next(iter(self._answers)))
 
@@ -197,18 +199,13 @@ class Session:
         return frame is not None
 
     def forget_answers(self, below: int) -> None:
-        if below <= self._has_below:
-            return
-        if below - self._has_below > len(self._answers):
-            gone = [seq for seq in self._answers if seq < below]
-        else:
-            gone = [seq for seq in range(self._has_below, below) if seq in self._answers]
-        for seq in gone:
-            self._forget_answer(seq)
-        self._has_below = below
+        """The mount has those to all requests before this one. Some wait until earlier answers go: to look at all would
+        let one mount hold up everybody."""
+        while self._answers and (oldest := next(iter(self._answers))) < below:
+            self._forget_answer(oldest)
 
     def _forget_answer(self, seq: int) -> None:
-        self._answers_bytes -= len(self._answers.pop(seq))
+        self._answers_bytes -= len(self._answers.pop(seq)) + _KEEPING_BYTES
 
     def asks(self, parent: InodeId, name: bytes) -> None:
         """It may cache where this name leads, also that it is not there."""
