@@ -169,6 +169,8 @@ class _Harms:
             if (follower := await self._follower()) and self._chance.random() < 0.3:
                 await self._part_from(follower)
             await self._end_namenode()
+            if self._chance.random() < 0.3:
+                self._damage_a_copy()
             if not any(_ALONE in line for line in self._world.warnings[self._warnings_before :]):
                 self._chance.choice((self._lose, self._lose, self._set_back, self._damage, self._back_up))()
             await sleep(self._chance.uniform(0, 1))
@@ -256,15 +258,28 @@ class _Harms:
         """Bits of one file change: the store, its log, or a commit beside it."""
         store = self._namenode.folder / "db"
         found = sorted((*store.glob("data.mdb"), *store.glob("commits.wal"), *store.glob("recent/*")))
-        if not (found := [path for path in found if path.stat().st_size]):
-            return
-        path, count = self._chance.choice(found), self._chance.choice((1, 10, 300))
-        self._world.tell(f"{count} bits of the namenode's {path.name} change")
         self._namenode.disk.may_end_readers = True
-        content = bytearray(path.read_bytes())
+        self._flip_bits(found)
+
+    def _damage_a_copy(self) -> None:
+        """On the first datanode, of a file that all others have, too."""
+        first, *others = (one.folder / "metadata" for one in self._scene.datanodes)
+        self._flip_bits(
+            [path for path in sorted(first.glob("*-*")) if all((one / path.name).exists() for one in others)]
+        )
+
+    def _flip_bits(self, files: list[Path]) -> None:
+        """In one of them."""
+        if not (files := [path for path in files if path.stat().st_size]):
+            return
+        path, count = self._chance.choice(files), self._chance.choice((1, 10, 300))
+        self._world.tell(f"{count} bits of {path} change")
+        content, times = bytearray(path.read_bytes()), path.stat()
+        used = len(content.rstrip(b"\0")) or 1
         for _ in range(count):
-            content[self._chance.randrange(len(content.rstrip(b"\0")) or 1)] ^= 1 << self._chance.randrange(8)
+            content[self._chance.randrange(used)] ^= 1 << self._chance.randrange(8)
         path.write_bytes(content)
+        os.utime(path, ns=(times.st_atime_ns, times.st_mtime_ns))
 
 
 async def lose_folders(simulation: Simulation) -> None:
