@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from dfslib.errors import Unavailable
+from dfslib.errors import DfsError, Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Changes, Lost
 from dfslib.namenode.events.kept import KEEP_S, LAST, EventCursor, Kept, Page
@@ -187,7 +187,10 @@ class Feed:
             raise Unavailable(f"events cannot be kept: {error}") from error
         self._kept = kept
         self._engine.follow(self._changes)
-        await self._engine.transact(lambda _: None)  # behind it, every commit was seen
+        try:
+            await self._engine.transact(lambda _: None)  # behind it, every commit was seen
+        except DfsError as error:  # of the commit that it has shared with others, as on a full disk
+            raise Unavailable(f"events cannot be begun: {error}") from error
         began: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._start(kept, began)
         await began

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from dfslib.errors import InvalidArgument, Unavailable
+from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.checkpoint.restoring import clear, mark
 from dfslib.namenode.events import app, changes, feed, kept
@@ -377,6 +377,29 @@ def test_a_disk_that_takes_no_events(tmp_path: Path, monkeypatch: pytest.MonkeyP
         place = process.feed.now()
         await process.mkdir("b")
         assert await process.names(place) == ["b"]
+
+    run(tmp_path / "a", use)
+
+
+def test_a_watcher_is_not_given_the_error_of_a_commit_that_it_has_waited_in(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All transactions of a commit fail with it. A client takes "no space" for final, and would watch no more."""
+
+    async def use(process: Process) -> None:
+        await process.engine.transact(lambda txn: make_root(txn, 1))
+
+        async def full(*_: object) -> None:
+            raise NoSpace("the namenode's disk is full")
+
+        with monkeypatch.context() as patch:
+            patch.setattr(process.engine, "transact", full)
+            with pytest.raises(Unavailable, match="disk is full"):
+                await process.feed.begin()
+        await process.feed.begin()
+        place = process.feed.now()
+        await process.mkdir("a")
+        assert await process.names(place) == ["a"]
 
     run(tmp_path / "a", use)
 
