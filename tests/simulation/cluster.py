@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from dfslib.datanode.node import DataNode
-from dfslib.errors import DfsError, Fenced, InputOutput
+from dfslib.errors import DfsError, Fenced, InputOutput, NoSpace
 from dfslib.model import InodeId
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
@@ -192,6 +192,8 @@ class Server:
         process.end()
         if isinstance(error, InputOutput) and self._class is NameNode and process.has_failed_sync:
             return  # it has to end: a second sync might succeed falsely
+        if isinstance(error, NoSpace) and self.disk.is_full:
+            return  # it was to clear its store for a restore, and tries again with its next start
         if error is not None and not self.is_leaving and not isinstance(error, StartAgain | OSError | Fenced):
             raise error
 

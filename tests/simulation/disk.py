@@ -57,6 +57,8 @@ class Disk:
         """The namenode's store is damaged: whoever reads it may be ended by that."""
         self.slowness = 1.0
         """A sync takes so many times as long."""
+        self.boots = 0
+        """How often its host has started again."""
         self._chance = chance
         self._contents: dict[int, bytes] = {}
         self._names: dict[int, Names] = {}
@@ -201,6 +203,7 @@ class Disk:
             _Ruins(self.folder, self._contents, self._names, self._stores, self._chance).build(folder)
         self.folder = folder
         self.is_failing = False
+        self.boots += 1
         self._all_is_durable()
 
     def replace(self, copy: Path) -> None:

@@ -18,6 +18,7 @@ from tests.simulation import threads, virtual_time
 from tests.simulation.loop import SimulatedLoop, Task
 from tests.simulation.network import Connected
 from tests.simulation.ports import SYNC_S
+from tests.simulation.processes import CURRENT
 
 _REPLAN_S: Final = 10.0
 """So often repair looks for what nobody has told it of: waiting for that costs as much as all that is done."""
@@ -57,12 +58,19 @@ async def _start_connection(addr_infos: Any, **_: object) -> Any:
     return Connected(addr_infos[0][4][:2])
 
 
+def _boot_id() -> str:
+    """Another one on each host, and whenever that has lost its power."""
+    process = CURRENT.get()
+    return f"{process.ip} {process.disk.boots if process.disk else 0}"
+
+
 def _patch_parts(chance: random.Random) -> None:
     """What the simulated world has no place for."""
     from dfslib.datanode import scrub
     from dfslib.datanode.store import block_index, block_store
     from dfslib.datanode.web import sending
     from dfslib.namenode.blocks import tails
+    from dfslib.namenode.events import feed
     from dfslib.namenode.group.raft import log
     from dfslib.namenode.metadata import fixed_commit, local_log
     from dfslib.namenode.metadata.listeners import Listeners
@@ -76,6 +84,7 @@ def _patch_parts(chance: random.Random) -> None:
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
     vars(blocks)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
     vars(tails).update(_PIECES_MIN=_TAIL_PIECES, _GROWTH=2)
+    vars(feed)["boot_id"] = _boot_id
     vars(fixed_commit)["_COMMITS"] = _COMMITS
     vars(log).update(_AHEAD_BYTES=_AHEAD_BYTES, _FILE_BYTES=_LOG_BYTES)
     vars(local_log)["_FILE_BYTES"] = _LOG_BYTES

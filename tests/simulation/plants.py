@@ -24,13 +24,14 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.checkpoint import admission
 from dfslib.namenode.checkpoint.comparing import Comparing
 from dfslib.namenode.checkpoint.second_log import SecondLog
+from dfslib.namenode.events.changes import Changes
 from dfslib.namenode.group.raft import leading
 from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.group.raft.log import LogFiles
 from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.history import Kinship
+from dfslib.namenode.metadata.history import Kinship, Lineage
 from dfslib.namenode.metadata.local_log import LocalLog
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
@@ -211,6 +212,18 @@ def cached_record() -> None:
     LogFiles._go_on = lambda files, _: go_on(files, files._end)  # type: ignore[method-assign,assignment]
 
 
+def untold_commits() -> None:
+    """A namenode that starts makes no events of the commits that the process before has not come to."""
+    settle = Changes._settle
+
+    def settled(changes: Changes, head: Lineage) -> None:
+        if changes._resumed is not None:
+            settle(changes, head)
+            changes._waiting.clear()
+
+    Changes._settle = settled  # type: ignore[method-assign,assignment]
+
+
 PLANTS: Final[dict[str, Callable[[], None]]] = {
     "cached-record": cached_record,
     "dropped-push": dropped_push,
@@ -235,4 +248,5 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "unchecked-reads": unchecked_reads,
     "unclaimed-locks": unclaimed_locks,
     "unfollowed-log": unfollowed_log,
+    "untold-commits": untold_commits,
 }

@@ -29,6 +29,7 @@ from tests.simulation.restores import lose_folders
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
 from tests.simulation.views import compare_views
+from tests.simulation.watchers import watch_changes
 from tests.simulation.workload import Workload
 
 _WORK_S: Final = 10.0
@@ -153,6 +154,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "failed_syncs": fail_syncs,
     "restores": lose_folders,
     "power_cuts": cut_power,
+    "watchers": watch_changes,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
