@@ -505,3 +505,21 @@ async def test_a_transfer_gives_up_on_one_that_does_not_catch_up(scene: Scene) -
     answer = await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}", server=leader)
     assert answer.status == 503, answer
     assert (await scene.call("PUT", "/fs/file", b"content", server=leader)).status == 201
+
+
+@scenario(namenodes=3)
+async def test_a_new_directory_keeps_its_id_over_a_power_cut_before_it_is_invited(scene: Scene) -> None:
+    """The group may have begun with that id, or have added it."""
+    *_, new = await members(scene)
+    (empty := scene.world.folder / "empty").mkdir()
+    for _round in range(12):  # a name that is not synced may stay
+        scene.kill(new)
+        new.disk.replace(empty)
+        new.start()
+        await sleep(0.2)
+        told = (new.folder / "db/directory.id").read_text()
+        new.kill(loses_power=True, away_s=math.inf)
+        new.process.end()
+        new.start()
+        await sleep(0.2)
+        assert (new.folder / "db/directory.id").read_text() == told

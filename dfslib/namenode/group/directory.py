@@ -46,6 +46,9 @@ class Directory(NamedTuple):
             disk.replace_file(file, text.encode() + b"\n")
         if not _HEX.fullmatch(text):
             raise InputOutput("this is no id of a namenode's directory", str(file))
+        # Before anybody is told the id: a group that has begun with it takes no directory with another one.
+        disk.sync_directory(path)
+        disk.sync_directory(path.absolute().parent)
         return cls(path, text, disk)
 
     def renewed(self, chance: Random) -> Directory:
