@@ -13,7 +13,7 @@ from dfslib.namenode.verification import guard
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.store_check import Verdict
 from tests.cluster.store_harms import HARMS, Harm, hide_last_entries, lower_the_newer, raise_the_older
-from tests.simulation.cluster import Server
+from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 
@@ -230,6 +230,35 @@ async def test_a_member_whose_meta_pages_have_changed_their_order_leads_with_all
             await sleep(5)
             assert (await scene.call("POST", f"/cluster/namenodes/transfer?namenode={number}")).status == 204
             await require_open(scene, files)
+
+
+async def lead_with_damage_behind_a_check(scene: Scene, text: bytes) -> None:
+    """The member was right at its start, which may be months ago. `text`: in the records that are damaged since."""
+    files = await write_files(scene)
+    member = next(one for one in scene.cluster.namenodes[1:] if not one.leads)
+    await scene.stop(member)
+    (member.folder / "db" / "crash.txt").write_text("Fatal Python error: Bus error\n")
+    member.start()
+    await sleep(5)
+    with (member.folder / "db" / "data.mdb").open("r+b") as store:
+        changed = store.read().replace(text, b"?" + text[1:])
+        store.seek(0)
+        store.write(changed)
+    await scene.call("POST", f"/cluster/namenodes/transfer?namenode={scene.cluster.namenodes.index(member) + 1}")
+    await sleep(10)
+    assert list((member.folder / "db").glob("damaged-*"))
+    await require_open(scene, files)
+
+
+@scenario(namenodes=3)
+async def test_a_member_that_was_right_at_its_start_begins_anew_for_damaged_datanodes(scene: Scene) -> None:
+    await lead_with_damage_behind_a_check(scene, b"//10.0.2.")
+
+
+@scenario(namenodes=3)
+async def test_a_member_that_was_right_at_its_start_begins_anew_for_a_damaged_session(scene: Scene) -> None:
+    await (mount := Mount(scene.world, 0, completes=False)).start()
+    await lead_with_damage_behind_a_check(scene, mount.name.encode())
 
 
 @scenario(2)

@@ -101,6 +101,7 @@ class Guard:
         """Set where the open store is to be checked at once."""
         self._damaged = asyncio.Event()
         self._is_open = asyncio.Event()
+        self._is_watched = False
         self._saved_ns = 0
         self._faults: tuple[str, ...] = ()
         self.remnant: Remnant | None = None
@@ -206,6 +207,9 @@ class Guard:
         with self._lock:
             if self._met:
                 return False
+            if self._has_others and not self._is_watched and reason != self._marker.absolved:
+                # That check may be months old, and what fails while the store is opened waits for no other one.
+                self._marker = replace(self._marker, absolved="")
             if self._marker.absolved:  # it was right when it was checked for that: no start after the other
                 log.error(event("metadata cannot be read", reason=reason, action="the store is checked once more"))
                 waiting = self._again
@@ -237,6 +241,7 @@ class Guard:
     async def watch(self) -> None:
         """Check the store, once it is open, again and again, until it is found damaged."""
         await self._is_open.wait()
+        self._is_watched = True
         began_s = self._monotonic()
         if self._marker.starts:
             await self._check_or_give_way()
