@@ -44,7 +44,8 @@ class Store:
         # A group that began with a namenode's metadata has commits before its first one that no base tells of.
         first = next((one.number for one in entries.after(entries.base.index, 1 << 62) if one.number), 0)
         if self._replica.number < max(entries.base.number, first - 1):
-            if entries.voters == [self._core.own]:
+            # A damaged log may end before the others were added.
+            if entries.voters == [self._core.own] and not self._core.state.is_damaged:
                 raise InputOutput("the metadata is older than the log of its group, which has no other member")
             self._core.lacks_store = True
         self.applied = entries.base.index
