@@ -63,6 +63,7 @@ def test_new_seeds_find_nothing() -> None:
         ("restores", 5),
         ("power_cuts", 5),
         ("watchers", 5),
+        ("members", 3),
     ],
 )
 def test_new_seeds_of_a_narrow_trial_find_nothing(trial: str, seeds: int) -> None:

@@ -18,6 +18,7 @@ from tests.simulation.late_changes import change_late
 from tests.simulation.ledger import watch_ledger
 from tests.simulation.locks import contend
 from tests.simulation.marks import leave_marks
+from tests.simulation.members import harm_members
 from tests.simulation.opens import count_opens
 from tests.simulation.operators import Operator
 from tests.simulation.orders import Orders
@@ -155,6 +156,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "restores": lose_folders,
     "power_cuts": cut_power,
     "watchers": watch_changes,
+    "members": harm_members,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
