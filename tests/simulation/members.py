@@ -31,9 +31,9 @@ from dfslib.wire.frames import read_frames
 from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, Server
 from tests.simulation.operators import Operator
-from tests.simulation.restores import _SETTINGS, _TRIES_S, _require_whole, _Writer
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
+from tests.simulation.writers import SETTINGS, TRIES_S, Writer, require_whole
 
 _HARMS: Final = 16
 _STEPS: Final = (10, 100, 400)
@@ -310,7 +310,7 @@ async def harm_members(simulation: Simulation) -> None:
 
 async def _work_under_harms(simulation: Simulation, chance: Random, *, is_large: bool) -> None:
     world = simulation.world
-    settings = {**_SETTINGS, "DFS_CHECKPOINT_EVERY": chance.choice(("1", "5", "3600"))}
+    settings = {**SETTINGS, "DFS_CHECKPOINT_EVERY": chance.choice(("1", "5", "3600"))}
     scene = Scene(world, Cluster(world, 3, 2, (), settings))
     harms, grows = _Harms(scene, chance, is_large=is_large), chance.random() < 0.4
     for server in scene.datanodes:
@@ -322,8 +322,8 @@ async def _work_under_harms(simulation: Simulation, chance: Random, *, is_large:
     await scene.until(scene.all_alive, "the cluster begins")
     mount, operator = Mount(world, 0, completes=chance.random() < 0.5), HttpFiles(world, 9)
     await mount.start()
-    everybody: list[HttpFiles | MountFiles] = [HttpFiles(world, 0, tries_s=_TRIES_S), MountFiles(world, mount)]
-    writers = [_Writer(scene, files, simulation.chance(files.name)) for files in everybody]
+    everybody: list[HttpFiles | MountFiles] = [HttpFiles(world, 0, tries_s=TRIES_S), MountFiles(world, mount)]
+    writers = [Writer(scene, files, simulation.chance(files.name)) for files in everybody]
     for files in everybody:
         await operator.ask("POST", files.name, "op=mkdir")
     is_over = asyncio.Event()
@@ -339,4 +339,4 @@ async def _work_under_harms(simulation: Simulation, chance: Random, *, is_large:
         is_over.set()
     for writer in writers:
         await writer.check(operator)
-    await _require_whole(scene)
+    await require_whole(scene)

@@ -24,106 +24,23 @@ from dfslib.model import ROOT
 from dfslib.mount.filesystem import Handle
 from dfslib.mount.vfs import VFS
 from dfslib.wire.messages import ClusterBody
-from tests.simulation.clients import Broken, Files, HttpFiles, Missing, MountFiles, Unknown, close
+from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown, close
 from tests.simulation.cluster import Mount, Server
-from tests.simulation.disturbances import GRACE_S
 from tests.simulation.kernel import caller
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
+from tests.simulation.writers import SETTINGS, SIZES, TRIES_S, Writer, require_same, require_whole
 from tests.stale import again_where_stale
 
 _HARMS: Final = 6
-_SETTINGS: Final = {
-    "DFS_SUSPECT_AFTER": "2",
-    "DFS_GARBAGE_DELAY": "3",
-    "DFS_SESSION_GRACE": str(GRACE_S),
-}
-_SIZES: Final = (10, 3000, 70_000)
-"""Bytes: in the log, and in a block."""
-_TRIES_S: Final = 200.0
-"""Longer than all harms take, so that an HTTP client knows what has come of each request."""
-_HEAL_S: Final = 150.0
-"""Repair looks each minute for what nobody has told it of, as the blocks in /lost+found."""
 _STEPS: Final = 300
 """The namenode ends within so many of its steps."""
 _ALONE: Final = "on the namenode's disk alone"
 
 
-class _Writer:
-    """One program with a folder to itself, so that it knows what has to be there."""
-
-    def __init__(self, scene: Scene, files: HttpFiles | MountFiles, chance: Random) -> None:
-        self._world, self._files, self._chance = scene.world, files, chance
-        self._pause_s = chance.choice((0.05, 0.3, 1.0))
-        self._paths = (f"{files.name}/{number}" for number in itertools.count())
-        self._contents: dict[str, bytes] = {}
-        self._gone: list[str] = []
-
-    async def work(self, is_over: asyncio.Event) -> None:
-        """Raises Broken. A file is left alone once nobody knows what has come of a change."""
-        changes = (self._append, self._append, self._replace, self._rename, self._delete, self._read)
-        while not is_over.is_set():
-            await sleep(self._chance.uniform(0, self._pause_s))
-            is_new = len(self._contents) < 3 or self._chance.random() < 0.1
-            path = next(self._paths) if is_new else self._chance.choice(list(self._contents))
-            change = self._replace if is_new else self._chance.choice(changes)
-            told = f"{self._files.name} {change.__name__.lstrip('_')} {path}"
-            try:
-                await change(path, self._contents.pop(path, b""))
-            except Unknown:
-                self._world.tell(f"{told} -> ?")
-            except Missing:
-                raise Broken(f"{told}: it was there, and is gone") from None
-            else:
-                self._world.tell(f"{told} -> done")
-
-    async def check(self, files: Files) -> None:
-        """Raises Broken."""
-        for path, content in self._contents.items():
-            try:
-                _require_same(path, await files.get(path), content)
-            except Missing:
-                raise Broken(f"{path} was there, and is gone") from None
-            except Unknown:
-                raise Broken(f"{path} cannot be read") from None
-        for path in self._gone:
-            with suppress(Missing):
-                await files.get(path)
-                raise Broken(f"{path} was gone, and is there")
-
-    def _bytes(self) -> bytes:
-        return self._chance.randbytes(self._chance.choice(_SIZES))
-
-    async def _replace(self, path: str, _: bytes) -> None:
-        await self._files.put(path, content := self._bytes())
-        self._contents[path] = content
-
-    async def _append(self, path: str, content: bytes) -> None:
-        await self._files.append(path, more := self._bytes())
-        self._contents[path] = content + more
-
-    async def _rename(self, path: str, content: bytes) -> None:
-        await self._files.rename(path, to := next(self._paths))
-        self._contents[to] = content
-        self._gone.append(path)
-
-    async def _delete(self, path: str, _: bytes) -> None:
-        await self._files.delete(path)
-        self._gone.append(path)
-
-    async def _read(self, path: str, content: bytes) -> None:
-        self._contents[path] = content
-        _require_same(path, await self._files.get(path), content)
-
-
-def _require_same(path: str, found: bytes, written: bytes) -> None:
-    if found != written:
-        raise Broken(f"{path} has {len(found)} bytes that are not the {len(written)} that were written")
-
-
 async def _read_removed_files(scene: Scene, mount: Mount, chance: Random, is_over: asyncio.Event) -> None:
     """A program opens a file, which somebody else removes, and reads it some harms later. Raises Broken."""
-    client, files = HttpFiles(scene.world, 5, tries_s=_TRIES_S), MountFiles(scene.world, mount)
+    client, files = HttpFiles(scene.world, 5, tries_s=TRIES_S), MountFiles(scene.world, mount)
 
     async def hold(vfs: VFS) -> None:
         async def open_it() -> Handle:
@@ -135,7 +52,7 @@ async def _read_removed_files(scene: Scene, mount: Mount, chance: Random, is_ove
             await sleep(chance.uniform(0, 1))
             await client.delete(name)
             await sleep(chance.uniform(0, 10))
-            _require_same(name, b"".join(await vfs.read(handle, 0, len(content) + 1)), content)
+            require_same(name, b"".join(await vfs.read(handle, 0, len(content) + 1)), content)
             scene.world.tell(f"{mount.name} has read {name}")
         finally:
             await close(vfs, handle)
@@ -143,7 +60,7 @@ async def _read_removed_files(scene: Scene, mount: Mount, chance: Random, is_ove
     for number in itertools.count():
         if is_over.is_set():
             return
-        name, content = f"removed{number}", chance.randbytes(chance.choice(_SIZES))
+        name, content = f"removed{number}", chance.randbytes(chance.choice(SIZES))
         await client.put(name, content)
         try:
             await files.do(hold)
@@ -285,13 +202,13 @@ class _Harms:
 async def lose_folders(simulation: Simulation) -> None:
     """One seed. Raises Broken."""
     world, chance = simulation.world, simulation.chance("restores")
-    settings = {**_SETTINGS, "DFS_CHECKPOINT_EVERY": chance.choice(("1", "5", "3600"))}
+    settings = {**SETTINGS, "DFS_CHECKPOINT_EVERY": chance.choice(("1", "5", "3600"))}
     scene = await Scene.begin(world, 1, chance.choice((2, 3)), settings)
     mount, operator = Mount(world, 0, completes=chance.random() < 0.5), HttpFiles(world, 9)
     await mount.start()
-    everybody: list[HttpFiles | MountFiles] = [HttpFiles(world, number, tries_s=_TRIES_S) for number in range(2)]
+    everybody: list[HttpFiles | MountFiles] = [HttpFiles(world, number, tries_s=TRIES_S) for number in range(2)]
     everybody.append(MountFiles(world, mount))
-    writers = [_Writer(scene, files, simulation.chance(files.name)) for files in everybody]
+    writers = [Writer(scene, files, simulation.chance(files.name)) for files in everybody]
     for files in everybody:
         await operator.ask("POST", files.name, "op=mkdir")
     is_over = asyncio.Event()
@@ -304,13 +221,4 @@ async def lose_folders(simulation: Simulation) -> None:
         is_over.set()
     for writer in writers:
         await writer.check(operator)
-    await _require_whole(scene)
-
-
-async def _require_whole(scene: Scene) -> None:
-    """Raises Broken. Where all have lost their power, blocks may be gone for which no fsync has returned."""
-    end_s = scene.world.loop.time() + _HEAL_S
-    while problems := [one for one in (await scene.check()).problems if one.kind != "lost" or not scene.world.outages]:
-        if scene.world.loop.time() > end_s:
-            raise Broken(f"{problems}")
-        await sleep(1)
+    await require_whole(scene)

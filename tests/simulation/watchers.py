@@ -33,15 +33,14 @@ from dfslib.wire.messages import ListingBody, decode
 from tests.simulation import threads
 from tests.simulation.clients import Broken, HttpFiles, Missing, MountFiles, Unknown, close
 from tests.simulation.cluster import Mount, Server, World
-from tests.simulation.disturbances import GRACE_S
 from tests.simulation.kernel import EXCHANGE, caller
 from tests.simulation.pictures import Past, Picture, Tree, entry_of
 from tests.simulation.processes import CURRENT, Process
 from tests.simulation.scene import Scene
 from tests.simulation.simulation import Simulation
+from tests.simulation.writers import SETTINGS
 
 _HARMS: Final = 8
-_SETTINGS: Final = {"DFS_SUSPECT_AFTER": "2", "DFS_GARBAGE_DELAY": "3", "DFS_SESSION_GRACE": str(GRACE_S)}
 _PREFIXES: Final = ("", "/a", "/a/b", "/b/f")
 _GENTLE: Final = ("stop", "kill")
 _OF_ONE: Final = (*_GENTLE, "power", "full", "folder", "folder")
@@ -277,7 +276,7 @@ async def watch_changes(simulation: Simulation) -> None:
     world, chance, past = simulation.world, simulation.chance("watchers"), Past()
     namenodes, kinds = chance.choice(((1, _GENTLE), (1, _OF_ONE), (1, _OF_ONE), (3, _OF_GROUP)))
     _patch_events(simulation.chance("events"), may_forget=kinds != _GENTLE)
-    scene = await Scene.begin(world, namenodes, 2, {**_SETTINGS, "DFS_CHECKPOINT_EVERY": chance.choice(("1", "5"))})
+    scene = await Scene.begin(world, namenodes, 2, {**SETTINGS, "DFS_CHECKPOINT_EVERY": chance.choice(("1", "5"))})
     mount = Mount(world, 0, completes=chance.random() < 0.5)
     await mount.start()
     await sleep(6)  # the datanodes have a copy of the metadata
