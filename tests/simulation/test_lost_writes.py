@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from asyncio import sleep
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -12,7 +14,9 @@ from dfslib.errors import InputOutput, NoSpace
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import Handle, LockOwner
 from dfslib.mount.vfs import VFS
+from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.files.pack import Packed, Packer
 from dfslib.wire.session import Commit
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import held
@@ -92,3 +96,56 @@ async def test_fsync_fails_for_a_block_that_was_lost_before_its_commit(scene: Sc
 @scenario(1)
 async def test_fsync_succeeds_where_the_next_process_has_the_block(scene: Scene) -> None:
     await sync_across_a_restart(scene, is_block_lost=False)
+
+
+async def sync_in_a_lost_pack(scene: Scene, *, is_committed_first: bool) -> None:
+    """The only datanode starts anew without a pack, which is in flight for the commit of another file."""
+    mount, (datanode,), store = Mount(scene.world, 4, completes=False), scene.datanodes, Packer.store
+    await mount.start()
+    packs, together, is_shared, is_lost = set(), asyncio.Barrier(3), asyncio.Event(), asyncio.Event()
+
+    async def stored(packer: Packer, *arguments: Any, sync: bool) -> Packed:
+        await together.wait()
+        packed = await store(packer, *arguments, sync=sync)
+        if packed.ref.block in packs:
+            is_shared.set()
+            await asyncio.Event().wait()
+        packs.add(packed.ref.block)
+        if not is_committed_first:
+            await is_lost.wait()
+        return packed
+
+    async def lose() -> None:
+        await is_shared.wait()
+        await sleep(0.05)
+        scene.kill(datanode)
+        for block in blocks(datanode).values():
+            block.unlink()
+        datanode.start()
+        await sleep(1)
+        is_lost.set()
+
+    async def program(vfs: VFS, name: bytes) -> None:
+        _, opened = await vfs.create(caller(), ROOT, name, 0o644, os.O_WRONLY | os.O_CREAT)
+        await vfs.write(caller(), opened.handle, 0, bytes(1000), append=False)
+        await vfs.flush(opened.handle, LockOwner(1))
+        await is_lost.wait()
+        await vfs.fsync(opened.handle, data_only=False)
+
+    with patch.object(Deferral, "admit", return_value=None), patch.object(Packer, "store", stored):
+        programs = [scene.world.start(mount.process, program(mount.vfs, b"%d" % number)) for number in range(3)]
+        await lose()
+        await sleep(10)
+    errors = [one.exception() for one in programs if one.done()]
+    assert errors
+    assert all(isinstance(error, InputOutput) for error in errors), errors
+
+
+@scenario(1)
+async def test_fsync_fails_for_a_pack_that_was_lost_before_its_first_commit(scene: Scene) -> None:
+    await sync_in_a_lost_pack(scene, is_committed_first=False)
+
+
+@scenario(1)
+async def test_fsync_fails_for_a_pack_that_was_lost_between_its_commits(scene: Scene) -> None:
+    await sync_in_a_lost_pack(scene, is_committed_first=True)

@@ -130,7 +130,7 @@ class Unsynced:
         """A datanode may have lost a block while it was in flight, of which no report tells. To be called before anyone
         is told of the commit: the copy counts once the datanode has shown it."""
         if self._engine.read(lambda txn: holders.is_holder(txn, node, block)):
-            self.joined(node)
+            self.joined(node)  # so that each fsync has it asked
             self._nodes[node].doubted.add(block)
 
     def note(self, ino: InodeId, blocks: Collection[BlockRef]) -> None:
@@ -277,10 +277,10 @@ class Unsynced:
         datanode = self._registry.get(node)
         if datanode is None:
             raise Unavailable(f"datanode {node} is gone")
+        await sync_datanode(self._session, datanode.url)
         for block in sorted(doubted):
             await self._settle(node, datanode.url, block)
             doubted.discard(block)
-        await sync_datanode(self._session, datanode.url)
 
     async def _settle(self, node: NodeId, url: str, block: BlockId) -> None:
         """Have the metadata say whether a datanode has a block. Raises DfsError."""

@@ -214,14 +214,20 @@ class BlockWriter:
     def release(self, block: BlockId, nodes: Sequence[NodeId], *, used: bool) -> None:
         """A writer is done with a block. What nobody used is deleted from the datanodes."""
         unsure = self._in_flight.release(block, used=used)
+        self._doubt_successors(block, self._sent_to.get(block, {}))
         if not self._in_flight.is_held(block):
             self._granted.discard(block)
             sent_to = self._sent_to.pop(block, {})
-            self._doubt_successors(block, sent_to)
             if any((datanode := self._registry.get(node)) is not None and datanode.drained for node in sent_to):
                 self._on_short()
         if unsure:
             self._tasks.spawn(self._discarding.discard([block], nodes), f"discard-{block:x}")
+
+    def joined(self, node: NodeId) -> None:
+        """Its report is going to pass over a pack that some files have already, while others are still to get it."""
+        for block, sent_to in self._sent_to.items():
+            if node in sent_to and block not in self._granted:
+                self._doubt_successors(block, sent_to)
 
     def count_sent_to(self, node: NodeId) -> int:
         """Blocks of uploads and commits that are under way. Not those that are only granted: a mount may never write

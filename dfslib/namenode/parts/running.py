@@ -55,6 +55,7 @@ class Running:
         def joined(node: NodeId) -> None:
             copies.shipper.joined(node)
             blocks.unsynced.joined(node)
+            blocks.writer.joined(node)
             if given.shared is not None:  # who has led before may send it blocks yet, behind its first report
                 registry.gave_up(node)
 
