@@ -395,8 +395,8 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_LOG_COPIES", _one_of({"0": 0, "1": 1}), None, ("namenode",),
         "datanodes that have each change of the metadata before it is acknowledged, 0 or 1; unset: 1 where there are "
-        "several datanodes; with 0 small files reach datanodes after the answer; with `DFS_MIN_REPLICAS` only those of "
-        "mounts",
+        "several datanodes, also while some are away; with 0 small files reach datanodes after the answer; with "
+        "`DFS_MIN_REPLICAS` only those of mounts",
     ),
     Setting(
         "DFS_NEW_CLUSTER", _flag, "false", ("namenode",),

@@ -76,10 +76,10 @@ async def delete_file(session: PeerSession, url: str, name: str) -> None:
         await answer.read()
 
 
-async def list_log(session: PeerSession, url: str) -> list[str]:
-    """Names of the files that a datanode has of the namenode's log."""
+async def list_log(session: PeerSession, url: str) -> LogFilesBody:
+    """The files that a datanode has of the namenode's log."""
     async with _request(session, "GET", _log_address(url)) as answer:
-        return messages.decode(await answer.read(), LogFilesBody).files
+        return messages.decode(await answer.read(), LogFilesBody)
 
 
 async def get_log(session: PeerSession, url: str, name: str, path: Path) -> None:

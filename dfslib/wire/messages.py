@@ -501,6 +501,8 @@ class LogFilesBody(msgspec.Struct, frozen=True):
     """Names of files of the namenode's log, sorted."""
 
     files: list[str]
+    position: str = ""
+    """What they lead to (positions.py); empty where that is not known."""
 
 
 class WelcomeBody(msgspec.Struct, frozen=True):

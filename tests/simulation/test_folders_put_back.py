@@ -77,11 +77,13 @@ async def test_the_change_was_made_before_that_datanode_began_to_follow(scene: S
     await require_kept(scene, older)
 
 
-@scenario()
+@scenario(DFS_CHECKPOINT_EVERY="30")
 async def test_that_datanode_does_not_know_what_it_was_brought(scene: Scene) -> None:
     """As where it was killed between a copy and the note of it."""
-    await sleep(10)
+    await sleep(70)
     older, follower = scene.namenode.folder.with_name("older"), await followed(scene)
+    for number in range(25):  # more than the namenode reads of the log's file
+        await scene.write(f"/file{number}", bytes(60_000))
     scene.namenode.copy(older)
     await make(scene, "made")
     scene.kill(scene.namenode)

@@ -398,7 +398,9 @@ async def test_where_they_take_long_the_namenode_says_that_it_is_alone(scene: Sc
 async def test_datanodes_that_stop_in_order_cause_no_warning(scene: Scene) -> None:
     await fill(scene, "/a")
     await sleep(10)
-    await followed(scene)
+    follower = await followed(scene)
+    scene.kill(next(one for one in scene.datanodes if one is not follower))
+    await sleep(10)
     scene.world.warnings.clear()
     for datanode in scene.datanodes:
         datanode.terminate(away_s=60)

@@ -28,8 +28,8 @@ class Unsynced:
         self._unsynced: set[BlockId] = set()
         self._doubtful: set[BlockId] = set()
         self._lost: set[BlockId] = set()
-        self._leaving: Counter[BlockId] = Counter()
-        """Blocks that are being lost, and are not among those yet that the namenode is to be told of."""
+        self._being_lost: Counter[BlockId] = Counter()
+        """See `losing`."""
         self._confirmed: set[BlockId] | None = set()
         """Until a sync of the volume: the blocks that are known to be on disk all the same, whatever a process before
         this one has left. None after that."""
@@ -115,17 +115,17 @@ class Unsynced:
         with self._lock:
             if not self._is_synced(block):
                 self._lost.add(block)
-            self._leaving[block] += 1
+            self._being_lost[block] += 1
         try:
             yield
         finally:
             with self._lock:
-                self._leaving -= Counter([block])
+                self._being_lost -= Counter([block])
 
     def count_lost(self, is_told: Callable[[BlockId], bool]) -> int:
         """How many were lost before they were known to be on disk, but for those of which the namenode was told."""
         with self._lock:
-            self._lost = {block for block in self._lost if block in self._leaving or not is_told(block)}
+            self._lost = {block for block in self._lost if block in self._being_lost or not is_told(block)}
             return len(self._lost)
 
     def _is_synced(self, block: BlockId) -> bool:

@@ -46,7 +46,7 @@ async def follow_log(request: web.Request) -> web.StreamResponse:
     socket = web.WebSocketResponse(heartbeat=_HEARTBEAT_S, max_msg_size=MESSAGE_MAX, compress=False)
     if not socket.can_prepare(request).ok:
         names = await in_thread(services.pool, services.log.names)
-        return answer_json(LogFilesBody(names))
+        return answer_json(LogFilesBody(names, services.log.position))
     await socket.prepare(request)
     request.app[_FOLLOWED].add(socket)
     writer = await services.log_thread.call(services.log.begin)

@@ -55,7 +55,7 @@ def admission(
                 finally:  # who is not let in has asked, too
                     if (wait_s := limits.ask(payer_of(request))) > 0:
                         await asyncio.sleep(wait_s)
-                if cluster.state is State.OPEN and (request.method not in _READING or path == routes.SESSION):
+                if cluster.state is State.OPEN and (_is_change(request, path) or path == routes.SESSION):
                     await before_change()
             await free(request)
             response = await handler(request)
@@ -124,8 +124,12 @@ def admit(clients: Clients, cluster: Cluster, request: web.Request, what: Who, p
         raise AccessDenied("this is for who runs the cluster: it takes an admin token")
     if what is Who.WHOLE and who.is_bound:
         raise AccessDenied("this takes a token for all of the tree, and not for one directory or user")
-    if request.method not in _READING and path != routes.BATCH:
+    if _is_change(request, path):
         require_writing(who)
+
+
+def _is_change(request: web.Request, path: str) -> bool:
+    return request.method not in _READING and path != routes.BATCH
 
 
 def _require_keeper(clients: Clients, request: web.Request, who: Principal) -> None:

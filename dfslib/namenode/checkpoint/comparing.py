@@ -1,7 +1,7 @@
 """Where the newest commit that a datanode was ever brought stands towards this store's history.
 
-A datanode tells the commit when it joins. Where it does not know, or the commit is of a run that this store has never
-heard of, its newest copy and its log tell: they name the runs before theirs.
+A datanode tells the commit when it joins. Where it does not know, or the commit seems to be of another past, its newest
+copy and its log tell: they name the runs before theirs.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dfslib.namenode.checkpoint.branches import described, described_commit
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.checkpoint.fetching import newest_header
 from dfslib.namenode.checkpoint.format import FileName, Header, parse_name
-from dfslib.namenode.checkpoint.log_files import logged_header
+from dfslib.namenode.checkpoint.log_files import Logged, look_at_log
 from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.quorum import Heard
 from dfslib.namenode.metadata.engine import MetadataEngine
@@ -39,10 +39,10 @@ Newest = Header | FileName | None
 
 
 class _Held(NamedTuple):
-    """What a datanode has. `logged`: what its log leads to at least."""
+    """What a datanode has."""
 
     newest: Newest
-    logged: Header | None
+    logged: Logged
 
 
 class _Asked(NamedTuple):
@@ -67,8 +67,10 @@ class Comparing:
         if told is not None and (place := self.place(told)) is not Kinship.APART:
             return self._heard(joiner, place, brought)
         newest, logged = await self._held(joiner)
-        if logged is not None and self._place_of_copy(logged) is Kinship.LATER:
-            return self._heard(joiner, Kinship.LATER, f"has {described(logged)} in its log")
+        if logged.header is not None and self._place_of_copy(logged.header) is Kinship.LATER:
+            return self._heard(joiner, Kinship.LATER, f"has {described(logged.header)} in its log")
+        if logged.position is not None and self.place(logged.position) is Kinship.LATER:
+            return self._heard(joiner, Kinship.LATER, f"has commit {logged.position.number} in its log")
         if isinstance(newest, Header) and (position := newest.position) is not None and (told or position) <= position:
             return self._heard(joiner, self._place_of_copy(newest), f"has {described(newest)}")
         if told is not None:
@@ -137,7 +139,7 @@ class Comparing:
     async def _ask(self, url: str) -> _Held | DfsError:
         try:
             async with asyncio.timeout(_ASK_S):
-                return _Held(await self._newest(url), await logged_header(self._session, url))
+                return _Held(await self._newest(url), await look_at_log(self._session, url))
         except TimeoutError:
             return Unavailable("it takes too long")
         except DfsError as error:

@@ -6,8 +6,9 @@ import asyncio
 import io
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, InputOutput, NotFound
 from dfslib.namenode.checkpoint.format import FileName, Header
@@ -18,27 +19,36 @@ from dfslib.transfer.metadata_files import get_log, get_log_head, list_log
 from dfslib.transfer.peer_session import PeerSession
 from dfslib.wire.frames import frame
 from dfslib.wire.log import read_log
+from dfslib.wire.positions import Position, parse_position
 
 log = logging.getLogger("dfs.checkpoint")
 
 _TRIES: Final = 3
 """Files that are looked at, the newest ones, until one has a commit."""
 _HEAD_BYTES: Final = 1 << 20
-"""Of a file. All its commits are of one run, and the first one tells where that began; anybody may be a datanode."""
+"""No more is read of a file: all its commits are of one run, and the first one tells what that went on from."""
 
 
-async def logged_header(session: PeerSession, url: str) -> Header | None:
-    """What a datanode's log leads to at least; None where it has none that can be read. Raises Unavailable."""
+class Logged(NamedTuple):
+    """What a datanode's log leads to, and the `header` of a late part of it. None where that cannot be told."""
+
+    position: Position | None = None
+    header: Header | None = None
+
+
+async def look_at_log(session: PeerSession, url: str) -> Logged:
+    """Raises DfsError where the datanode does not answer, or not as it should."""
     try:
-        for name in sorted(await list_log(session, url), reverse=True)[:_TRIES]:
+        listed = await list_log(session, url)
+    except NotFound:
+        return Logged()  # a build of before keeps none
+    position = parse_position(listed.position) if listed.position else None
+    for name in sorted(listed.files, reverse=True)[:_TRIES]:
+        with suppress(NotFound, InputOutput):  # given up meanwhile, or damaged
             head = io.BytesIO(await get_log_head(session, url, name, _HEAD_BYTES))
             if (header := header_of(record for _, record in read_log(head))) is not None:
-                return header
-    except NotFound:
-        pass  # a build of before keeps none
-    except InputOutput as error:
-        log.warning(event("the log on a datanode cannot be read", url=url, reason=error))
-    return None
+                return Logged(position, header)
+    return Logged(position)
 
 
 async def bring_logs(session: PeerSession, sources: Sequence[Joiner], folder: Path) -> list[dict[FileName, Path]]:
@@ -48,7 +58,7 @@ async def bring_logs(session: PeerSession, sources: Sequence[Joiner], folder: Pa
         own = folder / f"log-{source.node}"
         own.mkdir()
         try:
-            for name in await list_log(session, source.url):
+            for name in (await list_log(session, source.url)).files:
                 await get_log(session, source.url, name, own / "sent")
                 await asyncio.to_thread(_convert, own / "sent", own / "records" / name)
         except NotFound:

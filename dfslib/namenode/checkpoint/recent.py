@@ -380,9 +380,9 @@ def header_of(first_records: Iterator[bytes]) -> Header | None:
     """What the first records of a file lead to; None where they are no commits. Raises InputOutput."""
     try:
         about, commits = _decode(first_records)
+        return _header(about, commits) if commits else None
     except UNDECODABLE:
         return None
-    return _header(about, commits) if commits else None
 
 
 def _header(about: _About, commits: list[Commit]) -> Header:

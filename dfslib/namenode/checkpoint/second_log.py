@@ -31,7 +31,7 @@ from dfslib.wire.log import BATCH_BYTES, Append, Batch, Change, Keep
 log = logging.getLogger("dfs.checkpoint")
 
 _PATIENCE_S: Final = 1.0
-"""For a datanode's answer while others wait for it, and then for another datanode to follow."""
+"""For a datanode's answer while others wait for it, for another datanode to follow, and for the first one to come."""
 _CATCH_UP_S: Final = 30.0
 """For an answer before that."""
 _LOOK_EVERY_S: Final = 1.0
@@ -72,7 +72,7 @@ class SecondLog:
         """Until a datanode is there that can follow."""
         self._opened_s = monotonic()
         self._may_change = asyncio.Event()
-        """Clients wait for that datanode no longer."""
+        """Set once clients need not wait for that datanode any more."""
         self._is_awaited = False
         """Whether answers wait until a datanode has what they tell of."""
         self._waiting: deque[tuple[int, Callable[[], object]]] = deque()
@@ -94,8 +94,8 @@ class SecondLog:
         """The metadata is served from now on."""
         self._opened_s = self._monotonic()
 
-    def datanode_came(self) -> None:
-        """Answers wait for a copy from when the first one is there that can follow."""
+    def await_first_follower(self) -> None:
+        """Have answers wait for a copy from now on, if a datanode can follow for the first time."""
         if self._is_new and self._choose() is not None:
             self._is_new = False
             self._may_change.set()
@@ -120,7 +120,7 @@ class SecondLog:
     def when_copied(self, number: int, answer: Callable[[], object]) -> None:
         """Call `answer` once a datanode has this commit and all before it, or none follows. On the event loop, once the
         commit is in the files."""
-        self.datanode_came()  # also one that was only silent, or whose drain was taken back
+        self.await_first_follower()
         if not self._is_awaited or number <= self._copied:
             answer()
         else:
@@ -213,7 +213,7 @@ class SecondLog:
     def _require_there(self, node: Datanode) -> None:
         """Raise _NotWanted where this datanode is not to follow any more."""
         if not self.is_wanted or node.id not in [one.id for one in self._datanodes()]:
-            raise _NotWanted("it is away, or there is no other one")
+            raise _NotWanted("it is away, or the cluster has no other one")
 
     async def _is_more(self) -> bool:
         """Wait for it; False where it is time to see whether the datanode is there."""
@@ -257,7 +257,8 @@ class SecondLog:
         self._end_of_patience = loop.call_later(_PATIENCE_S, self._go_alone, "no datanode follows its log")
 
     def _go_alone(self, reason: str) -> None:
-        is_stopping = all(node.leaving for node in self._registry.all())  # datanodes first
+        nodes = self._registry.all()
+        is_stopping = any(node.leaving for node in nodes) and all(node.has_ended for node in nodes)  # datanodes first
         level = logging.WARNING if self.is_wanted and not is_stopping else logging.INFO
         log.log(level, event("the last changes are on the namenode's disk alone", reason=reason))
         self._end_waiting()

@@ -86,7 +86,7 @@ class Running:
             monotonic_s,
             wall_ns,
             joined,
-            copies.second_log.datanode_came,
+            copies.second_log.await_first_follower,
             files.sessions.tell_nodes,
             blocks.writer.lost_at,
         )

@@ -199,8 +199,8 @@ class Session:
         return frame is not None
 
     def forget_answers(self, below: int) -> None:
-        """The mount has those to all requests before this one. Some wait until earlier answers go: to look at all would
-        let one mount hold up everybody."""
+        """The mount has those to all requests before this one. This stops at the first answer that is still needed: to
+        look at all would let one mount hold up everybody."""
         while self._answers and (oldest := next(iter(self._answers))) < below:
             self._forget_answer(oldest)
 
