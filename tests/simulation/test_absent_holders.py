@@ -67,9 +67,9 @@ async def test_a_client_is_told_to_ask_again_until_the_holders_are_dead(scene: S
     for expected in ((503, "ENODATANODES"), (500, "EIO")):
         for span in ("bytes=0-9", "bytes=0-"):
             answer = await scene.call("GET", "/fs/file", Range=span)
-            assert (answer.status, json.loads(answer.body)["error"]) == expected
+            assert (answer.status, json.loads(answer.body)["error"]) == expected, answer
             assert b"'file'" in answer.body
-        await sleep(DEAD_AFTER_S)
+        await sleep(DEAD_AFTER_S + 2)  # the namenode's clock may be slow
     holders[0].start()
     await scene.until(scene.all_alive, "one is back")
     assert await scene.read("/file") == CONTENT
