@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
@@ -129,9 +130,11 @@ class Unsynced:
     def doubt(self, node: NodeId, block: BlockId) -> None:
         """A datanode may have lost a block while it was in flight, of which no report tells. To be called before anyone
         is told of the commit: the copy counts once the datanode has shown it."""
-        if self._engine.read(lambda txn: holders.is_holder(txn, node, block)):
-            self.joined(node)  # so that each fsync has it asked
-            self._nodes[node].doubted.add(block)
+        with suppress(DfsError):  # as while a leader's lease is out: then it is looked up before the datanode is asked
+            if not self._engine.read(lambda txn: holders.is_holder(txn, node, block)):
+                return
+        self.joined(node)  # so that each fsync has it asked
+        self._nodes[node].doubted.add(block)
 
     def note(self, ino: InodeId, blocks: Collection[BlockRef]) -> None:
         """Blocks of a file are committed that their datanodes have in memory. To be called before anyone is told of

@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 from aiohttp import web
@@ -369,6 +370,20 @@ def test_a_datanode_that_first_comes_while_an_fsync_waits_owes_everything() -> N
             datanode.on_sync = lambda: unsynced.joined(NodeId("late"))
             with pytest.raises(Unavailable):
                 await unsynced.sync(A)
+
+    run(test)
+
+
+def test_a_copy_is_doubted_also_while_the_metadata_cannot_be_read() -> None:
+    """Whoever releases a block has more to do behind that. The datanode here answers 404 for each block."""
+
+    async def test() -> None:
+        async with cluster(1) as namenode:
+            block = await namenode.write(A, "n0")
+            with patch.object(namenode.engine, "read", side_effect=Unavailable):
+                namenode.unsynced.doubt(NodeId("n0"), block)
+            with pytest.raises(InputOutput, match="lost before it was on disk"):
+                await namenode.unsynced.sync(A)
 
     run(test)
 
