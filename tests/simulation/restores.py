@@ -79,6 +79,7 @@ class _Harms:
         """So many were logged when a datanode was last seen to follow the log."""
 
     async def run(self) -> None:
+        await sleep(2)  # a store that knows no datanode yet asks none whether it is old
         await self._scene.until(self._follower, "a datanode follows the log")
         self._namenode.set("DFS_NEW_CLUSTER", "false")
         for _ in range(_HARMS):
