@@ -363,6 +363,21 @@ async def test_the_last_of_several_datanodes_follows_while_the_other_is_away(sce
     await require_restored(scene, "made")
 
 
+@scenario()
+async def test_a_repetition_is_answered_no_sooner_than_the_first_attempt(scene: Scene) -> None:
+    """Readers see its commit already, and so what it came to."""
+    await sleep(10)
+    await scene.write("/file", b"")
+    scene.cluster.cut_off(await followed(scene))
+    requests = [("PUT", "/fs/new"), ("POST", "/fs/file?op=append")] * 2
+    attempts = []
+    for method, path in requests:
+        attempts.append(asyncio.create_task(scene.call(method, path, b"bytes", X_DFS_Request_Id=method * 8)))
+        await sleep(0.1)
+    assert [attempt.done() for attempt in attempts] == [False] * len(requests)
+    assert [answer.status for answer in await asyncio.gather(*attempts)] == [201, 200] * 2
+
+
 async def make_right_after_a_restore(scene: Scene, *, datanodes_late_s: float) -> None:
     report = Reporting.report
 

@@ -174,6 +174,7 @@ class Changing:
                 async for _ in self._body(request, identified):
                     pass
                 identified.check(before.asked)
+        await self._service.until_copied()
         return answer_change(before.done, target.raw)
 
     async def _mkdir(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, Stale
@@ -158,9 +159,15 @@ class Service:
         return self._engine.read(read)
 
     def remembered(self, context: Context) -> Remembered | None:
-        """What was done under the request's id, by it or by another one."""
+        """What was done under the request's id, by it or by another one. It is told behind `until_copied`."""
         identity = context.identity
         return None if identity is None else self._engine.read(lambda txn: find_remembered(txn, identity.id))
+
+    async def until_copied(self) -> None:
+        """Return when all that reads have shown may be acknowledged: they see a commit before the datanode that follows
+        the log has it. Raises Unavailable."""
+        with suppress(NoSpace, InputOutput):  # of others in the same commit, and told no sooner
+            await self._engine.transact(lambda _: None)
 
     def unless_done(self, context: Context, check: Callable[[], T]) -> T | Remembered:
         """What `check` finds or raises before a body is read; what is remembered, where it was done already."""

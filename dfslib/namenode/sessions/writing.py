@@ -73,6 +73,7 @@ class Writing:
         Blocks that come with a repetition are given up, unless the first attempt used the same."""
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
+            await self._service.until_copied()
             done, repeated = before.done, True
         else:
             self._check_commit(session, request)
@@ -95,6 +96,7 @@ class Writing:
         require_pieces(request.pieces)
         context = self._context(session, seq, request)
         if (before := self._service.remembered(context)) is not None:
+            await self._service.until_copied()
             return _answer(before.done, request.append, len(data))
         copies = self._copies(session, request.ino)
         admission = self._deferral.admit(request.ino, len(data), copies)
