@@ -191,7 +191,13 @@ class BlockGone(DfsError):
     code, errno, http_status = "EBLOCKGONE", _errno.EIO, 409
 
 
-class NoSpace(DfsError):
+class ShortWrite(DfsError):
+    """What a write fails with that too few datanodes take. `failed`: those to blame, where they are known."""
+
+    failed: tuple[str, ...] = ()
+
+
+class NoSpace(ShortWrite):
     code, errno, http_status = "ENOSPC", _errno.ENOSPC, 507
 
 
@@ -235,12 +241,10 @@ class UnsupportedMedia(DfsError):
     code, errno, http_status = "EMEDIATYPE", _errno.EINVAL, 415
 
 
-class NotEnoughDatanodes(DfsError):
+class NotEnoughDatanodes(ShortWrite):
     """Fewer datanodes took a write than `DFS_MIN_REPLICAS`, or none can serve a read. Nothing changed."""
 
     code, errno, http_status, retryable = "ENODATANODES", _errno.EIO, 503, True
-    failed: tuple[str, ...] = ()
-    """The datanodes that did not take it, where that is known."""
 
 
 class Unavailable(DfsError):

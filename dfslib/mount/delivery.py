@@ -8,10 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final, NamedTuple, Protocol
 
-from dfslib.errors import BlockGone, ChecksumMismatch, ConditionFailed, DfsError, InputOutput, LockLost, SessionLost
+from dfslib.errors import (
+    BlockGone,
+    ChecksumMismatch,
+    ConditionFailed,
+    DfsError,
+    InputOutput,
+    LockLost,
+    NoSpace,
+    SessionLost,
+)
 from dfslib.model import BlockRef, Extent, InodeId, NodeId, parse_block
 from dfslib.mount.batch import Batch
 from dfslib.mount.datanodes import Datanodes
@@ -146,8 +155,19 @@ class Delivery:
                 self._grants.abandon(stored.ref.block)
 
     async def _store(self, batch: Batch) -> Stored:
-        """Bring the bytes to the datanodes, as one block. Raises what may pass, and NoSpace."""
-        async with self._grants.turn() as grant:
+        """Bring the bytes to datanodes that have room, as one block. Raises what may pass, and NoSpace."""
+        full: set[NodeId] = set()
+        while True:
+            try:
+                return await self._store_without(batch, full)
+            except NoSpace as error:
+                more = set(map(NodeId, error.failed)) - full
+                full |= more
+                if not more or len(full) > wire.FULL_MAX:
+                    raise
+
+    async def _store_without(self, batch: Batch, full: Collection[NodeId]) -> Stored:
+        async with self._grants.turn(full) as grant:
             done = await self._datanodes.put(grant, batch.buffers(), sync=batch.sync)
             nodes = tuple(NodeId(node) for node in done.nodes)
             ref = BlockRef(parse_block(done.block), done.size, int(done.crc32c, 16), nodes)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator, Coroutine, Sequence
+from collections.abc import AsyncIterator, Collection, Coroutine, Sequence
 from typing import Any, Final
 
 from dfslib.errors import BlockGone, DfsError
@@ -35,16 +35,17 @@ class Grants:
         self._abandoning: set[asyncio.Task[None]] = set()
 
     @contextlib.asynccontextmanager
-    async def turn(self) -> AsyncIterator[wire.Grant]:
+    async def turn(self, full: Collection[NodeId]) -> AsyncIterator[wire.Grant]:
         """A block to be stored inside; it is given up where that raises, and else the caller's to commit or `abandon`.
+        It is on none of the datanodes that are `full`.
 
         Raises what the namenode says, and BlockGone in place of what went wrong with a grant that has waited: its
         datanodes and its passes are those of some time ago.
         """
         await self._wait()
         try:
-            has_waited = bool(self._ready)
-            grant = self._ready.popleft() if has_waited else await self._ask()
+            has_waited = bool(self._ready) and not full
+            grant = self._ready.popleft() if has_waited else await self._ask(full)
             try:
                 yield grant
             except BaseException as error:
@@ -66,10 +67,11 @@ class Grants:
         finally:
             self._waiting -= 1
 
-    async def _ask(self) -> wire.Grant:
+    async def _ask(self, full: Collection[NodeId]) -> wire.Grant:
         """Blocks are ours until they are committed or given up, also where nobody waits for them any more."""
         more = max(0, min(self._waiting, _AHEAD_MAX) - self._coming)
-        asking = asyncio.ensure_future(self._session.call(wire.Allocate(self._ino, 1 + more, self._datanodes.near())))
+        request = wire.Allocate(self._ino, 1 + more, self._datanodes.near(), sorted(full))
+        asking = asyncio.ensure_future(self._session.call(request))
         self._coming += more
         try:
             answer = await asyncio.shield(asking)

@@ -20,7 +20,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from dfslib.errors import DfsError, NotEnoughDatanodes, from_code
+from dfslib.errors import DfsError, ShortWrite, from_code
 from dfslib.model import BLOCK_SIZE, BlockId, NodeId
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import Grant
@@ -123,12 +123,12 @@ decode_from_datanode: Final = msgspec.msgpack.Decoder(FromDatanode).decode
 
 def refusal(number: int, error: DfsError) -> bytes:
     """One that fits into a packet."""
-    failed = list(error.failed) if isinstance(error, NotEnoughDatanodes) else []
+    failed = list(error.failed) if isinstance(error, ShortWrite) else []
     return encode(Refused(number, error.code, error.message[:_REASON_MAX], failed))
 
 
 def reason(refused: Refused) -> DfsError:
     error = from_code(refused.error, refused.message)
-    if isinstance(error, NotEnoughDatanodes):
+    if isinstance(error, ShortWrite):
         error.failed = tuple(refused.failed)
     return error

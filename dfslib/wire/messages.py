@@ -8,7 +8,7 @@ from typing import Annotated, Final, TypeVar
 import msgspec
 from msgspec import Meta
 
-from dfslib.errors import DfsError, InvalidArgument, NotEnoughDatanodes, from_code
+from dfslib.errors import DfsError, InvalidArgument, ShortWrite, from_code
 from dfslib.model import Extent
 from dfslib.server_urls import check_url
 from dfslib.wire.features import OLDEST_LEVEL, FeatureNames, LevelNumber, Version, check_sorted
@@ -37,7 +37,7 @@ class ErrorBody(msgspec.Struct, frozen=True):
 
 
 class ShortWriteBody(ErrorBody, frozen=True):
-    """Too few datanodes took a block. `failed`: those that did not."""
+    """Too few datanodes took a block. `failed`: those that did not; with ENOSPC, those that are full."""
 
     failed: list[str] = []
 
@@ -571,7 +571,7 @@ def decode(data: bytes, kind: type[T]) -> T:
 def encode_error(error: DfsError) -> bytes:
     path = error.path.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
     message = error.message.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
-    if isinstance(error, NotEnoughDatanodes) and error.failed:
+    if isinstance(error, ShortWrite) and error.failed:
         return encode(ShortWriteBody(error=error.code, message=message, path=path, failed=list(error.failed)))
     return encode(ErrorBody(error=error.code, message=message, path=path))
 
@@ -593,6 +593,6 @@ def decode_error(data: bytes, status: int, path: str = "") -> DfsError:
         code = {404: "ENOENT", 502: "EUNAVAILABLE", 503: "EUNAVAILABLE", 504: "EUNAVAILABLE"}.get(status, "EIO")
         return from_code(code, f"HTTP status {status}", path)
     error = from_code(body.error, body.message, path or body.path)
-    if isinstance(error, NotEnoughDatanodes):
+    if isinstance(error, ShortWrite):
         error.failed = tuple(body.failed)
     return error

@@ -79,6 +79,8 @@ SESSION_PROTOCOL: Final = 2
 FRAME_MAX: Final = 4 << 20
 NEAR_MAX: Final = 64
 """Datanodes that a mount names as those of its host: one for each disk of a large one."""
+FULL_MAX: Final = 64
+"""Datanodes that a mount finds full, one after the other, before it gives a write up."""
 INLINE_MAX: Final = 128 << 10
 """Bytes that `Write` may carry itself; more goes to the datanodes first and is then committed."""
 RequestNames = Annotated[list[Annotated[str, msgspec.Meta(max_length=128)]], msgspec.Meta(max_length=64)]
@@ -270,11 +272,13 @@ class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """-> Grants: so many new blocks for this file, held for the session until they are committed or given up.
-    `near`: datanodes of the mount's host, of which one is to have the first copy."""
+    `near`: datanodes of the mount's host, of which one is to have the first copy. `full`: datanodes that have just
+    had no room for these bytes, which the namenode may not know yet; none of them is granted."""
 
     ino: Inode
     count: int = 1
     near: Annotated[list[NodeId], msgspec.Meta(max_length=NEAR_MAX)] = []
+    full: Annotated[list[NodeId], msgspec.Meta(max_length=FULL_MAX)] = []
 
 
 class Commit(msgspec.Struct, frozen=True, array_like=True, tag=14):

@@ -17,6 +17,10 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.files.pack import Packed, Packer
+from dfslib.namenode.operations.contents import Write
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.operation import Operation
+from dfslib.namenode.operations.service import Service
 from dfslib.wire.session import Commit
 from tests.simulation.cluster import Mount
 from tests.simulation.held_changes import held
@@ -96,6 +100,42 @@ async def test_fsync_fails_for_a_block_that_was_lost_before_its_commit(scene: Sc
 @scenario(1)
 async def test_fsync_succeeds_where_the_next_process_has_the_block(scene: Scene) -> None:
     await sync_across_a_restart(scene, is_block_lost=False)
+
+
+async def sync_as_a_reader(vfs: VFS) -> None:
+    """Of /f."""
+    attr = await vfs.lookup(caller(), ROOT, b"f")
+    opened = await vfs.open(caller(), attr.ino, os.O_RDONLY)
+    await vfs.fsync(opened.handle, data_only=False)
+
+
+@scenario(1, DFS_LOG_COPIES="1")
+async def test_the_fsync_of_a_reader_fails_for_a_lost_block_whose_commit_is_not_answered(scene: Scene) -> None:
+    """As where the writer's session ends right behind the commit."""
+    writer, reader = (Mount(scene.world, number, completes=False) for number in range(2))
+    (datanode,), is_committed, run = scene.datanodes, asyncio.Event(), Service.run
+    await writer.start()
+    await reader.start()
+
+    async def run_late(service: Service, operation: Operation, context: Context) -> object:
+        if not isinstance(operation, Write):
+            return await run(service, operation, context)
+        scene.kill(datanode)
+        (block,) = blocks(datanode).values()
+        block.unlink()
+        datanode.start()
+        await sleep(4)
+        await run(service, operation, context)
+        is_committed.set()
+        return await asyncio.Event().wait()
+
+    async def program(vfs: VFS) -> None:
+        await close(vfs, (await write_new(vfs, ROOT, bytes(200_000)))[1])
+
+    with patch.object(Service, "run", run_late), pytest.raises(InputOutput, match="lost before it was on disk"):
+        scene.world.start(writer.process, program(writer.vfs))
+        await is_committed.wait()
+        await scene.world.run(reader.process, sync_as_a_reader(reader.vfs))
 
 
 async def sync_in_a_lost_pack(scene: Scene, *, is_committed_first: bool) -> None:

@@ -24,9 +24,10 @@ from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from dfslib.wire.frames import read_frames
 from dfslib.wire.log import MESSAGE_MAX
-from tests.simulation.cluster import Server
+from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.simulation.test_lost_writes import sync_as_a_reader
 
 
 async def followed(scene: Scene) -> Server:
@@ -376,6 +377,19 @@ async def test_a_repetition_is_answered_no_sooner_than_the_first_attempt(scene: 
         await sleep(0.1)
     assert [attempt.done() for attempt in attempts] == [False] * len(requests)
     assert [answer.status for answer in await asyncio.gather(*attempts)] == [201, 200] * 2
+
+
+@scenario()
+async def test_the_fsync_of_a_reader_is_answered_no_sooner_than_the_writer(scene: Scene) -> None:
+    await (mount := Mount(scene.world, 4, completes=False)).start()
+    await sleep(10)
+    scene.cluster.cut_off(await followed(scene))
+    writing = asyncio.create_task(scene.write("/f", b"bytes"))
+    await sleep(0.1)
+    syncing = scene.world.start(mount.process, sync_as_a_reader(mount.vfs))
+    await sleep(0.5)
+    assert (writing.done(), syncing.done()) == (False, False)
+    await asyncio.gather(writing, syncing)
 
 
 async def make_right_after_a_restore(scene: Scene, *, datanodes_late_s: float) -> None:

@@ -73,10 +73,9 @@ def _granted(result: FanOutResult, grant: Grant) -> GrantedBody:
     if len(result.stored) < grant.required:
         reasons = "; ".join(f"{node}: {error}" for node, error in result.failures.items())
         message = f"{len(result.stored)} datanodes have the block, it needs {grant.required}: {reasons}"
-        if any(isinstance(error, NoSpace) for error in result.failures.values()):
-            raise NoSpace(message)
-        short = NotEnoughDatanodes(message)
-        short.failed = tuple(result.failures)
+        full = [node for node, error in result.failures.items() if isinstance(error, NoSpace)]
+        short = NoSpace(message) if full else NotEnoughDatanodes(message)
+        short.failed = tuple(full or result.failures)
         raise short
     return GrantedBody(
         block=format_block(result.block),

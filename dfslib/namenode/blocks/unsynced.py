@@ -145,6 +145,10 @@ class Unsynced:
             for node in ref.nodes:
                 self._nodes.setdefault(node, _Datanode()).inodes.add(ino)
 
+    def noted(self, ino: InodeId) -> Collection[BlockId]:
+        """Those of a file that are not known to be on enough disks."""
+        return self._blocks.get(ino, {}).keys()
+
     def shared(self, source: InodeId, target: InodeId) -> None:
         """A file gets ranges of another one, whose blocks may be in memory only. To be called as `note`."""
         if blocks := self._blocks.get(source):

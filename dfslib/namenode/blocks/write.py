@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
@@ -150,10 +150,12 @@ class BlockWriter:
                     self.release(block, [target.node for target in targets], used=False)
         return ref
 
-    def grant(self, copies: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Recipient]]:
+    def grant(
+        self, copies: int, near: Collection[NodeId] = (), full: Collection[NodeId] = ()
+    ) -> tuple[BlockId, list[Recipient]]:
         """A new block that somebody else is going to write, and where; held in flight. `near`: the datanodes of his
-        host. Raises NotEnoughDatanodes or NoSpace."""
-        block, targets = self._start(copies, 1, near)
+        host. `full`: those that he has found so. Raises NotEnoughDatanodes or NoSpace."""
+        block, targets = self._start(copies, 1, near, full)
         self._granted.add(block)
         return block, targets
 
@@ -214,7 +216,7 @@ class BlockWriter:
     def release(self, block: BlockId, nodes: Sequence[NodeId], *, used: bool) -> None:
         """A writer is done with a block. What nobody used is deleted from the datanodes."""
         unsure = self._in_flight.release(block, used=used)
-        self._doubt_successors(block, self._sent_to.get(block, {}))
+        self.doubt_successors([block])
         if not self._in_flight.is_held(block):
             self._granted.discard(block)
             sent_to = self._sent_to.pop(block, {})
@@ -225,9 +227,9 @@ class BlockWriter:
 
     def joined(self, node: NodeId) -> None:
         """Its report is going to pass over a pack that some files have already, while others are still to get it."""
-        for block, sent_to in self._sent_to.items():
-            if node in sent_to and block not in self._granted:
-                self._doubt_successors(block, sent_to)
+        self.doubt_successors(
+            block for block, sent_to in self._sent_to.items() if node in sent_to and block not in self._granted
+        )
 
     def count_sent_to(self, node: NodeId) -> int:
         """Blocks of uploads and commits that are under way. Not those that are only granted: a mount may never write
@@ -261,14 +263,15 @@ class BlockWriter:
         for node in nodes:
             self._registry.slowed(node, self._monotonic())
 
-    def _doubt_successors(self, block: BlockId, sent_to: Mapping[NodeId, int]) -> None:
+    def doubt_successors(self, blocks: Iterable[BlockId]) -> None:
         """What a process had acknowledged before it ended, its successor may lack: it may have been in memory only,
-        or the volume is a copy. No report told that while the block was in flight, so the next one has to. The same
+        or the volume is a copy. No report tells that while a block is in flight, so the next one has to. The same
         holds for a datanode that failed, and may have the block all the same."""
-        for node, joins in sent_to.items():
-            if (datanode := self._registry.get(node)) is not None and datanode.joins != joins:
-                self._registry.gave_up(node)
-                self._on_doubt(node, block)
+        for block in blocks:
+            for node, joins in self._sent_to.get(block, {}).items():
+                if (datanode := self._registry.get(node)) is not None and datanode.joins != joins:
+                    self._registry.gave_up(node)
+                    self._on_doubt(node, block)
 
     async def _complete(
         self,
@@ -310,8 +313,10 @@ class BlockWriter:
         datanode = self._registry.get(node)
         return datanode is None or self._registry.state(datanode, self._monotonic()) in _GONE
 
-    def _start(self, copies: int, writers: int, near: Collection[NodeId] = ()) -> tuple[BlockId, list[Recipient]]:
-        candidates = self._candidates(copies)
+    def _start(
+        self, copies: int, writers: int, near: Collection[NodeId] = (), full: Collection[NodeId] = ()
+    ) -> tuple[BlockId, list[Recipient]]:
+        candidates = [Candidate(node.id, node.host, node.free) for node in self._takers(copies, full)]
         block = self._new_id()
         targets = self._take(candidates, block, copies, near)
         for _ in range(writers):
@@ -331,25 +336,28 @@ class BlockWriter:
             sent_to[node] = datanode.joins
         return targets
 
-    def _candidates(self, copies: int) -> list[Candidate]:
-        return [Candidate(node.id, node.host, node.free) for node in self._takers(copies)]
-
-    def _takers(self, copies: int) -> list[Datanode]:
+    def _takers(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
         """Those that take new blocks now. Raises as `_writable`."""
-        now, writable = self._monotonic(), self._writable(copies)
+        now, writable = self._monotonic(), self._writable(copies, full)
         quick = [node for node in writable if not self._registry.is_slow(node, now)]
         return quick if len(quick) >= self.required(copies) else writable
 
-    def _writable(self, copies: int) -> list[Datanode]:
-        """Slow ones, too. Raises NotEnoughDatanodes or NoSpace where they are too few."""
+    def _writable(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
+        """Slow ones, too. Raises NotEnoughDatanodes or NoSpace where they are too few. A mount gives up its writes for
+        NoSpace, so that is not said while those are waited for that would do."""
         now = self._monotonic()
         required = self.required(copies)
-        writable = [node for node in self._registry.all() if self._registry.is_writable(node, now)]
+        writable = [
+            node for node in self._registry.all() if self._registry.is_writable(node, now) and node.id not in full
+        ]
         if len(writable) < required:
             alive = self._registry.alive(now)
-            if len(alive) >= required:
-                raise NoSpace(f"{len(alive) - len(writable)} of {len(alive)} datanodes are full")
-            raise NotEnoughDatanodes(f"{len(alive)} datanodes are alive, a write needs {required}")
+            if len(alive) < required:
+                raise NotEnoughDatanodes(f"{len(alive)} datanodes are alive, a write needs {required}")
+            reason = f"{len(alive) - len(writable)} of {len(alive)} datanodes are full"
+            if len(writable) + len(away := self._registry.awaited(now)) < required:
+                raise NoSpace(reason)
+            raise NotEnoughDatanodes(f"{reason}, and {len(away)} more away")
         return writable
 
     def accept(self, result: FanOutResult, copies: int) -> BlockRef:

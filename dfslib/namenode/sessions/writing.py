@@ -56,7 +56,7 @@ class Writing:
         copies = self._copies(session, request.ino)
         grants: list[wire.Grant] = []
         for _ in range(request.count):
-            block, targets = self._writer.grant(copies, request.near)
+            block, targets = self._writer.grant(copies, request.near, request.full)
             session.blocks[block] = [target.node for target in targets]
             wanted, required = [wire.Target(*target) for target in targets], self._writer.required(copies)
             grants.append(wire.Grant(block, wanted, required, self._sending(block, required, targets)))
@@ -135,6 +135,9 @@ class Writing:
 
     async def sync(self, request: wire.Sync) -> wire.Done:
         """Raises Unavailable where no datanode that has it can be asked, and what else keeps it from being on disk."""
+        # Who asks may have read what its writer has not been answered for yet, or is never going to be.
+        await self._service.until_copied()
+        self._writer.doubt_successors(self._unsynced.noted(request.ino))
         await self._unsynced.sync(request.ino)
         return wire.Done()
 

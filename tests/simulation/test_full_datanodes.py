@@ -1,0 +1,77 @@
+"""A mount's writes go to the datanodes that have room, and fail only where too few can have any."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from asyncio import sleep
+
+import pytest
+
+from dfslib.errors import NoSpace
+from dfslib.model import ROOT
+from dfslib.mount.vfs import VFS
+from tests.simulation.clients import close
+from tests.simulation.cluster import Mount
+from tests.simulation.kernel import caller
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+
+CONTENT = bytes(range(256)) * 1000
+
+
+async def write(vfs: VFS, name: str) -> None:
+    _, opened = await vfs.create(caller(), ROOT, name.encode(), 0o644, os.O_WRONLY | os.O_CREAT)
+    try:
+        await vfs.write(caller(), opened.handle, 0, CONTENT, append=False)
+        await vfs.fsync(opened.handle, data_only=False)
+    finally:
+        await close(vfs, opened.handle)
+
+
+async def mount_with_full(scene: Scene, count: int) -> Mount:
+    """The first datanodes' disks are full, of which the namenode knows nothing yet."""
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    for datanode in scene.datanodes[:count]:
+        datanode.disk.is_full = True
+    return mount
+
+
+@scenario(4, DFS_REPLICATION="2")
+async def test_the_others_take_the_writes(scene: Scene) -> None:
+    mount, names = await mount_with_full(scene, 2), "abcdef"
+    await asyncio.gather(*(scene.world.run(mount.process, write(mount.vfs, name)) for name in names))
+    for name in names:
+        assert await scene.read(f"/{name}") == CONTENT
+
+
+@scenario(4, DFS_REPLICATION="2")
+async def test_the_writer_is_told_where_too_few_have_room(scene: Scene) -> None:
+    mount = await mount_with_full(scene, 3)
+    with pytest.raises(NoSpace):
+        await scene.world.run(mount.process, write(mount.vfs, "f"))
+
+
+async def write_while_one_is_full_and_one_away(scene: Scene) -> asyncio.Future[None]:
+    mount = await mount_with_full(scene, 1)
+    scene.kill(scene.datanodes[1])
+    writing = scene.world.start(mount.process, write(mount.vfs, "f"))
+    await sleep(10)
+    assert not writing.done()
+    return writing
+
+
+@scenario()
+async def test_a_write_waits_for_a_datanode_that_is_started_again(scene: Scene) -> None:
+    writing = await write_while_one_is_full_and_one_away(scene)
+    scene.datanodes[1].start()
+    await writing
+    assert await scene.read("/f") == CONTENT
+
+
+@scenario(DFS_DEAD_AFTER="20")
+async def test_it_waits_for_none_that_is_dead(scene: Scene) -> None:
+    writing = await write_while_one_is_full_and_one_away(scene)
+    with pytest.raises(NoSpace):
+        await writing
