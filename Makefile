@@ -66,7 +66,7 @@ test-all: ## lint and all tests, whatever has passed before
 soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost; TRIAL=group: against groups with Raft alone; TRIAL=database (or redis, postgres): against namenodes on a database
 	$(MODULE) tests.faults.soak --minutes $(MINUTES) $(if $(TRIAL),--trial $(TRIAL))
 
-simulate: $(DEV) ## the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=group, orders, opens, locks, contents, views, late_changes, attributes, reads, ranges, failed_syncs, restores, members, power_cuts or watchers; PLANT=NAME: with a fault to find
+simulate: $(DEV) ## the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=group, orders, opens, locks, contents, views, late_changes, attributes, reads, ranges, failed_syncs, restores, members, power_cuts, sharing or watchers; PLANT=NAME: with a fault to find
 	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS) $(if $(FIRST),--first $(FIRST))) $(if $(TRIAL),--trial $(TRIAL)) $(if $(PLANT),--plant $(PLANT))
 
 lint: $(DEV) ## ruff, and mypy --strict over the tests and bench as well

@@ -202,7 +202,6 @@ class Disk:
         if self.folder.exists():
             _Ruins(self.folder, self._contents, self._names, self._stores, self._chance).build(folder)
         self.folder = folder
-        self.is_failing = False
         self.boots += 1
         self._all_is_durable()
 
@@ -213,6 +212,7 @@ class Disk:
         self._all_is_durable()
 
     def _all_is_durable(self) -> None:
+        self.is_failing = False
         for known in (self._contents, self._names, self._stores, self._given_up, self._marks):
             known.clear()
         self._synced_by.clear()

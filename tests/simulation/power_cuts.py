@@ -121,10 +121,6 @@ async def _cut_power(scene: Scene, chance: Random) -> None:
             one.kill(chance.randrange(100), loses_power=chance.random() < 0.5, away_s=chance.uniform(0.1, 2))
 
 
-async def _are_back(scene: Scene) -> bool:
-    return all(one.process.is_alive for one in scene.cluster.servers) and await scene.all_alive()
-
-
 async def cut_power(simulation: Simulation) -> None:
     """One seed. Raises Broken."""
     world, chance = simulation.world, simulation.chance("power cuts")
@@ -142,11 +138,11 @@ async def cut_power(simulation: Simulation) -> None:
             await sleep(chance.uniform(0, chance.choice((1.0, 4.0, 8.0))))
             await _cut_power(scene, chance)
         is_over.set()
-    await scene.until(lambda: _are_back(scene), "the cluster is back")
+    await scene.until(scene.all_back, "the cluster is back")
     for server in scene.cluster.servers:
         server.kill(loses_power=True)
     await sleep(2)
-    await scene.until(lambda: _are_back(scene), "the cluster is back for good")
+    await scene.until(scene.all_back, "the cluster is back for good")
     client = HttpFiles(world, 0)
     for name, content in (one for program in programs for one in program.promised.items()):
         try:

@@ -114,6 +114,9 @@ class Scene:
             return False
         return sum(node.state == "alive" for node in nodes) == sum(one.process.is_alive for one in self.datanodes)
 
+    async def all_back(self) -> bool:
+        return all(one.process.is_alive for one in self.cluster.servers) and await self.all_alive()
+
     async def until(
         self,
         condition: Callable[[], Coroutine[Any, Any, object]],

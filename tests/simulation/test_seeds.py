@@ -64,6 +64,7 @@ def test_new_seeds_find_nothing() -> None:
         ("power_cuts", 5),
         ("watchers", 5),
         ("members", 3),
+        ("sharing", 3),
     ],
 )
 def test_new_seeds_of_a_narrow_trial_find_nothing(trial: str, seeds: int) -> None:

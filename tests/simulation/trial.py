@@ -28,6 +28,7 @@ from tests.simulation.ranges import read_ranges
 from tests.simulation.reads import read_beside_changes
 from tests.simulation.restores import lose_folders
 from tests.simulation.scene import Scene
+from tests.simulation.sharing import share_blocks
 from tests.simulation.simulation import Simulation
 from tests.simulation.views import compare_views
 from tests.simulation.watchers import watch_changes
@@ -157,6 +158,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "power_cuts": cut_power,
     "watchers": watch_changes,
     "members": harm_members,
+    "sharing": share_blocks,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""
