@@ -53,6 +53,8 @@ class Disk:
         self.is_failing = False
         """Syncs fail, and what they were to write is taken for written from then on."""
         self.is_full = False
+        self.free_bytes: int | None = None
+        """What it tells to have left, whatever is written; None: plenty."""
         self.may_end_readers = False
         """The namenode's store is damaged: whoever reads it may be ended by that."""
         self.slowness = 1.0

@@ -93,6 +93,8 @@ class DiskPort(port.Disk):
     def space(self, file: Path | str | int) -> os.statvfs_result:
         os.statvfs(file)  # which raises where it is gone
         free = 0 if self._disk is not None and self._disk.is_full else _FREE_BLOCKS
+        if self._disk is not None and self._disk.free_bytes is not None:
+            free = min(free, self._disk.free_bytes // 4096)
         return os.statvfs_result((4096, 4096, _FREE_BLOCKS, free, free, *(_FREE_BLOCKS,) * 3, 0, 255))
 
     def time_ns(self) -> int:

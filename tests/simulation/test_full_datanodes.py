@@ -1,4 +1,4 @@
-"""A mount's writes go to the datanodes that have room, and fail only where too few can have any."""
+"""Writes go to the datanodes that have room, and fail only where too few can have any."""
 
 from __future__ import annotations
 
@@ -51,6 +51,15 @@ async def test_the_writer_is_told_where_too_few_have_room(scene: Scene) -> None:
     mount = await mount_with_full(scene, 3)
     with pytest.raises(NoSpace):
         await scene.world.run(mount.process, write(mount.vfs, "f"))
+
+
+@scenario(2, DFS_REPLICATION="1")
+async def test_an_upload_goes_to_no_datanode_that_has_less_room_than_it_needs(scene: Scene) -> None:
+    for datanode, share in zip(scene.datanodes, (0.9, 1.5), strict=True):
+        datanode.disk.free_bytes = int(share * len(CONTENT))
+    for number in range(20):
+        await sleep(3)  # they tell of their room, which stays the same
+        await scene.write(f"/{number}", CONTENT)
 
 
 async def write_while_one_is_full_and_one_away(scene: Scene) -> asyncio.Future[None]:

@@ -8,7 +8,7 @@ from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, Unavailable
-from dfslib.model import REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
+from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
 from dfslib.namenode.blocks.discarding import Discarding
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.placement import Candidate, place
@@ -183,7 +183,7 @@ class BlockWriter:
         `home`: the first holder of the file's first block, to which its readers are sent; that one, if it
         gets this block too, keeps it cached.
         """
-        block, targets = self._start(copies, 1)
+        block, targets = self._start(copies, 1, full=self._too_full(copies, size or BLOCK_SIZE))
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._patience(copies), home=targets[0].node)
         return OutgoingBlock(self, FanOut(self._client, delivery, size), delivery, targets, copies)
@@ -335,6 +335,12 @@ class BlockWriter:
             targets.append(Recipient(node, datanode.url, self._writing(node, block)))
             sent_to[node] = datanode.joins
         return targets
+
+    def _too_full(self, copies: int, size: int) -> list[NodeId]:
+        """Those that would refuse so many bytes, where enough others would not: a stream cannot be sent again."""
+        takers = self._takers(copies)
+        full = [node.id for node in takers if node.free - node.taken < size]
+        return full if 0 < copies <= len(takers) - len(full) else []
 
     def _takers(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
         """Those that take new blocks now. Raises as `_writable`."""
