@@ -13,6 +13,7 @@ from dfslib.errors import DfsError, InputOutput, error_classes, from_code
 from dfslib.wire.messages import decode_error, encode_error
 
 ALL = [cls for cls in vars(errors).values() if isinstance(cls, type) and issubclass(cls, DfsError)]
+ALL.remove(errors.ShortWrite)  # a base that is never raised itself
 CONCRETE = [cls for cls in ALL if cls is not DfsError]
 
 OS_ERRORS = {
