@@ -10,9 +10,10 @@ import logging
 import os
 import stat
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
-from dfslib.errors import DfsError, InvalidArgument, LockLost, Stale, Unavailable
+from dfslib.errors import DfsError, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import TYPE_BITS, Attr, FileType, InodeId
 from dfslib.mount.ahead import Ahead
 from dfslib.mount.allocation import Allocation
@@ -498,7 +499,11 @@ class VFS:
         self._open_directories.remove(handle)
 
     async def fsyncdir(self, handle: Handle) -> None:
-        await self._completing.told(self._open_directories.get(handle).ino, self._options.timeout_s)
+        ino = self._open_directories.get(handle).ino
+        await self._completing.told(ino, self._options.timeout_s)
+        # A program may have seen a name of another host there that is on one disk only, and not answered yet.
+        with suppress(NotFound):
+            await self._session.call(wire.Sync(ino))
 
     async def syncfs(self) -> None:
         await self._syncing.sync()

@@ -7,7 +7,7 @@ import contextlib
 import errno
 import itertools
 from asyncio import sleep
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 from unittest.mock import patch
 from urllib.parse import quote
@@ -15,6 +15,8 @@ from urllib.parse import quote
 import aiohttp
 
 from dfslib.errors import Unavailable
+from dfslib.model import ROOT
+from dfslib.mount.vfs import VFS
 from dfslib.namenode.checkpoint import batches, fetching, journal, log_files, second_log, sender
 from dfslib.namenode.checkpoint.recent import Recent
 from dfslib.namenode.membership.hearing import Said
@@ -25,6 +27,7 @@ from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from dfslib.wire.frames import read_frames
 from dfslib.wire.log import MESSAGE_MAX
 from tests.simulation.cluster import Mount, Server
+from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_lost_writes import sync_as_a_reader
@@ -379,17 +382,32 @@ async def test_a_repetition_is_answered_no_sooner_than_the_first_attempt(scene: 
     assert [answer.status for answer in await asyncio.gather(*attempts)] == [201, 200] * 2
 
 
-@scenario()
-async def test_the_fsync_of_a_reader_is_answered_no_sooner_than_the_writer(scene: Scene) -> None:
+async def require_synced_no_sooner_than_written(
+    scene: Scene, sync: Callable[[VFS], Coroutine[Any, Any, None]]
+) -> None:
     await (mount := Mount(scene.world, 4, completes=False)).start()
     await sleep(10)
     scene.cluster.cut_off(await followed(scene))
     writing = asyncio.create_task(scene.write("/f", b"bytes"))
     await sleep(0.1)
-    syncing = scene.world.start(mount.process, sync_as_a_reader(mount.vfs))
+    syncing = scene.world.start(mount.process, sync(mount.vfs))
     await sleep(0.5)
     assert (writing.done(), syncing.done()) == (False, False)
     await asyncio.gather(writing, syncing)
+
+
+@scenario()
+async def test_the_fsync_of_a_reader_is_answered_no_sooner_than_the_writer(scene: Scene) -> None:
+    await require_synced_no_sooner_than_written(scene, sync_as_a_reader)
+
+
+@scenario()
+async def test_the_fsync_of_a_directory_is_answered_no_sooner_than_who_has_made_a_name_there(scene: Scene) -> None:
+    async def sync_the_name(vfs: VFS) -> None:
+        await vfs.lookup(caller(), ROOT, b"f")
+        await vfs.fsyncdir((await vfs.opendir(caller(), ROOT)).handle)
+
+    await require_synced_no_sooner_than_written(scene, sync_the_name)
 
 
 async def make_right_after_a_restore(scene: Scene, *, datanodes_late_s: float) -> None:
