@@ -132,8 +132,8 @@ class File:
 
     @property
     def unsynced(self) -> bool:
-        """Whether something of it may be in the datanodes' memory only."""
-        return self._synced < self._unsynced
+        """Whether something of it may be in the datanodes' memory only, also of what others have written untold."""
+        return self._synced < self._unsynced or not self.watched
 
     @property
     def may_be_mapped(self) -> bool:

@@ -75,7 +75,7 @@ class FileStates:
 
     def _learn(self, file: File, attr: Attr, mark: int) -> None:
         if attr.version != file.attr.version:
-            file.layouts.forget()  # in both cases: no later answer would tell that they are of another version
+            self._doubt_content(file)  # in both cases: no later answer would tell that they are of another version
         file.learn(attr, mark, fresh=not self._invalidations.has_changed(file.ino, mark))
         if (writer := self._writers.get(file.ino)) is not None:
             writer.follow_end()
@@ -87,7 +87,7 @@ class FileStates:
         self._invalidations.changed(ino)
         if (file := self._files.get(ino)) is not None:
             file.learn(attr, mark, fresh=fresh)
-            file.layouts.forget()
+            self._doubt_content(file)
         if (writer := self._writers.get(ino)) is not None:
             writer.follow_end()
         if fresh:
@@ -109,8 +109,7 @@ class FileStates:
         if file.fresh:
             self._tree.learn(answer.attr)
         if not file.watched:  # the version may have content of others, too
-            file.layouts.forget()
-            file.committed_unsynced()
+            self._doubt_content(file)
             file.watched = True
         self._kernel.changed_here(file.ino, answer.attr.version)
 
@@ -130,6 +129,7 @@ class FileStates:
             self._doubt_content(file)
 
     def _doubt_content(self, file: File) -> None:
+        """Others may have written it: neither where its bytes lie is known, nor whether they are on disks."""
         file.layouts.forget()
         file.committed_unsynced()
 

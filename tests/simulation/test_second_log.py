@@ -382,9 +382,7 @@ async def test_a_repetition_is_answered_no_sooner_than_the_first_attempt(scene: 
     assert [answer.status for answer in await asyncio.gather(*attempts)] == [201, 200] * 2
 
 
-async def require_synced_no_sooner_than_written(
-    scene: Scene, sync: Callable[[VFS], Coroutine[Any, Any, None]]
-) -> None:
+async def require_synced_no_sooner_than_written(scene: Scene, sync: Callable[[VFS], Coroutine[Any, Any, None]]) -> None:
     await (mount := Mount(scene.world, 4, completes=False)).start()
     await sleep(10)
     scene.cluster.cut_off(await followed(scene))
