@@ -20,10 +20,10 @@ from tests.simulation.scene import Scene
 CONTENT = bytes(range(256)) * 1000
 
 
-async def write(vfs: VFS, name: str) -> None:
+async def write(vfs: VFS, name: str, content: bytes = CONTENT) -> None:
     _, opened = await vfs.create(caller(), ROOT, name.encode(), 0o644, os.O_WRONLY | os.O_CREAT)
     try:
-        await vfs.write(caller(), opened.handle, 0, CONTENT, append=False)
+        await vfs.write(caller(), opened.handle, 0, content, append=False)
         await vfs.fsync(opened.handle, data_only=False)
     finally:
         await close(vfs, opened.handle)
@@ -62,25 +62,34 @@ async def test_an_upload_goes_to_no_datanode_that_has_less_room_than_it_needs(sc
         await scene.write(f"/{number}", CONTENT)
 
 
-async def write_while_one_is_full_and_one_away(scene: Scene) -> asyncio.Future[None]:
+async def write_while_one_is_full_and_one_away(scene: Scene, content: bytes) -> asyncio.Future[None]:
     mount = await mount_with_full(scene, 1)
     scene.kill(scene.datanodes[1])
-    writing = scene.world.start(mount.process, write(mount.vfs, "f"))
+    writing = scene.world.start(mount.process, write(mount.vfs, "f", content))
     await sleep(10)
     assert not writing.done()
     return writing
 
 
-@scenario()
-async def test_a_write_waits_for_a_datanode_that_is_started_again(scene: Scene) -> None:
-    writing = await write_while_one_is_full_and_one_away(scene)
+async def require_written_across_a_restart(scene: Scene, content: bytes) -> None:
+    writing = await write_while_one_is_full_and_one_away(scene, content)
     scene.datanodes[1].start()
     await writing
-    assert await scene.read("/f") == CONTENT
+    assert await scene.read("/f") == content
+
+
+@scenario()
+async def test_a_write_waits_for_a_datanode_that_is_started_again(scene: Scene) -> None:
+    await require_written_across_a_restart(scene, CONTENT)
+
+
+@scenario()
+async def test_so_does_one_that_the_namenode_brings_to_the_datanodes(scene: Scene) -> None:
+    await require_written_across_a_restart(scene, CONTENT[:100_000])
 
 
 @scenario(DFS_DEAD_AFTER="20")
 async def test_it_waits_for_none_that_is_dead(scene: Scene) -> None:
-    writing = await write_while_one_is_full_and_one_away(scene)
+    writing = await write_while_one_is_full_and_one_away(scene, CONTENT)
     with pytest.raises(NoSpace):
         await writing

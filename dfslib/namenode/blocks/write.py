@@ -12,6 +12,7 @@ from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, BlockRef, Nod
 from dfslib.namenode.blocks.discarding import Discarding
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.placement import Candidate, place
+from dfslib.namenode.blocks.takers import Takers
 from dfslib.namenode.membership.registry import Datanode, NodeState, Registry
 from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
@@ -63,6 +64,7 @@ class BlockWriter:
         self._replication = replication
         self._min_replicas = min_replicas
         self._stall_timeout_s = stall_timeout_s
+        self._takers = Takers(registry, monotonic, self.required)
         self._sent_to: dict[BlockId, dict[NodeId, int]] = {}
         """Of each block in flight: where it goes, and the process there (`Datanode.joins`) when it began to."""
         self._granted: set[BlockId] = set()
@@ -93,7 +95,7 @@ class BlockWriter:
     def expected(self, copies: int) -> int:
         """On how many datanodes a block is that is written now, if none of them fails. Raises NotEnoughDatanodes or
         NoSpace."""
-        found = len(self._takers(copies))
+        found = len(self._takers.of_block(copies))
         return min(found, copies) if copies > 0 else found
 
     async def until_back(self, copies: int) -> None:
@@ -120,10 +122,7 @@ class BlockWriter:
 
     def check_space(self, copies: int, size: int = 0) -> None:
         """Raise NotEnoughDatanodes or NoSpace if a write has no chance now, of `size` bytes as far as that is known."""
-        free = [node.free for node in self._writable(copies)]
-        # No datanode has two copies of a block, so more room than one copy takes is of no use on it.
-        if sum(min(one, size) for one in free) < size * self.required(copies):
-            raise NoSpace(f"{size} bytes do not fit: {len(free)} datanodes have {sum(free)} bytes left for all copies")
+        self._takers.check_space(copies, size)
 
     async def write(
         self, data: bytes, origins: Sequence[Origin], copies: int, writers: int = 1, *, sync: bool = True
@@ -133,7 +132,7 @@ class BlockWriter:
 
         Raises NotEnoughDatanodes or NoSpace; then nothing is held.
         """
-        block, targets = self._start(copies, writers)
+        block, targets = self._start(self._takers.of_block(copies), copies, writers)
         stored = False
         try:
 
@@ -155,7 +154,7 @@ class BlockWriter:
     ) -> tuple[BlockId, list[Recipient]]:
         """A new block that somebody else is going to write, and where; held in flight. `near`: the datanodes of his
         host. `full`: those that he has found so. Raises NotEnoughDatanodes or NoSpace."""
-        block, targets = self._start(copies, 1, near, full)
+        block, targets = self._start(self._takers.of_block(copies, full), copies, 1, near)
         self._granted.add(block)
         return block, targets
 
@@ -183,7 +182,9 @@ class BlockWriter:
         `home`: the first holder of the file's first block, to which its readers are sent; that one, if it
         gets this block too, keeps it cached.
         """
-        block, targets = self._start(copies, 1, full=self._too_full(copies, size or BLOCK_SIZE))
+        size_max = size or BLOCK_SIZE
+        block, targets = self._start(self._takers.of_stream(copies, size_max), copies, 1)
+        self._takers.stream_began(block, (target.node for target in targets), size_max)
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._patience(copies), home=targets[0].node)
         return OutgoingBlock(self, FanOut(self._client, delivery, size), delivery, targets, copies)
@@ -219,6 +220,7 @@ class BlockWriter:
         self.doubt_successors([block])
         if not self._in_flight.is_held(block):
             self._granted.discard(block)
+            self._takers.stream_ended(block)
             sent_to = self._sent_to.pop(block, {})
             if any((datanode := self._registry.get(node)) is not None and datanode.drained for node in sent_to):
                 self._on_short()
@@ -290,8 +292,7 @@ class BlockWriter:
             if len(others) < missing:
                 break
             quick = [node for node in others if not self._registry.is_slow(node, now)]
-            chosen = quick if len(quick) >= missing else others
-            some = self._take([Candidate(node.id, node.host, node.free) for node in chosen], result.block, missing)
+            some = self._take(quick if len(quick) >= missing else others, result.block, missing)
             tried.update(target.node for target in some)
             targets += [one for one in some if one.node not in result.left_behind]
             more = await send(some)
@@ -314,60 +315,30 @@ class BlockWriter:
         return datanode is None or self._registry.state(datanode, self._monotonic()) in _GONE
 
     def _start(
-        self, copies: int, writers: int, near: Collection[NodeId] = (), full: Collection[NodeId] = ()
+        self, takers: Sequence[Datanode], copies: int, writers: int, near: Collection[NodeId] = ()
     ) -> tuple[BlockId, list[Recipient]]:
-        candidates = [Candidate(node.id, node.host, node.free) for node in self._takers(copies, full)]
         block = self._new_id()
-        targets = self._take(candidates, block, copies, near)
+        targets = self._take(takers, block, copies, near)
         for _ in range(writers):
             self._in_flight.hold(block)
         return block, targets
 
     def _take(
-        self, candidates: Sequence[Candidate], block: BlockId, copies: int, near: Collection[NodeId] = ()
+        self, takers: Sequence[Datanode], block: BlockId, copies: int, near: Collection[NodeId] = ()
     ) -> list[Recipient]:
         """Those that the block goes to now."""
         targets = []
         sent_to = self._sent_to.setdefault(block, {})
-        for node in place(candidates, block, copies, near):
+        for node in place([Candidate(one.id, one.host, one.free) for one in takers], block, copies, near):
             datanode = self._registry.get(node)
             assert datanode is not None
             targets.append(Recipient(node, datanode.url, self._writing(node, block)))
             sent_to[node] = datanode.joins
         return targets
 
-    def _too_full(self, copies: int, size: int) -> list[NodeId]:
-        """Those that would refuse so many bytes, where enough others would not: a stream cannot be sent again."""
-        takers = self._takers(copies)
-        full = [node.id for node in takers if node.free - node.taken < size]
-        return full if 0 < copies <= len(takers) - len(full) else []
-
-    def _takers(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
-        """Those that take new blocks now. Raises as `_writable`."""
-        now, writable = self._monotonic(), self._writable(copies, full)
-        quick = [node for node in writable if not self._registry.is_slow(node, now)]
-        return quick if len(quick) >= self.required(copies) else writable
-
-    def _writable(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
-        """Slow ones, too. Raises NotEnoughDatanodes or NoSpace where they are too few. A mount gives up its writes for
-        NoSpace, so that is not said while those are waited for that would do."""
-        now = self._monotonic()
-        required = self.required(copies)
-        writable = [
-            node for node in self._registry.all() if self._registry.is_writable(node, now) and node.id not in full
-        ]
-        if len(writable) < required:
-            alive = self._registry.alive(now)
-            if len(alive) < required:
-                raise NotEnoughDatanodes(f"{len(alive)} datanodes are alive, a write needs {required}")
-            reason = f"{len(alive) - len(writable)} of {len(alive)} datanodes are full"
-            if len(writable) + len(away := self._registry.awaited(now)) < required:
-                raise NoSpace(reason)
-            raise NotEnoughDatanodes(f"{reason}, and {len(away)} more away")
-        return writable
-
     def accept(self, result: FanOutResult, copies: int) -> BlockRef:
         """The block, if enough datanodes have it; what failed is noted about the others."""
+        self._takers.stream_ended(result.block)
         for node, error in result.failures.items():
             if node not in result.slow:
                 self._note(node, error)
@@ -378,7 +349,8 @@ class BlockWriter:
         required = self.required(copies)
         if len(result.stored) < required:
             if any(isinstance(error, NoSpace) for error in result.failures.values()):
-                raise NoSpace(f"only {len(result.stored)} datanodes had space, a write needs {required}")
+                reason = f"only {len(result.stored)} datanodes had space, a write needs {required}"
+                raise self._takers.lack_of_room(reason, copies, late=len(result.failures.keys() & result.slow))
             raise NotEnoughDatanodes(f"{len(result.stored)} datanodes took the write, it needs {required}")
         if result.failures:
             self._on_short()

@@ -396,10 +396,10 @@ class Registry:
         known = filter(None, map(self.get, among))
         return [node.id for node in known if not node.dead and self.state(node, now_s) is not NodeState.DEAD]
 
-    def awaited(self, now_s: float) -> list[NodeId]:
+    def awaited(self, now_s: float) -> list[Datanode]:
         """Those that take no blocks now because they are away, and that may be back soon."""
-        away = (one.id for one in self.all() if not one.drained and self.state(one, now_s) is not NodeState.ALIVE)
-        return self.not_dead(away, now_s)
+        away = (NodeState.SUSPECT, NodeState.DRAINING)
+        return [one for one in self.all() if not (one.drained or one.dead) and self.state(one, now_s) in away]
 
     def _is_there(self, node: Datanode, now_s: float) -> bool:
         return self.state(node, now_s) in (NodeState.ALIVE, NodeState.DRAINING) and not node.leaving

@@ -1,0 +1,106 @@
+"""Which datanodes can take new bytes now, and what a writer is told where they are too few. placement.py chooses among
+them.
+
+A mount gives up its writes for NoSpace, and tries again for NotEnoughDatanodes. So NoSpace is not said while datanodes
+are waited for with which the bytes would fit.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Sequence
+
+from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
+from dfslib.model import REPLICATION_ALL, BlockId, NodeId
+from dfslib.namenode.membership.registry import Datanode, Registry
+
+
+class Takers:
+    """`required`: on how many datanodes a write of so many copies has to be. Sizes are in bytes."""
+
+    def __init__(self, registry: Registry, monotonic: Callable[[], float], required: Callable[[int], int]) -> None:
+        self._registry = registry
+        self._monotonic = monotonic
+        self._required = required
+        self._streams: dict[BlockId, Counter[NodeId]] = {}
+        self._streaming: Counter[NodeId] = Counter()
+        """What the streams under way may still bring to each datanode."""
+
+    def of_block(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
+        """`full`: those that the writer has found so. Raises NotEnoughDatanodes or NoSpace."""
+        return self._quick(self._enough(copies, full), copies)
+
+    def of_stream(self, copies: int, size: int) -> list[Datanode]:
+        """A stream cannot be sent again, so those with less room than it may need are passed over, the fullest first,
+        as far as that costs neither a copy nor a host. Raises NotEnoughDatanodes or NoSpace."""
+        nodes = self._enough(copies)
+        takers = self._quick(nodes, copies)
+        if copies == REPLICATION_ALL:
+            return takers
+        for tight in sorted((node for node in nodes if self._room(node) < size), key=self._room):
+            others = [node for node in nodes if node is not tight]
+            if _are_as_good(quick := self._quick(others, copies), takers, copies):
+                nodes, takers = others, quick
+        return takers
+
+    def stream_began(self, block: BlockId, nodes: Iterable[NodeId], size: int) -> None:
+        """Its size counts against their room until `stream_ended`."""
+        self._streams[block] = Counter(dict.fromkeys(nodes, size))
+        self._streaming += self._streams[block]
+
+    def stream_ended(self, block: BlockId) -> None:
+        """Does nothing for a block that is no stream, or is none any more."""
+        if (sizes := self._streams.pop(block, None)) is not None:
+            self._streaming -= sizes
+
+    def check_space(self, copies: int, size: int) -> None:
+        """Raise NotEnoughDatanodes or NoSpace if a write of this size has no chance now."""
+        free = [node.free for node in self._enough(copies)]
+        if not self._fits(free, copies, size):
+            reason = f"{size} bytes do not fit: {len(free)} datanodes have {sum(free)} bytes left for all copies"
+            raise self.lack_of_room(reason, copies, size=size)
+
+    def lack_of_room(
+        self, reason: str, copies: int, *, size: int = 1, full: Collection[NodeId] = (), late: int = 0
+    ) -> DfsError:
+        """The error of a write that has found too little room. `late`: how many datanodes are alive, and have not
+        answered it in time."""
+        away = [node for node in self._registry.awaited(self._monotonic()) if node.id not in full]
+        # One that has not joined this process yet has not told of its room.
+        free = [node.free if node.present else size for node in (*self._writable(full), *away)]
+        if (away or late) and self._fits(free, copies, size):
+            return NotEnoughDatanodes(f"{reason}, and {len(away) + late} more away")
+        return NoSpace(reason)
+
+    def _fits(self, free: Iterable[int], copies: int, size: int) -> bool:
+        # No datanode has two copies of a block, so more room than one copy takes is of no use on it.
+        return sum(min(one, size) for one in free) >= size * self._required(copies)
+
+    def _room(self, node: Datanode) -> int:
+        return node.free - node.taken - self._streaming[node.id]
+
+    def _writable(self, full: Collection[NodeId]) -> list[Datanode]:
+        now_s = self._monotonic()
+        return [one for one in self._registry.all() if self._registry.is_writable(one, now_s) and one.id not in full]
+
+    def _enough(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
+        """All that take writes, slow ones too. Raises NotEnoughDatanodes or NoSpace where they are too few."""
+        writable, required = self._writable(full), self._required(copies)
+        if len(writable) >= required:
+            return writable
+        alive = len(self._registry.alive(self._monotonic()))
+        if alive < required:
+            raise NotEnoughDatanodes(f"{alive} datanodes are alive, a write needs {required}")
+        raise self.lack_of_room(f"{alive - len(writable)} of {alive} datanodes are full", copies, full=full)
+
+    def _quick(self, nodes: list[Datanode], copies: int) -> list[Datanode]:
+        """Without the slow ones, unless a write needs them."""
+        now_s = self._monotonic()
+        quick = [node for node in nodes if not self._registry.is_slow(node, now_s)]
+        return quick if len(quick) >= self._required(copies) else nodes
+
+
+def _are_as_good(these: Sequence[Datanode], those: Sequence[Datanode], copies: int) -> bool:
+    """Whether a block gets as many copies there, on as many hosts."""
+    hosts, hosts_before = (len({node.host for node in nodes}) for nodes in (these, those))
+    return len(these) >= min(copies, len(those)) and hosts >= min(copies, hosts_before)

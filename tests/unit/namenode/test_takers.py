@@ -1,0 +1,82 @@
+"""Which datanodes take new bytes, and whether a writer who finds too little room is to give up or to wait."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
+from dfslib.model import REPLICATION_ALL, BlockId, NodeId
+from dfslib.namenode.blocks.takers import Takers
+from dfslib.namenode.membership.registry import Datanode, Registry
+from dfslib.wire.messages import JoinRequest
+
+
+def cluster(**free: int) -> tuple[Registry, Takers]:
+    """Bytes by datanodes; the first letter of each is its host."""
+    registry = Registry(5.0, 60.0)
+    for port, (name, size) in enumerate(free.items(), 1):
+        request = JoinRequest(NodeId(name), "", 1, port, "", "", 1000, 1000 - size, size, 1)
+        registry.report(registry.join(request, f"http://{name[0]}:{port}", 0.0, 0), 0.0, first=True, last=True)
+    return registry, Takers(registry, lambda: 0.0, lambda copies: 1 if copies == 1 else 2)
+
+
+def names(nodes: Iterable[Datanode]) -> str:
+    return " ".join(node.id for node in nodes)
+
+
+@pytest.mark.parametrize(
+    ("free", "copies", "takers"),
+    [
+        ({"a": 100, "b": 99, "c": 500}, 1, "a c"),
+        ({"a": 20, "b": 30, "c": 10}, 1, "b"),
+        ({"a": 20, "b": 30, "c": 10, "d": 500}, 3, "a b d"),
+        ({"a1": 500, "a2": 500, "b": 30, "c": 20}, 2, "a1 a2 b"),
+        ({"a": 500, "b": 500, "c": 10}, REPLICATION_ALL, "a b c"),
+    ],
+)
+def test_a_stream_passes_over_the_fullest_where_that_costs_no_copy_and_no_host(
+    free: dict[str, int], copies: int, takers: str
+) -> None:
+    assert names(cluster(**free)[1].of_stream(copies, 100)) == takers
+
+
+def test_a_stream_takes_a_slow_datanode_where_no_other_has_room() -> None:
+    registry, takers = cluster(a=50, b=500)
+    registry.slowed(NodeId("b"), 0.0)
+    assert (names(takers.of_stream(1, 50)), names(takers.of_stream(1, 51))) == ("a", "b")
+
+
+def test_a_stream_counts_against_the_room_of_its_datanodes_until_it_ends() -> None:
+    _, takers = cluster(a=150, b=150)
+    takers.stream_began(BlockId(1), [NodeId("a")], 100)
+    assert names(takers.of_stream(1, 100)) == "b"
+    for _ in range(2):
+        takers.stream_ended(BlockId(1))
+        assert names(takers.of_stream(1, 100)) == "a b"
+
+
+@pytest.mark.parametrize(
+    ("full", "away", "error"),
+    [(0, 100, NotEnoughDatanodes), (20, 100, NotEnoughDatanodes), (0, 0, NoSpace), (20, 20, NoSpace)],
+)
+def test_a_write_waits_only_for_a_datanode_with_which_it_would_fit(full: int, away: int, error: type[DfsError]) -> None:
+    registry, takers = cluster(a=500, b=full, c=away)
+    assert registry.lost(NodeId("c"), 1)
+    with pytest.raises(error):
+        takers.check_space(2, 100)
+
+
+def test_it_waits_for_one_whose_room_an_earlier_namenode_was_told() -> None:
+    registry, takers = cluster(a=500, b=0, c=0)
+    registry.restore([registry.all()[-1].record()], 0.0)
+    with pytest.raises(NotEnoughDatanodes):
+        takers.check_space(2, 100)
+
+
+def test_it_waits_for_one_that_has_not_answered_in_time() -> None:
+    registry, takers = cluster(a=500, b=500, c=500)
+    registry.refused_for_space(NodeId("b"))
+    assert type(takers.lack_of_room("", 2, late=1)) is NotEnoughDatanodes
+    assert type(takers.lack_of_room("", 2)) is NoSpace
