@@ -86,8 +86,10 @@ class FileStates:
         fresh = not self._invalidations.has_changed(ino, mark)
         self._invalidations.changed(ino)
         if (file := self._files.get(ino)) is not None:
+            if not file.watched:
+                self._doubt_content(file)
             file.learn(attr, mark, fresh=fresh)
-            self._doubt_content(file)
+            file.layouts.forget()
         if (writer := self._writers.get(ino)) is not None:
             writer.follow_end()
         if fresh:
@@ -97,7 +99,8 @@ class FileStates:
     def committed(self, file: File, answer: wire.Attributes, mark: int) -> None:
         """A batch of writes is part of the file now; the mark was taken before the namenode was first asked. Layouts
         are the writer's to bring up to date."""
-        if self._invalidations.has_changed(file.ino, mark):  # what is known by now may be from behind the commit
+        has_changed = self._invalidations.has_changed(file.ino, mark)
+        if has_changed:  # what is known by now may be from behind the commit
             file.fresh = False
             file.layouts.forget()
         if file.is_overtaken(answer.attr.version, mark):  # reads have had the batch's bytes over those of later changes
@@ -110,7 +113,7 @@ class FileStates:
             self._tree.learn(answer.attr)
         if not file.watched:  # the version may have content of others, too
             self._doubt_content(file)
-            file.watched = True
+            file.watched = not has_changed  # a change behind the commit was the last that the namenode tells of
         self._kernel.changed_here(file.ino, answer.attr.version)
 
     def content_is_off(self, file: File) -> None:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from asyncio import sleep
 from collections.abc import Awaitable, Callable
+from random import Random
 from unittest.mock import patch
 
 from dfslib.model import ROOT, InodeId
-from dfslib.mount.filesystem import AttrUpdate, Handle
+from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.unsynced import Unsynced
 from tests.simulation.clients import close
@@ -20,9 +22,9 @@ from tests.simulation.scene import Scene
 SIZE = 200_000
 
 
-async def open_file(vfs: VFS) -> tuple[InodeId, Handle]:
+async def open_file(vfs: VFS, flags: int = 0) -> tuple[InodeId, Handle]:
     attr = await vfs.lookup(caller(), ROOT, b"f")
-    return attr.ino, (await vfs.open(caller(), attr.ino, os.O_RDWR)).handle
+    return attr.ino, (await vfs.open(caller(), attr.ino, os.O_RDWR | flags)).handle
 
 
 async def fill(vfs: VFS, byte: bytes) -> None:
@@ -71,3 +73,42 @@ async def test_where_it_has_set_the_size_behind_them(scene: Scene) -> None:
 @scenario()
 async def test_where_it_has_done_nothing_else(scene: Scene) -> None:
     await require_kept(scene, lambda *_: sleep(0.05))
+
+
+async def take_a_step(vfs: VFS, ino: InodeId, handle: Handle, chance: Random) -> None:
+    match chance.randrange(10):
+        case 0:
+            await vfs.read(handle, 0, 10)
+        case 1:
+            await vfs.getattr(caller(), ino, handle)
+        case 2:
+            await vfs.setattr(caller(), ino, chance.choice((AttrUpdate(size=SIZE), AttrUpdate(mode=0o666))), handle)
+        case _:  # the namenode's log has a small write, and the datanodes' memory a larger one
+            offset, size = chance.choice(((0, 70_000), (SIZE - 1, 1)))
+            await vfs.write(caller(), handle, offset, bytes(size), append=False)
+            await vfs.flush(handle, LockOwner(1))
+
+
+@scenario()
+async def test_whatever_two_mounts_have_done_before_one_after_the_other_or_together(scene: Scene) -> None:
+    """A power cut tries one fsync. So this asks the namenode, behind each of hundreds, what is in memory only."""
+    mounts, chance = [Mount(scene.world, number, completes=False) for number in (4, 5)], scene.world.chance
+    await scene.write("/f", b"old")
+    programs = []
+    for mount in mounts:
+        await mount.start()
+        # The note of an access has the namenode tell of changes again, and would hide that it has stopped.
+        programs.append((mount, *await scene.world.run(mount.process, open_file(mount.vfs, os.O_NOATIME))))
+    with patch.object(Unsynced, "note", autospec=True, side_effect=Unsynced.note) as note:
+        await scene.world.run(mounts[0].process, fill(mounts[0].vfs, b"1"))
+    unsynced: Unsynced = note.call_args.args[0]
+    for _ in range(2000):
+        if chance.random() < 0.6:
+            some = chance.sample(programs, chance.randint(1, 2))
+            steps = ((one, take_a_step(one.vfs, ino, handle, chance)) for one, ino, handle in some)
+            await asyncio.gather(*(scene.world.run(one.process, step) for one, step in steps))
+            continue
+        await sleep(0.02)  # for what the namenode has told to arrive
+        mount, ino, handle = chance.choice(programs)
+        await scene.world.run(mount.process, mount.vfs.fsync(handle, data_only=False))
+        assert not unsynced.noted(ino), mount.name
