@@ -69,6 +69,7 @@ class Grants:
 
     async def _ask(self, full: Collection[NodeId]) -> wire.Grant:
         """Blocks are ours until they are committed or given up, also where nobody waits for them any more."""
+        # Other batches do not get blocks that avoid what only this one has found full.
         more = 0 if full else max(0, min(self._waiting, _AHEAD_MAX) - self._coming)
         request = wire.Allocate(self._ino, 1 + more, self._datanodes.near(), sorted(full))
         asking = asyncio.ensure_future(self._session.call(request))

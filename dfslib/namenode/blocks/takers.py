@@ -8,11 +8,15 @@ are waited for with which the bytes would fit.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.membership.registry import Datanode, Registry
+
+_ANY_SIZE: Final = 1
+"""For a write of which only the number of datanodes counts."""
 
 
 class Takers:
@@ -28,20 +32,33 @@ class Takers:
 
     def of_block(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
         """`full`: those that the writer has found so. Raises NotEnoughDatanodes or NoSpace."""
-        return self._quick(self._enough(copies, full), copies)
+        return self._quick(self._enough(copies, full=full), self._required(copies))
 
     def of_stream(self, copies: int, size: int) -> list[Datanode]:
         """A stream cannot be sent again, so those with less room than it may need are passed over, the fullest first,
         as far as that costs neither a copy nor a host. Raises NotEnoughDatanodes or NoSpace."""
         nodes = self._enough(copies)
-        takers = self._quick(nodes, copies)
-        if copies == REPLICATION_ALL:
-            return takers
-        for tight in sorted((node for node in nodes if self._room(node) < size), key=self._room):
-            others = [node for node in nodes if node is not tight]
-            if _are_as_good(quick := self._quick(others, copies), takers, copies):
-                nodes, takers = others, quick
-        return takers
+        usual = self._quick(nodes, self._required(copies))
+        tight = [node for node in usual if self._room(node) < size]
+        if copies == REPLICATION_ALL or not tight:
+            return usual
+        takers = {node.id: node for node in usual if self._room(node) >= size}
+        slow = [node for node in nodes if self._room(node) >= size and node.id not in takers]
+        spare = sorted((*slow, *tight), key=self._room, reverse=True)
+        hosts, hosts_needed = {node.host for node in takers.values()}, min(copies, len({node.host for node in usual}))
+        for node in spare:
+            if len(hosts) < hosts_needed and node.host not in hosts:
+                hosts.add(node.host)
+                takers[node.id] = node
+        for node in spare:
+            if len(takers) < min(copies, len(usual)):
+                takers[node.id] = node
+        return list(takers.values())
+
+    def besides(self, tried: Collection[NodeId], count: int) -> list[Datanode]:
+        """For a block that needs so many more copies; none where they are fewer."""
+        others = self._writable(tried)
+        return self._quick(others, count) if len(others) >= count else []
 
     def stream_began(self, block: BlockId, nodes: Iterable[NodeId], size: int) -> None:
         """Its size counts against their room until `stream_ended`."""
@@ -55,21 +72,27 @@ class Takers:
 
     def check_space(self, copies: int, size: int) -> None:
         """Raise NotEnoughDatanodes or NoSpace if a write of this size has no chance now."""
-        free = [node.free for node in self._enough(copies)]
+        free = [node.free for node in self._enough(copies, size=size or _ANY_SIZE)]
         if not self._fits(free, copies, size):
             reason = f"{size} bytes do not fit: {len(free)} datanodes have {sum(free)} bytes left for all copies"
             raise self.lack_of_room(reason, copies, size=size)
 
     def lack_of_room(
-        self, reason: str, copies: int, *, size: int = 1, full: Collection[NodeId] = (), late: int = 0
+        self,
+        reason: str,
+        copies: int,
+        *,
+        size: int = _ANY_SIZE,
+        full: Collection[NodeId] = (),
+        is_one_late: bool = False,
     ) -> DfsError:
-        """The error of a write that has found too little room. `late`: how many datanodes are alive, and have not
-        answered it in time."""
+        """The error of a write that has found too little room. `is_one_late`: a datanode that is alive, and may have
+        room, has not answered it in time."""
         away = [node for node in self._registry.awaited(self._monotonic()) if node.id not in full]
         # One that has not joined this process yet has not told of its room.
         free = [node.free if node.present else size for node in (*self._writable(full), *away)]
-        if (away or late) and self._fits(free, copies, size):
-            return NotEnoughDatanodes(f"{reason}, and {len(away) + late} more away")
+        if (away or is_one_late) and self._fits(free, copies, size):
+            return NotEnoughDatanodes(f"{reason}, and others do not answer")
         return NoSpace(reason)
 
     def _fits(self, free: Iterable[int], copies: int, size: int) -> bool:
@@ -83,7 +106,7 @@ class Takers:
         now_s = self._monotonic()
         return [one for one in self._registry.all() if self._registry.is_writable(one, now_s) and one.id not in full]
 
-    def _enough(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
+    def _enough(self, copies: int, *, size: int = _ANY_SIZE, full: Collection[NodeId] = ()) -> list[Datanode]:
         """All that take writes, slow ones too. Raises NotEnoughDatanodes or NoSpace where they are too few."""
         writable, required = self._writable(full), self._required(copies)
         if len(writable) >= required:
@@ -91,16 +114,10 @@ class Takers:
         alive = len(self._registry.alive(self._monotonic()))
         if alive < required:
             raise NotEnoughDatanodes(f"{alive} datanodes are alive, a write needs {required}")
-        raise self.lack_of_room(f"{alive - len(writable)} of {alive} datanodes are full", copies, full=full)
+        raise self.lack_of_room(f"{alive - len(writable)} of {alive} datanodes are full", copies, size=size, full=full)
 
-    def _quick(self, nodes: list[Datanode], copies: int) -> list[Datanode]:
-        """Without the slow ones, unless a write needs them."""
+    def _quick(self, nodes: list[Datanode], needed: int) -> list[Datanode]:
+        """Without the slow ones, unless too few are left then."""
         now_s = self._monotonic()
         quick = [node for node in nodes if not self._registry.is_slow(node, now_s)]
-        return quick if len(quick) >= self._required(copies) else nodes
-
-
-def _are_as_good(these: Sequence[Datanode], those: Sequence[Datanode], copies: int) -> bool:
-    """Whether a block gets as many copies there, on as many hosts."""
-    hosts, hosts_before = (len({node.host for node in nodes}) for nodes in (these, those))
-    return len(these) >= min(copies, len(those)) and hosts >= min(copies, hosts_before)
+        return quick if len(quick) >= needed else nodes

@@ -286,13 +286,9 @@ class BlockWriter:
         the `targets`. One that was left behind is among them once more: who was ahead of it may have failed since."""
         tried = {target.node for target in targets}.difference(result.left_behind)
         while (missing := self.required(copies) - len(result.stored)) > 0:
-            now = self._monotonic()
-            others = [node for node in self._registry.alive(now) if self._registry.is_writable(node, now)]
-            others = [node for node in others if node.id not in tried]
-            if len(others) < missing:
+            if not (others := self._takers.besides(tried, missing)):
                 break
-            quick = [node for node in others if not self._registry.is_slow(node, now)]
-            some = self._take(quick if len(quick) >= missing else others, result.block, missing)
+            some = self._take(others, result.block, missing)
             tried.update(target.node for target in some)
             targets += [one for one in some if one.node not in result.left_behind]
             more = await send(some)
@@ -350,7 +346,8 @@ class BlockWriter:
         if len(result.stored) < required:
             if any(isinstance(error, NoSpace) for error in result.failures.values()):
                 reason = f"only {len(result.stored)} datanodes had space, a write needs {required}"
-                raise self._takers.lack_of_room(reason, copies, late=len(result.failures.keys() & result.slow))
+                is_one_late = not result.failures.keys().isdisjoint(result.slow)
+                raise self._takers.lack_of_room(reason, copies, is_one_late=is_one_late)
             raise NotEnoughDatanodes(f"{len(result.stored)} datanodes took the write, it needs {required}")
         if result.failures:
             self._on_short()

@@ -23,7 +23,7 @@ def cluster(**free: int) -> tuple[Registry, Takers]:
 
 
 def names(nodes: Iterable[Datanode]) -> str:
-    return " ".join(node.id for node in nodes)
+    return " ".join(sorted(node.id for node in nodes))
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_a_stream_passes_over_the_fullest_where_that_costs_no_copy_and_no_host(
 def test_a_stream_takes_a_slow_datanode_where_no_other_has_room() -> None:
     registry, takers = cluster(a=50, b=500)
     registry.slowed(NodeId("b"), 0.0)
-    assert (names(takers.of_stream(1, 50)), names(takers.of_stream(1, 51))) == ("a", "b")
+    assert [names(takers.of_stream(1, size)) for size in (50, 51, 501)] == ["a", "b", "a"]
 
 
 def test_a_stream_counts_against_the_room_of_its_datanodes_until_it_ends() -> None:
@@ -59,7 +59,7 @@ def test_a_stream_counts_against_the_room_of_its_datanodes_until_it_ends() -> No
 
 @pytest.mark.parametrize(
     ("full", "away", "error"),
-    [(0, 100, NotEnoughDatanodes), (20, 100, NotEnoughDatanodes), (0, 0, NoSpace), (20, 20, NoSpace)],
+    [(0, 100, NotEnoughDatanodes), (20, 100, NotEnoughDatanodes), (0, 0, NoSpace), (0, 20, NoSpace), (20, 20, NoSpace)],
 )
 def test_a_write_waits_only_for_a_datanode_with_which_it_would_fit(full: int, away: int, error: type[DfsError]) -> None:
     registry, takers = cluster(a=500, b=full, c=away)
@@ -78,5 +78,5 @@ def test_it_waits_for_one_whose_room_an_earlier_namenode_was_told() -> None:
 def test_it_waits_for_one_that_has_not_answered_in_time() -> None:
     registry, takers = cluster(a=500, b=500, c=500)
     registry.refused_for_space(NodeId("b"))
-    assert type(takers.lack_of_room("", 2, late=1)) is NotEnoughDatanodes
+    assert type(takers.lack_of_room("", 2, is_one_late=True)) is NotEnoughDatanodes
     assert type(takers.lack_of_room("", 2)) is NoSpace
