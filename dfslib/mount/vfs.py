@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from dfslib.errors import DfsError, InvalidArgument, LockLost, NotFound, Stale, Unavailable
+from dfslib.errors import AccessDenied, DfsError, InvalidArgument, LockLost, NotFound, Stale, Unavailable
 from dfslib.model import TYPE_BITS, Attr, FileType, InodeId
 from dfslib.mount.ahead import Ahead
 from dfslib.mount.allocation import Allocation
@@ -502,7 +502,7 @@ class VFS:
         ino = self._open_directories.get(handle).ino
         await self._completing.told(ino, self._options.timeout_s)
         # A program may have seen a name of another host there that is on one disk only, and not answered yet.
-        with suppress(NotFound):
+        with suppress(NotFound, AccessDenied):  # as for one above the token's; the namenode has waited all the same
             await self._session.call(wire.Sync(ino))
 
     async def syncfs(self) -> None:

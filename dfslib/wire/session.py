@@ -333,7 +333,7 @@ class Abandon(msgspec.Struct, frozen=True, array_like=True, tag=16):
 
 
 class Sync(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """-> Done, when all that was committed of the inode is on disks, not only in memory"""
+    """-> Done, when all that was committed of the file, or of the directory's names, is on disks"""
 
     ino: Inode
 

@@ -59,6 +59,7 @@ def test_two_on_one_cluster_cannot_see_each_other(
         "./homes/one/large",
         "./homes/one/small",
     ]
+    run("sync . homes homes/one", one)
     home = one / "homes/one"
     assert ((home / "small").read_bytes(), (home / "large").read_bytes()) == (SMALL, LARGE)
     for command in (

@@ -183,6 +183,8 @@ class Requests:
         return replace(answer, receipt=self._receipts.receipt(ino, session.who, self._service.now_ns() / 1e9))
 
     async def _sync(self, session: Session, seq: int, request: wire.Sync) -> wire.Done:
+        # Who asks may have read what its writer has not been answered for yet, or is never going to be.
+        await self._service.until_copied()
         self._reading.require(session, request.ino)
         return await self._writing.sync(request)
 

@@ -135,8 +135,6 @@ class Writing:
 
     async def sync(self, request: wire.Sync) -> wire.Done:
         """Raises Unavailable where no datanode that has it can be asked, and what else keeps it from being on disk."""
-        # Who asks may have read what its writer has not been answered for yet, or is never going to be.
-        await self._service.until_copied()
         self._writer.doubt_successors(self._unsynced.noted(request.ino))
         await self._unsynced.sync(request.ino)
         return wire.Done()
