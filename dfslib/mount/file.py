@@ -83,9 +83,10 @@ class OpenFile:
 
 class File:
     """`attr`: as the namenode had it last; `fresh` False where it may have changed since then. `watched` False: the
-    namenode has told of a change, and tells of no other, not even of the content, until it is asked again. `opens`: how
-    often the namenode counts it as open for us; `closing`: how many more it is just told to count no longer. `receipt`:
-    the last one that it gave, see wire.Open, and when. `next_mark`: as `Invalidations.advance`."""
+    namenode has told of a change, or the connection was lost, and it tells of no change, not even of the content, until
+    it is asked again. `opens`: how often the namenode counts it as open for us; `closing`: how many more it is just
+    told to count no longer. `receipt`: the last one that it gave, see wire.Open, and when. `next_mark`: as
+    `Invalidations.advance`."""
 
     def __init__(self, ino: InodeId, attr: Attr, next_mark: Callable[[], int]) -> None:
         self.ino = ino

@@ -143,7 +143,7 @@ class FileStates:
 
     def everything_changed(self) -> None:
         for file in self._files.values():
-            file.fresh = False
+            file.fresh = file.watched = False
             self._doubt_content(file)
             self._kernel.doubt_end(file.ino)
 

@@ -18,6 +18,7 @@ from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+from tests.stale import again_where_stale
 
 SIZE = 200_000
 
@@ -33,16 +34,22 @@ async def fill(vfs: VFS, byte: bytes) -> None:
     await close(vfs, handle)
 
 
-async def require_kept(scene: Scene, before_fsync: Callable[[VFS, InodeId, Handle], Awaitable[object]]) -> None:
-    """A mount is told of the first change to a file that it has open, and of no other until it asks again."""
+async def require_kept(
+    scene: Scene, before_fsync: Callable[[VFS, InodeId, Handle], Awaitable[object]], *, reconnects: bool = False
+) -> None:
+    """A mount is told of the first change to a file that it has open, and of no other until it asks again. Behind a
+    new connection it is told of none."""
     writer, reader = (Mount(scene.world, number, completes=False) for number in (4, 5))
     await writer.start()
     await reader.start()
     await scene.write("/f", b"old")
     run = scene.world.run
     ino, handle = await run(reader.process, open_file(reader.vfs))
-    await run(writer.process, fill(writer.vfs, b"1"))
-    await sleep(0.05)
+    if reconnects:
+        scene.world.network.reset_between(reader.process, scene.namenode.process)
+    else:
+        await run(writer.process, fill(writer.vfs, b"1"))
+    await sleep(0.5)
     await run(reader.process, reader.vfs.fsync(handle, data_only=False))
 
     async def program() -> None:
@@ -75,14 +82,23 @@ async def test_where_it_has_done_nothing_else(scene: Scene) -> None:
     await require_kept(scene, lambda *_: sleep(0.05))
 
 
+@scenario()
+async def test_where_it_has_lost_its_connection_before(scene: Scene) -> None:
+    await require_kept(scene, lambda *_: sleep(0.05), reconnects=True)
+
+
 async def take_a_step(vfs: VFS, ino: InodeId, handle: Handle, chance: Random) -> None:
-    match chance.randrange(10):
+    match chance.randrange(16):
         case 0:
             await vfs.read(handle, 0, 10)
         case 1:
             await vfs.getattr(caller(), ino, handle)
         case 2:
             await vfs.setattr(caller(), ino, chance.choice((AttrUpdate(size=SIZE), AttrUpdate(mode=0o666))), handle)
+        case 3:
+            await vfs.copy_range(caller(), handle, 0, handle, 100_000, 70_000)
+        case 4:
+            await close(vfs, (await again_where_stale(lambda: open_file(vfs)))[1])
         case _:  # the namenode's log has a small write, and the datanodes' memory a larger one
             offset, size = chance.choice(((0, 70_000), (SIZE - 1, 1)))
             await vfs.write(caller(), handle, offset, bytes(size), append=False)
@@ -103,6 +119,8 @@ async def test_whatever_two_mounts_have_done_before_one_after_the_other_or_toget
         await scene.world.run(mounts[0].process, fill(mounts[0].vfs, b"1"))
     unsynced: Unsynced = note.call_args.args[0]
     for _ in range(2000):
+        if chance.random() < 0.02:
+            scene.world.network.reset_between(chance.choice(mounts).process, scene.namenode.process)
         if chance.random() < 0.6:
             some = chance.sample(programs, chance.randint(1, 2))
             steps = ((one, take_a_step(one.vfs, ino, handle, chance)) for one, ino, handle in some)
