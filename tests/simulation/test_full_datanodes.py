@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio import sleep
+from collections.abc import AsyncIterator
 
 import pytest
 
@@ -60,6 +61,25 @@ async def test_an_upload_goes_to_no_datanode_that_has_less_room_than_it_needs(sc
     for number in range(20):
         await sleep(3)  # they tell of their room, which stays the same
         await scene.write(f"/{number}", CONTENT)
+
+
+@scenario(4, DFS_REPLICATION="2")
+async def test_nor_does_it_beside_uploads_of_unknown_size(scene: Scene) -> None:
+    for datanode, share in zip(scene.datanodes, (300, 300, 2, 2), strict=True):
+        datanode.disk.free_bytes = share * len(CONTENT)
+    await sleep(3)  # they tell of their room
+    may_end = asyncio.Event()
+
+    async def body() -> AsyncIterator[bytes]:
+        yield CONTENT
+        await may_end.wait()
+
+    under_way = [asyncio.create_task(scene.call("PUT", f"/fs/slow{number}", body())) for number in range(2)]
+    for number in range(5):
+        await sleep(3)
+        await scene.write(f"/{number}", 4 * CONTENT)
+    may_end.set()
+    assert [answer.status for answer in await asyncio.gather(*under_way)] == [201, 201]
 
 
 async def write_while_one_is_full_and_one_away(scene: Scene, content: bytes) -> asyncio.Future[None]:

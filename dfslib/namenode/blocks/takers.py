@@ -12,11 +12,15 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
-from dfslib.model import REPLICATION_ALL, BlockId, NodeId
+from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.membership.registry import Datanode, Registry
 
 _ANY_SIZE: Final = 1
 """For a write of which only the number of datanodes counts."""
+
+
+def _room(node: Datanode) -> int:
+    return node.free - node.taken
 
 
 class Takers:
@@ -34,20 +38,21 @@ class Takers:
         """`full`: those that the writer has found so. Raises NotEnoughDatanodes or NoSpace."""
         return self._quick(self._enough(copies, full=full), self._required(copies))
 
-    def of_stream(self, copies: int, size: int) -> list[Datanode]:
+    def of_stream(self, copies: int, size: int | None) -> list[Datanode]:
         """A stream cannot be sent again, so those with less room than it may need are passed over, the fullest first,
-        as far as that costs neither a copy nor a host. Raises NotEnoughDatanodes or NoSpace."""
+        as far as that costs neither a copy nor a host. `size`: None where it is not known. Raises NotEnoughDatanodes or
+        NoSpace."""
+        size_max = size or BLOCK_SIZE
         nodes = self._enough(copies)
         usual = self._quick(nodes, self._required(copies))
-        tight = [node for node in usual if self._room(node) < size]
-        if copies == REPLICATION_ALL or not tight:
+        takers = {node.id: node for node in usual if self._unreserved(node) >= size_max}
+        if copies == REPLICATION_ALL or len(takers) == len(usual):
             return usual
-        takers = {node.id: node for node in usual if self._room(node) >= size}
-        slow = [node for node in nodes if self._room(node) >= size and node.id not in takers]
-        spare = sorted((*slow, *tight), key=self._room, reverse=True)
+        spare = [node for node in self._by_chance(nodes, usual, size_max) if node.id not in takers]
         hosts, hosts_needed = {node.host for node in takers.values()}, min(copies, len({node.host for node in usual}))
         for node in spare:
-            if len(hosts) < hosts_needed and node.host not in hosts:
+            would_refuse = size is not None and node.free < size
+            if len(hosts) < hosts_needed and node.host not in hosts and not would_refuse:
                 hosts.add(node.host)
                 takers[node.id] = node
         for node in spare:
@@ -60,9 +65,9 @@ class Takers:
         others = self._writable(tried)
         return self._quick(others, count) if len(others) >= count else []
 
-    def stream_began(self, block: BlockId, nodes: Iterable[NodeId], size: int) -> None:
+    def stream_began(self, block: BlockId, nodes: Iterable[NodeId], size: int | None) -> None:
         """Its size counts against their room until `stream_ended`."""
-        self._streams[block] = Counter(dict.fromkeys(nodes, size))
+        self._streams[block] = Counter(dict.fromkeys(nodes, size or BLOCK_SIZE))
         self._streaming += self._streams[block]
 
     def stream_ended(self, block: BlockId) -> None:
@@ -99,8 +104,16 @@ class Takers:
         # No datanode has two copies of a block, so more room than one copy takes is of no use on it.
         return sum(min(one, size) for one in free) >= size * self._required(copies)
 
-    def _room(self, node: Datanode) -> int:
-        return node.free - node.taken - self._streaming[node.id]
+    def _unreserved(self, node: Datanode) -> int:
+        return _room(node) - self._streaming[node.id]
+
+    def _by_chance(self, nodes: list[Datanode], usual: list[Datanode], size: int) -> list[Datanode]:
+        """The likeliest to take a stream first. Other streams may bring far less than is reserved for them, so one that
+        has the room now comes before all that have not."""
+        quick = {node.id for node in usual}
+        roomy = [node for node in nodes if _room(node) >= size]
+        roomy.sort(key=lambda node: (node.id in quick, self._unreserved(node)), reverse=True)
+        return roomy + sorted((node for node in usual if _room(node) < size), key=_room, reverse=True)
 
     def _writable(self, full: Collection[NodeId]) -> list[Datanode]:
         now_s = self._monotonic()

@@ -8,7 +8,7 @@ from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, Unavailable
-from dfslib.model import BLOCK_SIZE, REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
+from dfslib.model import REPLICATION_DEFAULT, BlockId, BlockRef, NodeId, Origin
 from dfslib.namenode.blocks.discarding import Discarding
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.placement import Candidate, place
@@ -182,9 +182,8 @@ class BlockWriter:
         `home`: the first holder of the file's first block, to which its readers are sent; that one, if it
         gets this block too, keeps it cached.
         """
-        size_max = size or BLOCK_SIZE
-        block, targets = self._start(self._takers.of_stream(copies, size_max), copies, 1)
-        self._takers.stream_began(block, (target.node for target in targets), size_max)
+        block, targets = self._start(self._takers.of_stream(copies, size), copies, 1)
+        self._takers.stream_began(block, (target.node for target in targets), size)
         targets.sort(key=lambda target: target.node != home)
         delivery = Delivery(block, targets, origins, self._patience(copies), home=targets[0].node)
         return OutgoingBlock(self, FanOut(self._client, delivery, size), delivery, targets, copies)

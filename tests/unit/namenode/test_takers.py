@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import pytest
 
 from dfslib.errors import DfsError, NoSpace, NotEnoughDatanodes
-from dfslib.model import REPLICATION_ALL, BlockId, NodeId
+from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.blocks.takers import Takers
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.wire.messages import JoinRequest
@@ -17,7 +17,7 @@ def cluster(**free: int) -> tuple[Registry, Takers]:
     """Bytes by datanodes; the first letter of each is its host."""
     registry = Registry(5.0, 60.0)
     for port, (name, size) in enumerate(free.items(), 1):
-        request = JoinRequest(NodeId(name), "", 1, port, "", "", 1000, 1000 - size, size, 1)
+        request = JoinRequest(NodeId(name), "", 1, port, "", "", BLOCK_SIZE, BLOCK_SIZE - size, size, 1)
         registry.report(registry.join(request, f"http://{name[0]}:{port}", 0.0, 0), 0.0, first=True, last=True)
     return registry, Takers(registry, lambda: 0.0, lambda copies: 1 if copies == 1 else 2)
 
@@ -32,7 +32,7 @@ def names(nodes: Iterable[Datanode]) -> str:
         ({"a": 100, "b": 99, "c": 500}, 1, "a c"),
         ({"a": 20, "b": 30, "c": 10}, 1, "b"),
         ({"a": 20, "b": 30, "c": 10, "d": 500}, 3, "a b d"),
-        ({"a1": 500, "a2": 500, "b": 30, "c": 20}, 2, "a1 a2 b"),
+        ({"a1": 500, "a2": 500, "b": 30, "c": 20}, 2, "a1 a2"),
         ({"a": 500, "b": 500, "c": 10}, REPLICATION_ALL, "a b c"),
     ],
 )
@@ -40,6 +40,25 @@ def test_a_stream_passes_over_the_fullest_where_that_costs_no_copy_and_no_host(
     free: dict[str, int], copies: int, takers: str
 ) -> None:
     assert names(cluster(**free)[1].of_stream(copies, 100)) == takers
+
+
+def test_a_stream_of_unknown_size_keeps_a_host_that_may_have_enough_room() -> None:
+    _, takers = cluster(a1=BLOCK_SIZE, a2=BLOCK_SIZE, b=30, c=20)
+    assert names(takers.of_stream(2, None)) == "a1 a2 b"
+
+
+@pytest.mark.parametrize("size", [100, None])
+def test_room_that_is_only_reserved_is_better_than_none(size: int | None) -> None:
+    _, takers = cluster(a=150, b=99)
+    takers.stream_began(BlockId(1), [NodeId("a")], None)
+    assert names(takers.of_stream(1, size)) == "a"
+
+
+def test_room_that_is_only_reserved_is_better_than_that_of_a_slow_datanode() -> None:
+    registry, takers = cluster(a=150, b=500)
+    takers.stream_began(BlockId(1), [NodeId("a")], None)
+    registry.slowed(NodeId("b"), 0.0)
+    assert names(takers.of_stream(1, 100)) == "a"
 
 
 def test_a_stream_takes_a_slow_datanode_where_no_other_has_room() -> None:
