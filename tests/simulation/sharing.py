@@ -1,7 +1,7 @@
 """Files share their blocks, and give them up, while the namenode moves bytes, collects garbage, and ends.
 
 Each file has to hold what its program has written. And since enough is left at all times, or soon back, no call may
-fail for another reason than that the namenode is away.
+fail for another reason than that the namenode is away, or that one datanode is full while others count as dead.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from random import Random
 from typing import Final
 from unittest.mock import patch
 
-from dfslib.errors import InputOutput, Unavailable
+from dfslib.errors import InputOutput, NoSpace, Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import Handle
 from dfslib.mount.vfs import VFS
@@ -32,6 +32,7 @@ from tests.simulation.writers import SETTINGS, TRIES_S, require_same, require_wh
 from tests.stale import again_where_stale
 
 _HARMS: Final = 8
+_AWAY_MAX_S: Final = 8.0
 _SIZES: Final = (10, 3000, 3000, 70_000, 300_000)
 """Bytes: in the log, in a pack, and in a block."""
 _PUNCH_HOLE: Final = 3
@@ -49,9 +50,13 @@ async def _opened(vfs: VFS, name: str) -> AsyncIterator[Handle]:
 
 
 class _Program:
-    """It has some files to itself, over HTTP and through all mounts. `contents`: what they have to hold, by name."""
+    """It has some files to itself, over HTTP and through all mounts. `contents`: what they have to hold, by name.
+    `some_may_die`: a harm can outlast DFS_DEAD_AFTER."""
 
-    def __init__(self, scene: Scene, mounts: list[MountFiles], number: int, chance: Random) -> None:
+    def __init__(
+        self, scene: Scene, mounts: list[MountFiles], number: int, chance: Random, *, some_may_die: bool
+    ) -> None:
+        self._some_may_die = some_may_die
         self._world, self._mounts, self._chance = scene.world, mounts, chance
         self._http = HttpFiles(scene.world, number, tries_s=TRIES_S)
         self._names = (f"{number}-{count}" for count in itertools.count())
@@ -83,6 +88,8 @@ class _Program:
     def _is_excused(self, error: BaseException | None) -> bool:
         if isinstance(error, InputOutput):  # what fsync says of a block that was in memory only
             return self._world.outages > 0
+        if isinstance(error, NoSpace):  # nobody waits for the room of a dead datanode
+            return self._some_may_die
         return isinstance(error, Unavailable)
 
     def _bytes(self) -> bytes:
@@ -166,7 +173,7 @@ class _Program:
 
 async def _harm(scene: Scene, chance: Random, *, has_one_copy: bool) -> None:
     """It passes by itself, often not before the next one comes."""
-    world, away_s = scene.world, chance.uniform(0.1, chance.choice((1.0, 8.0)))
+    world, away_s = scene.world, chance.uniform(0.1, chance.choice((1.0, _AWAY_MAX_S)))
     how = chance.choice(("kill", "kill", "kill", "cut", "slow", "full", "failing", "outage"))
     server = chance.choice(chance.choice((scene.datanodes, scene.cluster.namenodes)))
     if how in ("full", "failing"):
@@ -232,7 +239,11 @@ async def _work_under_harms(simulation: Simulation) -> None:
     for mount in mounts:
         await mount.start()
     mounted, is_over = [MountFiles(world, mount) for mount in mounts], asyncio.Event()
-    programs = [_Program(scene, mounted, number, simulation.chance(f"program {number}")) for number in range(3)]
+    some_may_die = float(settings["DFS_DEAD_AFTER"]) < _AWAY_MAX_S
+    programs = [
+        _Program(scene, mounted, number, simulation.chance(f"program {number}"), some_may_die=some_may_die)
+        for number in range(3)
+    ]
     async with asyncio.TaskGroup() as group:
         for program in programs:
             group.create_task(program.work(is_over))
