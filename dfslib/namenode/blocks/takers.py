@@ -19,8 +19,9 @@ _ANY_SIZE: Final = 1
 """For a write of which only the number of datanodes counts."""
 
 
-def _room(node: Datanode) -> int:
-    return node.free - node.taken
+def _size_max(size: int | None) -> int:
+    """A stream of unknown size may fill its block."""
+    return size or BLOCK_SIZE
 
 
 class Takers:
@@ -42,13 +43,13 @@ class Takers:
         """A stream cannot be sent again, so those with less room than it may need are passed over, the fullest first,
         as far as that costs neither a copy nor a host. `size`: None where it is not known. Raises NotEnoughDatanodes or
         NoSpace."""
-        size_max = size or BLOCK_SIZE
+        size_max = _size_max(size)
         nodes = self._enough(copies)
         usual = self._quick(nodes, self._required(copies))
         takers = {node.id: node for node in usual if self._unreserved(node) >= size_max}
         if copies == REPLICATION_ALL or len(takers) == len(usual):
             return usual
-        spare = [node for node in self._by_chance(nodes, usual, size_max) if node.id not in takers]
+        spare = [node for node in self._likeliest_first(nodes, usual, size_max) if node.id not in takers]
         hosts, hosts_needed = {node.host for node in takers.values()}, min(copies, len({node.host for node in usual}))
         for node in spare:
             would_refuse = size is not None and node.free < size
@@ -67,7 +68,7 @@ class Takers:
 
     def stream_began(self, block: BlockId, nodes: Iterable[NodeId], size: int | None) -> None:
         """Its size counts against their room until `stream_ended`."""
-        self._streams[block] = Counter(dict.fromkeys(nodes, size or BLOCK_SIZE))
+        self._streams[block] = Counter(dict.fromkeys(nodes, _size_max(size)))
         self._streaming += self._streams[block]
 
     def stream_ended(self, block: BlockId) -> None:
@@ -105,15 +106,15 @@ class Takers:
         return sum(min(one, size) for one in free) >= size * self._required(copies)
 
     def _unreserved(self, node: Datanode) -> int:
-        return _room(node) - self._streaming[node.id]
+        return node.room - self._streaming[node.id]
 
-    def _by_chance(self, nodes: list[Datanode], usual: list[Datanode], size: int) -> list[Datanode]:
-        """The likeliest to take a stream first. Other streams may bring far less than is reserved for them, so one that
-        has the room now comes before all that have not."""
+    def _likeliest_first(self, nodes: list[Datanode], usual: list[Datanode], size: int) -> list[Datanode]:
+        """Other streams may bring far less than is reserved for them, so one that has the room now comes before all
+        that have not."""
         quick = {node.id for node in usual}
-        roomy = [node for node in nodes if _room(node) >= size]
+        roomy = [node for node in nodes if node.room >= size]
         roomy.sort(key=lambda node: (node.id in quick, self._unreserved(node)), reverse=True)
-        return roomy + sorted((node for node in usual if _room(node) < size), key=_room, reverse=True)
+        return roomy + sorted((node for node in usual if node.room < size), key=lambda node: node.room, reverse=True)
 
     def _writable(self, full: Collection[NodeId]) -> list[Datanode]:
         now_s = self._monotonic()

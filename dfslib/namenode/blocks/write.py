@@ -110,7 +110,7 @@ class BlockWriter:
     def room(self, owed_bytes: int) -> int | None:
         """Bytes that fit beside those that are still to be written, in as many copies as a write needs; None where too
         few datanodes are there."""
-        free = sorted(node.free - node.taken for node in self._registry.alive(self._monotonic()))
+        free = sorted(node.room for node in self._registry.alive(self._monotonic()))
         required = self.required(self._replication)
         return max(0, free[-required] - owed_bytes) if len(free) >= required else None
 

@@ -107,6 +107,11 @@ class Datanode:
     """Other incarnations that asked for its place, and its `beat` when they came."""
 
     @property
+    def room(self) -> int:
+        """Bytes that are free, less what it has stored since it has told so."""
+        return self.free - self.taken
+
+    @property
     def has_ended(self) -> bool:
         """Whether its process was seen to end, and was not heard of since."""
         return self.lost or self.leaving
