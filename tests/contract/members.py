@@ -19,6 +19,7 @@ from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.metadata.engine import KEY_MAX, Writes
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
+from tests.cluster.real_cluster import wait_until
 
 
 class Member:
@@ -77,6 +78,14 @@ class Member:
 
 async def put(engine: LmdbEngine, key: bytes, value: bytes = b"1") -> None:
     await engine.transact(lambda txn: txn.put(key, value))
+
+
+async def until(condition: Callable[[], object]) -> None:
+    await asyncio.to_thread(wait_until, condition, "what the log does by itself")
+
+
+def keys(first: int, end: int) -> list[bytes]:
+    return [b"%d" % number for number in range(first, end)]
 
 
 def keys_of(engine: LmdbEngine) -> set[bytes]:
