@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import pytest
 import redis
 
+from dfslib.namenode.group import database_log, redis_log
 from dfslib.namenode.group.postgres_log import PostgresDatabase
 from dfslib.namenode.group.redis_log import RedisDatabase
 from tests.contract.databases import PostgresServer, RedisServer
-from tests.contract.members import Member, keys, put, until
+from tests.contract.members import Member, keys, keys_of, put, until
+from tests.deadline import DEADLINE_S
 
 
 async def commit_past_a_failover(member: Member, fail_over: Callable[[], None]) -> None:
@@ -48,32 +53,96 @@ def test_a_synchronous_standby_of_postgres_has_all(tmp_path: Path) -> None:
             server.remove()
 
 
-def test_a_replica_of_redis_has_all(tmp_path: Path) -> None:
-    primary = RedisServer(tmp_path / "primary")
-    replica = RedisServer(tmp_path / "replica", "--replicaof", "127.0.0.1", str(primary.port))
+class ReplicatedRedis:
+    def __init__(self, folder: Path) -> None:
+        self.primary = RedisServer(folder / "primary", "--repl-diskless-sync-delay", "0", "--repl-timeout", "3600")
+        self.replica = RedisServer(folder / "replica", "--replicaof", "127.0.0.1", str(self.primary.port))
 
-    def has_its_file() -> bool:
+    def has_its_file(self) -> bool:
         """A new replica writes it in the background, and has nothing on its disk until then."""
-        with redis.Redis.from_url(replica.url) as client:
-            told = client.info("persistence")
-        return bool(told["aof_enabled"] and not told["aof_rewrite_in_progress"] and not told["aof_rewrite_scheduled"])
+        with redis.Redis.from_url(self.replica.url) as client:
+            told = client.info()
+        is_writing = told["aof_rewrite_in_progress"] or told["aof_rewrite_scheduled"]
+        return bool(told["master_link_status"] == "up" and told["aof_enabled"] and not is_writing)
 
-    def fail_over() -> None:
+    def pause_replica(self) -> None:
+        """Once it has all that the primary has."""
+        with redis.Redis.from_url(self.primary.url, socket_timeout=DEADLINE_S) as client:
+            client.set("last", "")
+            assert client.wait(1, 0) == 1
+        with redis.Redis.from_url(self.replica.url) as client:
+            client.ping()  # it writes its file before it answers
+        self.replica.process.send_signal(signal.SIGSTOP)
+
+    def waiting(self) -> int:
+        """Clients that wait for the replica."""
+        with redis.Redis.from_url(self.primary.url) as client:
+            return int(client.info("clients")["blocked_clients"])
+
+    def fail_over(self) -> None:
         """The replica answers at the primary's address."""
-        primary.stop()
-        replica.stop()
-        primary.put_back(replica.copy())
-        primary.start()
+        self.close()
+        self.primary.put_back(self.replica.copy())
+        self.primary.start()
 
+    def close(self) -> None:
+        self.primary.stop()
+        self.replica.stop()
+
+
+@pytest.fixture
+def pair(tmp_path: Path) -> Iterator[ReplicatedRedis]:
+    with closing(ReplicatedRedis(tmp_path)) as made:
+        yield made
+
+
+def test_a_replica_of_redis_has_all(pair: ReplicatedRedis, tmp_path: Path) -> None:
     async def run() -> None:
-        database = RedisDatabase(primary.url)
+        database = RedisDatabase(pair.primary.url)
         async with Member(tmp_path / "a", database) as member:
             await member.lead()
-            await until(lambda: database._has_replicas and has_its_file())
-            await commit_past_a_failover(member, fail_over)
+            await until(lambda: database._has_replicas and pair.has_its_file())
+            await commit_past_a_failover(member, pair.fail_over)
 
-    try:
-        asyncio.run(run())
-    finally:
-        primary.stop()
-        replica.stop()
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("many", [5, 1000])
+@pytest.mark.parametrize("before", ["seat", "read"])
+def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
+    pair: ReplicatedRedis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: str, many: int
+) -> None:
+    """That commit comes just `before` the first such call. Its leader is gone at the failover, and repeats nothing."""
+    monkeypatch.setattr(database_log, "_MANY", many)
+    monkeypatch.setattr(redis_log, "_ANSWER_S", DEADLINE_S)
+    database = RedisDatabase(pair.primary.url)
+    ask, is_committed = getattr(database, before), asyncio.Event()
+
+    async def commit(names: list[bytes]) -> None:
+        async with Member(tmp_path / "a", pair.primary.connect()) as leader:
+            engine = await leader.lead()
+            for key in names:
+                await put(engine, key)
+
+    async def ask_behind_a_commit(*arguments: int) -> object:
+        if not is_committed.is_set():
+            await asyncio.to_thread(pair.pause_replica)
+            await commit([b"on the primary alone"])
+            monkeypatch.setattr(redis_log, "_REPLICA_MS", int(DEADLINE_S * 1000))  # nobody gives the replica up now
+            monkeypatch.setattr(redis_log, "_LAG_S", DEADLINE_S)
+            is_committed.set()
+        return await ask(*arguments)
+
+    async def run() -> None:
+        await until(pair.has_its_file)
+        await commit(keys(0, 20))
+        monkeypatch.setattr(database, before, ask_behind_a_commit)
+        async with Member(tmp_path / "b", database) as member:
+            await until(lambda: is_committed.is_set() and (pair.waiting() or member.replica.number > 20))
+            monkeypatch.setattr(redis_log, "_REPLICA_MS", 1000)  # there is none behind the failover
+            await asyncio.to_thread(pair.fail_over)
+            engine = await member.lead()
+            assert keys_of(engine) == set(keys(0, 20))
+            await put(engine, b"20")
+
+    asyncio.run(run())

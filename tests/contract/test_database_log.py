@@ -452,7 +452,7 @@ def test_large_commits_are_not_kept_before_a_checkpoint(
         database = one_server.connect()
         async with Member(tmp_path / "a", one_server.connect()) as member, asyncio.timeout(DEADLINE_S):
             engine = await member.lead()
-            while not (kept := await database.read(0)) or kept[0].number == 1:
+            while not (kept := await database.read(0, sys.maxsize)) or kept[0].number == 1:
                 await put(engine, b"key", os.urandom(20_000))
         await database.close()
 

@@ -50,7 +50,7 @@ class Database(Protocol):
         ...
 
     async def seat(self) -> Seat | None:
-        """None where there is no log."""
+        """None where there is no log. Its last commit outlives a failover, as one that `append` has answered."""
         ...
 
     async def begin(self, seat: Seat, instead_of: str) -> bool:
@@ -76,8 +76,9 @@ class Database(Protocol):
         next."""
         ...
 
-    async def read(self, after: int) -> list[Commit]:
-        """The next few commits behind that number, as far as they are kept."""
+    async def read(self, after: int, last: int) -> list[Commit]:
+        """The next few commits behind that number, as far as they are kept. `last` is that of a seat: a failover may
+        take those behind it."""
         ...
 
     async def write_part(self, name: str, index: int, data: bytes) -> None: ...

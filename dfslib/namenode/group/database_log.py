@@ -286,19 +286,27 @@ class DatabaseLog:
     async def _catch_up(self, seat: Seat) -> None:
         """Have all commits that the log had then."""
         while (number := self._replica.number) < seat.number:
-            commits = await self._read(number)
+            commits = await self._read(number, seat.number)
             is_missing = not commits or commits[0].number != number + 1
             if is_missing or seat.number - number > _MANY:
-                await self._start_over(is_missing=is_missing)
+                await self._start_over(seat.number, is_missing=is_missing)
             else:
                 await self._replica.apply(commits)
 
-    async def _read(self, after: int) -> list[Commit]:
-        return await self._patiently(lambda: self._database.read(after))
+    async def _read(self, after: int, last: int) -> list[Commit]:
+        return await self._patiently(lambda: self._database.read(after, last))
 
-    async def _start_over(self, *, is_missing: bool) -> None:
-        """Have the newest checkpoint, or what is here, and all commits behind it; or find that there is another one by
-        now, before which commits were given up."""
+    async def _start_over(self, last: int, *, is_missing: bool) -> None:
+        """Have the newest checkpoint, or what is here, and the commits behind it up to `last`, and further as long as
+        many have come meanwhile; or find that there is another checkpoint by now, before which commits were given
+        up."""
+
+        async def read(after: int) -> list[Commit]:
+            nonlocal last
+            if after >= last and (seat := await self._patiently(self._database.seat)) and seat.number - after > _MANY:
+                last = seat.number
+            return await self._read(after, last)
+
         checkpoint = await self._newest_checkpoint()
         path = self._folder / _PART
         if checkpoint is not None and checkpoint.number > self._replica.number:
@@ -315,7 +323,7 @@ class DatabaseLog:
         else:
             snapshot = None
         try:
-            await self._replica.install_with(snapshot, self._read)
+            await self._replica.install_with(snapshot, read)
         except InputOutput:
             if await self._newest_checkpoint() == checkpoint:
                 raise

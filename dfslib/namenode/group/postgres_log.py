@@ -67,7 +67,7 @@ WITH state AS (
 )
 INSERT INTO dfs_log SELECT number, %s FROM state RETURNING 1
 """
-_LOG: Final = "SELECT number, writes FROM dfs_log WHERE number > %s ORDER BY number LIMIT %s"
+_LOG: Final = "SELECT number, writes FROM dfs_log WHERE number > %s AND number <= %s ORDER BY number LIMIT %s"
 _WRITE_PART: Final = """
 INSERT INTO dfs_parts VALUES (%s, %s, %s) ON CONFLICT (name, part) DO UPDATE SET data = excluded.data RETURNING 1
 """
@@ -128,8 +128,8 @@ class PostgresDatabase:
     async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
         return bool(await self._commits.ask(_APPEND, chain, epoch, url, commit.number, commit.data))
 
-    async def read(self, after: int) -> list[Commit]:
-        return [Commit(*found) for found in await self._others.ask(_LOG, after, _READ)]
+    async def read(self, after: int, last: int) -> list[Commit]:
+        return [Commit(*found) for found in await self._others.ask(_LOG, after, last, _READ)]
 
     async def write_part(self, name: str, index: int, data: bytes) -> None:
         await self._others.ask(_WRITE_PART, name, index, data)

@@ -4,6 +4,7 @@
     dfs:log                      a stream: commit 17 is its entry 17-0
     dfs:checkpoint:NAME:INDEX    parts of checkpoints
     dfs:standbys                 a hash: who stands by, and how far it is
+    dfs:wait                     empty; a reader writes it, since WAIT holds for what its own connection has written
 
 What compares and writes is a script: Redis runs one at a time, and its append-only file has all of one or nothing.
 """
@@ -42,6 +43,7 @@ _STATE: Final = "dfs:state"
 _LOG: Final = "dfs:log"
 _PARTS: Final = "dfs:checkpoint:"
 _STANDBYS: Final = "dfs:standbys"
+_WAIT: Final = "dfs:wait"
 _ANSWER_S: Final = 5.0
 """Longer than a disk takes for the largest commit, unless it hangs."""
 _REPLICA_MS: Final = 1000
@@ -115,6 +117,8 @@ class RedisDatabase:
             raise ValueError(f"an option behind its ? is not known: {error}") from error
         self._has_replicas = False
         """Redis has one that keeps up, and appends wait for it."""
+        self._last_chain: bytes | None = None
+        """Of the last seat that was returned: the replica is not waited for twice."""
 
     async def check(self) -> str:
         try:
@@ -131,22 +135,15 @@ class RedisDatabase:
         return ", ".join(f"{name} is {told.get(name) or 'not known'}, not {wanted[name]}" for name in wrong)
 
     async def seat(self) -> Seat | None:
-        found: dict[bytes, bytes] = await self._ask("HGETALL", _STATE)
-        if not found:
-            return None
-        try:
-            checkpoint = found[b"checkpoint"]
-            return Seat(
-                found[b"log"].decode(),
-                int(found[b"epoch"]),
-                int(found[b"beat"]),
-                found[b"url"].decode(),
-                int(found[b"number"]),
-                found[b"chain"],
-                msgspec.json.decode(checkpoint, type=Checkpoint) if checkpoint else None,
-            )
-        except (KeyError, ValueError) as error:
-            raise InputOutput(f"{_STATE} in Redis is none of ours: {error!r}") from error
+        """Redis shows a commit before its replica has it. Who had taken it then would be ahead of the log after a
+        failover."""
+        seat = _seat_of(await self._ask("HGETALL", _STATE))
+        if seat is not None and seat.chain != self._last_chain:
+            await self._look_for_replicas()
+            if self._has_replicas:  # anew: a failover may have come since
+                seat = _seat_of(await self._ask_replicated(("HGETALL", _STATE), ("SET", _WAIT, "")))
+        self._last_chain = None if seat is None else seat.chain
+        return seat
 
     async def begin(self, seat: Seat, instead_of: str) -> bool:
         checkpoint = msgspec.json.encode(seat.checkpoint) if seat.checkpoint is not None else b""
@@ -159,10 +156,13 @@ class RedisDatabase:
     async def beat(self, epoch: int, url: str) -> bool:
         if not await self._write(_BEAT, epoch, url):
             return False
+        await self._look_for_replicas()
+        return True
+
+    async def _look_for_replicas(self) -> None:
         found = await self._ask("INFO", "replication")
         replicas = [found[f"slave{number}"] for number in range(found["connected_slaves"])]
         self._follow_replicas(has_some=any(one["state"] == "online" and one["lag"] <= _LAG_S for one in replicas))
-        return True
 
     def _follow_replicas(self, *, has_some: bool) -> None:
         if has_some != self._has_replicas:
@@ -175,8 +175,8 @@ class RedisDatabase:
     async def append(self, epoch: int, url: str, commit: Commit, chain: bytes) -> bool:
         return await self._write(_APPEND, epoch, commit.number, chain, commit.data, url)
 
-    async def read(self, after: int) -> list[Commit]:
-        found = await self._ask("XRANGE", _LOG, f"{after + 1}-0", "+", "COUNT", _READ)
+    async def read(self, after: int, last: int) -> list[Commit]:
+        found = await self._ask("XRANGE", _LOG, f"{after + 1}-0", f"{last}-0", "COUNT", _READ)
         return [Commit(int(name.partition(b"-")[0]), fields[b"writes"]) for name, fields in found]
 
     async def write_part(self, name: str, index: int, data: bytes) -> None:
@@ -213,20 +213,44 @@ class RedisDatabase:
 
     async def _write(self, script: str, *arguments: str | bytes | int) -> bool:
         """As `_run`, once a replica has it, too."""
+        return bool(await self._ask_replicated(("EVAL", script, 2, _STATE, _LOG, *arguments)))
+
+    async def _ask_replicated(self, *commands: tuple[str | bytes | int, ...]) -> Any:
+        """The answer to the first, once a replica that keeps up has all that Redis had at the last write of them."""
         pipeline = self._redis.pipeline(transaction=False)
-        pipeline.execute_command("EVAL", script, 2, _STATE, _LOG, *arguments)
+        for command in commands:
+            pipeline.execute_command(*command)
         if self._has_replicas:
             pipeline.execute_command("WAIT", 1, _REPLICA_MS)  # for what this connection has written
-        is_done, *copies = await _asked(pipeline.execute())
-        if copies == [0]:
+        answers = await _asked(pipeline.execute())
+        if answers[len(commands) :] == [0]:
             self._follow_replicas(has_some=False)
-        return bool(is_done)
+        return answers[0]
 
     async def _run(self, script: str, *arguments: str | bytes | int) -> bool:
         return bool(await self._ask("EVAL", script, 2, _STATE, _LOG, *arguments))
 
     async def _ask(self, *command: str | bytes | int) -> Any:
         return await _asked(self._redis.execute_command(*command))  # type: ignore[no-untyped-call]
+
+
+def _seat_of(found: dict[bytes, bytes]) -> Seat | None:
+    """Raises InputOutput."""
+    if not found:
+        return None
+    try:
+        checkpoint = found[b"checkpoint"]
+        return Seat(
+            found[b"log"].decode(),
+            int(found[b"epoch"]),
+            int(found[b"beat"]),
+            found[b"url"].decode(),
+            int(found[b"number"]),
+            found[b"chain"],
+            msgspec.json.decode(checkpoint, type=Checkpoint) if checkpoint else None,
+        )
+    except (KeyError, ValueError) as error:
+        raise InputOutput(f"{_STATE} in Redis is none of ours: {error!r}") from error
 
 
 async def _asked(answer: Awaitable[Any]) -> Any:
