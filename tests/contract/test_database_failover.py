@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -107,16 +108,16 @@ def test_a_replica_of_redis_has_all(pair: ReplicatedRedis, tmp_path: Path) -> No
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("many", [5, 1000])
-@pytest.mark.parametrize("before", ["seat", "read"])
+@pytest.mark.parametrize(("before", "call", "many"), [("seat", 1, 1000), ("read", 1, 1000), ("read", 2, 5)])
 def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
-    pair: ReplicatedRedis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: str, many: int
+    pair: ReplicatedRedis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: str, call: int, many: int
 ) -> None:
-    """That commit comes just `before` the first such call. Its leader is gone at the failover, and repeats nothing."""
+    """That commit comes just `before` that `call` of the database; with `many`, while a new store is filled. Its leader
+    is gone at the failover, and repeats nothing."""
     monkeypatch.setattr(database_log, "_MANY", many)
     monkeypatch.setattr(redis_log, "_ANSWER_S", DEADLINE_S)
     database = RedisDatabase(pair.primary.url)
-    ask, is_committed = getattr(database, before), asyncio.Event()
+    ask, calls, is_committed = getattr(database, before), itertools.count(1), asyncio.Event()
 
     async def commit(names: list[bytes]) -> None:
         async with Member(tmp_path / "a", pair.primary.connect()) as leader:
@@ -125,7 +126,7 @@ def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
                 await put(engine, key)
 
     async def ask_behind_a_commit(*arguments: int) -> object:
-        if not is_committed.is_set():
+        if next(calls) == call:
             await asyncio.to_thread(pair.pause_replica)
             await commit([b"on the primary alone"])
             monkeypatch.setattr(redis_log, "_REPLICA_MS", int(DEADLINE_S * 1000))  # nobody gives the replica up now
