@@ -108,6 +108,13 @@ def test_a_replica_of_redis_has_all(pair: ReplicatedRedis, tmp_path: Path) -> No
     asyncio.run(run())
 
 
+async def commit(pair: ReplicatedRedis, folder: Path, names: list[bytes]) -> None:
+    async with Member(folder, pair.primary.connect()) as leader:
+        engine = await leader.lead()
+        for key in names:
+            await put(engine, key)
+
+
 @pytest.mark.parametrize(("before", "call", "many"), [("seat", 1, 1000), ("read", 1, 1000), ("read", 2, 5)])
 def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
     pair: ReplicatedRedis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: str, call: int, many: int
@@ -119,16 +126,10 @@ def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
     database = RedisDatabase(pair.primary.url)
     ask, calls, is_committed = getattr(database, before), itertools.count(1), asyncio.Event()
 
-    async def commit(names: list[bytes]) -> None:
-        async with Member(tmp_path / "a", pair.primary.connect()) as leader:
-            engine = await leader.lead()
-            for key in names:
-                await put(engine, key)
-
     async def ask_behind_a_commit(*arguments: int) -> object:
         if next(calls) == call:
             await asyncio.to_thread(pair.pause_replica)
-            await commit([b"on the primary alone"])
+            await commit(pair, tmp_path / "a", [b"on the primary alone"])
             monkeypatch.setattr(redis_log, "_REPLICA_MS", int(DEADLINE_S * 1000))  # nobody gives the replica up now
             monkeypatch.setattr(redis_log, "_LAG_S", DEADLINE_S)
             is_committed.set()
@@ -136,7 +137,7 @@ def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
 
     async def run() -> None:
         await until(pair.has_its_file)
-        await commit(keys(0, 20))
+        await commit(pair, tmp_path / "a", keys(0, 20))
         monkeypatch.setattr(database, before, ask_behind_a_commit)
         async with Member(tmp_path / "b", database) as member:
             await until(lambda: is_committed.is_set() and (pair.waiting() or member.replica.number > 20))
@@ -145,5 +146,30 @@ def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
             engine = await member.lead()
             assert keys_of(engine) == set(keys(0, 20))
             await put(engine, b"20")
+
+    asyncio.run(run())
+
+
+def test_a_seat_is_not_that_of_a_redis_which_has_just_been_replaced(
+    pair: ReplicatedRedis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    database = RedisDatabase(pair.primary.url)
+    look = database._look_for_replicas
+
+    async def look_behind_a_failover() -> None:
+        await asyncio.to_thread(pair.fail_over)
+        await database.close()  # so that it connects to the new one, and sees no error
+        await look()
+
+    async def run() -> None:
+        await until(pair.has_its_file)
+        await commit(pair, tmp_path / "a", keys(0, 20))
+        await asyncio.to_thread(pair.pause_replica)
+        await commit(pair, tmp_path / "a", [b"on the primary alone"])
+        monkeypatch.setattr(database, "_look_for_replicas", look_behind_a_failover)
+        seat = await database.seat()
+        await database.close()
+        assert seat is not None
+        assert seat.number == 20
 
     asyncio.run(run())

@@ -20,6 +20,7 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.group import database_log
 from dfslib.namenode.group.database import Away, Checkpoint, Seat
 from dfslib.namenode.group.port import Deposed
+from dfslib.namenode.group.replica import ReadCommits
 from dfslib.runtime.checkout import command_of
 from tests.children import child
 from tests.cluster.real_cluster import free_ports
@@ -109,6 +110,35 @@ def test_who_was_away_for_long_catches_up(
     asyncio.run(start("a", 0, 3))
     asyncio.run(start("b", 3, 20))
     asyncio.run(start("a", 20, 21))
+
+
+@pytest.mark.parametrize(("more", "installed"), [(2, 20), (3, 23)])
+def test_a_new_store_takes_what_has_come_while_it_was_filled_unless_that_is_little(
+    server: DatabaseServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: int, installed: int
+) -> None:
+    monkeypatch.setattr(database_log, "_MANY", 10)
+    monkeypatch.setattr(database_log, "_FEW", 2)
+    numbers: list[int] = []
+
+    async def run() -> None:
+        async with Member(tmp_path / "a", server.connect()) as leader:
+            engine = await leader.lead()
+            for key in keys(0, 20):
+                await put(engine, key)
+            async with Member(tmp_path / "b", server.connect()) as other:
+                install_with = other.replica.install_with
+
+                async def install_behind_more(snapshot: tuple[Path, int] | None, read: ReadCommits) -> None:
+                    for key in keys(20, 20 + more):
+                        await put(engine, key)
+                    await install_with(snapshot, read)
+                    numbers.append(other.replica.number)
+
+                monkeypatch.setattr(other.replica, "install_with", install_behind_more)
+                await until(lambda: numbers and other.replica.number == 20 + more)
+
+    asyncio.run(run())
+    assert numbers == [installed]
 
 
 def test_who_was_paused_acknowledges_nothing_more(server: DatabaseServer, tmp_path: Path) -> None:

@@ -65,6 +65,8 @@ _KEPT: Final = 1000
 all of that."""
 _MANY: Final = 1000
 """Commits that are sooner made durable together, in another store, than one by one: a second."""
+_FEW: Final = 100
+"""Commits that such a store may lack in the end: under load it never has all. Near `_MANY`, another would follow."""
 _PART: Final = "checkpoint.part"
 NOTE: Final = "shared-log"
 """Beside the store: which log it is of, so that an empty database is not taken for a new one."""
@@ -298,12 +300,12 @@ class DatabaseLog:
 
     async def _start_over(self, last: int, *, is_missing: bool) -> None:
         """Have the newest checkpoint, or what is here, and the commits behind it up to `last`, and further as long as
-        many have come meanwhile; or find that there is another checkpoint by now, before which commits were given
-        up."""
+        more than a few have come meanwhile; or find that there is another checkpoint by now, before which commits were
+        given up."""
 
         async def read(after: int) -> list[Commit]:
             nonlocal last
-            if after >= last and (seat := await self._patiently(self._database.seat)) and seat.number - after > _MANY:
+            if after >= last and (seat := await self._patiently(self._database.seat)) and seat.number - after > _FEW:
                 last = seat.number
             return await self._read(after, last)
 

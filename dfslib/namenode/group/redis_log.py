@@ -4,7 +4,7 @@
     dfs:log                      a stream: commit 17 is its entry 17-0
     dfs:checkpoint:NAME:INDEX    parts of checkpoints
     dfs:standbys                 a hash: who stands by, and how far it is
-    dfs:wait                     empty; a reader writes it, since WAIT holds for what its own connection has written
+    dfs:wait                     empty; a reader writes it: in Redis 8, unlike 7.0, WAIT holds for one's writes only
 
 What compares and writes is a script: Redis runs one at a time, and its append-only file has all of one or nothing.
 """
@@ -140,8 +140,8 @@ class RedisDatabase:
         seat = _seat_of(await self._ask("HGETALL", _STATE))
         if seat is not None and seat.chain != self._last_chain:
             await self._look_for_replicas()
-            if self._has_replicas:  # anew: a failover may have come since
-                seat = _seat_of(await self._ask_replicated(("HGETALL", _STATE), ("SET", _WAIT, "")))
+            write = [("SET", _WAIT, "")] if self._has_replicas else []
+            seat = _seat_of(await self._ask_replicated(("HGETALL", _STATE), *write))  # anew: a failover may have come
         self._last_chain = None if seat is None else seat.chain
         return seat
 
