@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 import psycopg
+import redis
 
 from dfslib.namenode.group.database import Database
 from dfslib.namenode.group.postgres_log import PostgresDatabase
@@ -66,6 +67,13 @@ class RedisServer:
 
     def connect(self) -> Database:
         return RedisDatabase(self.url)
+
+    def is_whole_replica(self) -> bool:
+        """Whether it follows its primary and has its first append-only file: before that, a kill leaves it nothing."""
+        with redis.Redis.from_url(self.url) as client:
+            told = client.info()
+        is_writing = told["aof_rewrite_in_progress"] or told["aof_rewrite_scheduled"]
+        return bool(told["master_link_status"] == "up" and told["aof_enabled"] and not is_writing)
 
     def copy(self) -> Path:
         copy = self._folder.with_name("copy")

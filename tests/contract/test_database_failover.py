@@ -59,13 +59,6 @@ class ReplicatedRedis:
         self.primary = RedisServer(folder / "primary", "--repl-diskless-sync-delay", "0", "--repl-timeout", "3600")
         self.replica = RedisServer(folder / "replica", "--replicaof", "127.0.0.1", str(self.primary.port))
 
-    def has_its_file(self) -> bool:
-        """A new replica writes it in the background, and has nothing on its disk until then."""
-        with redis.Redis.from_url(self.replica.url) as client:
-            told = client.info()
-        is_writing = told["aof_rewrite_in_progress"] or told["aof_rewrite_scheduled"]
-        return bool(told["master_link_status"] == "up" and told["aof_enabled"] and not is_writing)
-
     def pause_replica(self) -> None:
         """Once it has all that the primary has."""
         with redis.Redis.from_url(self.primary.url, socket_timeout=DEADLINE_S) as client:
@@ -102,7 +95,7 @@ def test_a_replica_of_redis_has_all(pair: ReplicatedRedis, tmp_path: Path) -> No
         database = RedisDatabase(pair.primary.url)
         async with Member(tmp_path / "a", database) as member:
             await member.lead()
-            await until(lambda: database._has_replicas and pair.has_its_file())
+            await until(lambda: database._has_replicas and pair.replica.is_whole_replica())
             await commit_past_a_failover(member, pair.fail_over)
 
     asyncio.run(run())
@@ -136,7 +129,7 @@ def test_who_stands_by_takes_no_commit_that_the_replica_of_redis_lacks(
         return await ask(*arguments)
 
     async def run() -> None:
-        await until(pair.has_its_file)
+        await until(pair.replica.is_whole_replica)
         await commit(pair, tmp_path / "a", keys(0, 20))
         monkeypatch.setattr(database, before, ask_behind_a_commit)
         async with Member(tmp_path / "b", database) as member:
@@ -162,7 +155,7 @@ def test_a_seat_is_not_that_of_a_redis_which_has_just_been_replaced(
         await look()
 
     async def run() -> None:
-        await until(pair.has_its_file)
+        await until(pair.replica.is_whole_replica)
         await commit(pair, tmp_path / "a", keys(0, 20))
         await asyncio.to_thread(pair.pause_replica)
         await commit(pair, tmp_path / "a", [b"on the primary alone"])

@@ -81,11 +81,7 @@ class RedisPair:
         self.standby = self._new_standby()
 
     def is_whole(self) -> bool:
-        """A replica that still writes its first append-only file would have nothing after a kill."""
-        with redis.Redis.from_url(self.standby.url) as client:
-            told = client.info()
-        is_writing = told["aof_rewrite_in_progress"] or told["aof_rewrite_scheduled"]
-        return told["master_link_status"] == "up" and not is_writing
+        return self.standby.is_whole_replica()
 
     def close(self) -> None:
         self.primary.stop()
