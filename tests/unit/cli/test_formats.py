@@ -206,7 +206,10 @@ def test_up_starts_a_group() -> None:
     assert "DFS_NEW_CLUSTER" not in first.variables
 
 
-def test_up_on_all_addresses_tells_clients_one_that_they_can_reach() -> None:
+def test_up_on_all_addresses_tells_clients_one_that_they_can_reach(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)  # the checkout's ./var may hold a group
     _, datanode = plans("--datanodes", "1", "--host", "0.0.0.0", "--public-host", "files.example.org")
     assert datanode.variables["DFS_PUBLIC_URL"] == "http://files.example.org:8181/"
     assert datanode.variables["DFS_NAMENODE_URL"] == "http://127.0.0.1:8180/"
