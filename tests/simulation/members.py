@@ -51,13 +51,22 @@ def _core(member: Server) -> Core | None:
     return shared._core if shared is not None and member.process.is_alive else None
 
 
+def _mark(path: Path) -> bytes:
+    return log._mark((path.parent.parent / "directory.id").read_text().strip())
+
+
+def _outer_records(path: Path) -> list[tuple[int, int]]:
+    """Where the first and the last one of a file of a log begin and end."""
+    ends = [0, *(end for _, end in log._records(path, _mark(path)))]
+    return [(0, ends[1]), (ends[-2], ends[-1])] if len(ends) > 1 else [(0, 0)]
+
+
 def _between_spared_records(path: Path, logs: list[Path]) -> tuple[int, int]:
-    """Offsets in one of the files of a log. Without its first record an operator is needed; a last one of which
-    `synced` does not tell, behind a power cut, would be taken for torn (raft/log.py)."""
-    mark = log._mark((path.parent.parent / "directory.id").read_text().strip())
+    """Offsets in one of the files of a log. Between them any damage may be. Without its first record an operator is
+    needed; a last one of which `synced` does not tell, behind a power cut, would be taken for torn (raft/log.py)."""
     note = path.with_name("synced")
     synced = int.from_bytes(next(read_frames(BytesIO(note.read_bytes() if note.exists() else b""), 8), b""), "little")
-    records = list(log._records(path, mark))
+    records = list(log._records(path, _mark(path)))
     if path == logs[-1] and records and records[-1][0].number > synced:
         records.pop()
     return (records[0][1] if path == logs[0] else 0, records[-1][1]) if records else (0, 0)
@@ -243,7 +252,7 @@ class _Harms:
                     self._operator = self._operator if missing else None
 
     def _damage(self, member: Server) -> None:
-        """Bits of one file change: the log, the store, or what tells how far they are synced."""
+        """A bit or bytes of one file change: the log, the store, or what tells how far they are synced."""
         store = member.folder / "db"
         logs = sorted(store.glob("group/*.log"))
         kinds = [logs, logs, *(list(store.glob(name)) for name in ("commit.fixed", "group/synced"))]
@@ -252,12 +261,17 @@ class _Harms:
             return
         path, count = self._chance.choice(self._chance.choice(list(filter(None, kinds)))), self._chance.choice((1, 30))
         content = bytearray(path.read_bytes())
-        start, end = _between_spared_records(path, logs) if path in logs else (0, len(content.rstrip(b"\0")))
+        start, end = 0, len(content.rstrip(b"\0"))
+        if path in logs and (count > 1 or self._wounded is not None):  # the bit of before may be wrong still
+            start, end = _between_spared_records(path, logs)
+        elif path in logs and self._chance.random() < 0.7:
+            start, end = self._chance.choice(_outer_records(path))
         if start >= end:
             return
-        self._world.tell(f"{count} bits of {path.name} of {member.name} change")
+        self._world.tell(f"{count} bytes of {path.name} of {member.name} change")
         for _ in range(count):
-            content[self._chance.randrange(start, end)] ^= 1 << self._chance.randrange(8)
+            bits = 1 << self._chance.randrange(8) if count == 1 else self._chance.randrange(1, 256)
+            content[self._chance.randrange(start, end)] ^= bits
         member.disk.may_end_readers = True
         path.write_bytes(content)
         member.disk._all_is_durable()

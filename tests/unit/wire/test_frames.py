@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import io
+from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfslib.wire.frames import frame, read_frames
+from dfslib.wire.frames import frame, one_bit_away, read_frames
 
 PAYLOADS = st.lists(st.binary(min_size=1, max_size=40), min_size=1, max_size=5)
 
@@ -41,3 +43,18 @@ def test_more_than_the_bound_is_not_read() -> None:
 
 def test_zeros_are_no_frame() -> None:
     assert list(read_frames(io.BytesIO(frame(b"one") + bytes(16) + frame(b"two")), 3)) == [b"one"]
+
+
+@pytest.mark.parametrize("length", [1, 511, 512, 513, 1500])
+def test_a_payload_is_found_whichever_bit_of_its_frame_has_flipped(length: int) -> None:
+    payload = Random(length).randbytes(length)
+    bits = 8 * (8 + length)
+    for bit in {*range(72), *range(72, bits, 61), *range(bits - 8, bits), *range(bits - 4097, 0, -4096)}:
+        written = bytearray(frame(payload))
+        written[bit // 8] ^= 1 << bit % 8
+        assert list(one_bit_away(b"before" + written + bytes(9), 6)) == [payload]
+
+
+@pytest.mark.parametrize("content", [b"", b"\3", bytes(100), frame(b"one"), frame(b"one")[:-1]])
+def test_nothing_is_a_bit_away_from_what_is_whole_or_missing(content: bytes) -> None:
+    assert not list(one_bit_away(content, 0))

@@ -4,15 +4,17 @@
                   them are zeros, which are there before they are needed: so a sync has no length of the file to write
     synced        the number of the last record that is known to be durable
 
-A write that was broken off by a power cut is the last one, and nobody has been told of it: it is passed over. Where
-others stand behind a bad one, or `synced` tells of more, something was lost: then the log goes as far as it is whole,
-and the member does not vote until it has the rest again (core.py).
+A record in which one bit has flipped is set right first. A write that was broken off by a power cut is the last one,
+and nobody has been told of it: it is passed over. Where others stand behind a bad one, or `synced` tells of more,
+something was lost: then the log goes as far as it is whole, and the member does not vote until it has the rest again
+(core.py).
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import zlib
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from io import BytesIO
@@ -27,12 +29,13 @@ from dfslib.namenode.group.raft.entries import Base, Entries, Entry
 from dfslib.namenode.group.raft.members import Member, Peer
 from dfslib.runtime.disk import Disk, write_at
 from dfslib.runtime.logs import event
-from dfslib.wire.frames import frame, read_frames
+from dfslib.wire.frames import frame, one_bit_away, read_frames
 
 log = logging.getLogger("dfs.group")
 
 _HEAD_BYTES: Final = 8
 """Of a frame."""
+_CHECK_BYTES: Final = 4
 _RECORD_MAX: Final = 1 << 32
 _FILE_BYTES: Final = 16 << 20
 """Then another one is begun."""
@@ -42,16 +45,18 @@ _SYNCED: Final = "synced"
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True):
-    """`base`: in the first one of a file, what is before its entries. `is_whole`: nothing before this is needed."""
+    """`base`: in the first one of a file, what is before its entries. `is_whole`: nothing before this is needed.
+    `check`: room at the payload's end for a second checksum (`_check_of`); older builds pass it over."""
 
     number: int
     state: HardState
     base: Base | None
     is_whole: bool
     entries: Sequence[Entry]
+    check: bytes = bytes(_CHECK_BYTES)
 
 
-_encode = msgspec.msgpack.Encoder().encode
+_encode_into = msgspec.msgpack.Encoder().encode_into
 _decode = msgspec.msgpack.Decoder(_Record).decode
 
 
@@ -110,6 +115,7 @@ class LogFiles:
     def _read(self) -> tuple[HardState, Entries]:
         state, entries, is_damaged, last_at = HardState(), None, False, 0
         for path in sorted(self._folder.glob("*.log")):
+            self._mend(path)
             records = list(_records(path, self._mark))
             if not records:
                 path.unlink()  # it was begun, and the power went
@@ -131,6 +137,23 @@ class LogFiles:
         else:
             self._go_on(last_at)
         return state, entries
+
+    def _mend(self, path: Path) -> None:
+        """Write those records anew, durably, in which one bit has flipped; up to the first one that is worse. A last
+        one would pass for torn, though it may have been acknowledged."""
+        content = path.read_bytes()
+        file, at = BytesIO(content), 0
+        while True:
+            for _ in read_frames(file, _RECORD_MAX):
+                at = file.tell()
+            payload = next(filter(_is_as_written, one_bit_away(content, at)), None)
+            if payload is None:
+                return
+            with path.open("r+b") as mended:
+                write_at(mended.fileno(), frame(payload), at)
+                self._disk.sync_data(mended.fileno())
+            log.warning(event("a bit of the log had flipped", path=path, record_at=at, action="it is set right"))
+            at = file.seek(at + _HEAD_BYTES + len(payload))
 
     @property
     def _synced(self) -> int:
@@ -221,7 +244,19 @@ def _mark(own: str) -> bytes:
 
 
 def _framed(mark: bytes, record: _Record) -> bytes:
-    return frame(mark + _encode(record))
+    payload = bytearray(mark)
+    _encode_into(record, payload, len(mark))
+    payload[-_CHECK_BYTES:] = _check_of(payload)
+    return frame(payload)
+
+
+def _check_of(payload: bytes | bytearray) -> bytes:
+    """Of all before its room. By another polynomial than the frame's, which is used up once it has named a bit."""
+    return zlib.crc32(memoryview(payload)[:-_CHECK_BYTES]).to_bytes(_CHECK_BYTES, "little")
+
+
+def _is_as_written(payload: bytes) -> bool:
+    return payload[-_CHECK_BYTES:] == _check_of(payload)
 
 
 def _records(path: Path, mark: bytes) -> Iterator[tuple[_Record, int]]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
@@ -13,6 +15,7 @@ from dfslib.namenode.group.raft.entries import Base, Entry
 from dfslib.namenode.group.raft.log import LogFiles, begin, is_begun
 from dfslib.namenode.group.raft.members import Peer
 from dfslib.runtime.system import DISK
+from dfslib.wire.frames import frame, read_frames
 
 OWN = "some folder"
 PEERS = [Peer(2, "http://b/", "another"), Peer(1, "http://a/", OWN)]
@@ -49,6 +52,12 @@ def reopened(folder: Path) -> LogFiles:
 
 def paths(folder: Path) -> list[Path]:
     return sorted(folder.glob("*.log"))
+
+
+def flip(path: Path, at: int, bits: int) -> None:
+    content = bytearray(path.read_bytes())
+    content[at] ^= bits
+    path.write_bytes(content)
 
 
 def test_a_new_group_has_its_members(folder: Path) -> None:
@@ -95,6 +104,59 @@ def test_a_write_that_was_broken_off_is_passed_over(folder: Path) -> None:
         files.close()
         assert here(reopened(folder)) == entries(2, 4)
         (folder / "synced").write_bytes(synced)
+
+
+def test_any_bit_that_has_flipped_is_set_right(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also in a last record that was acknowledged, and of which `synced` does not tell behind a power cut."""
+    monkeypatch.setattr(log_module, "_AHEAD_BYTES", 100)
+    files = LogFiles(folder, OWN, DISK)
+    add(files, 2, 2)
+    add(files, 3, 3, term=3)
+    files.close()
+    (folder / "synced").write_bytes(b"")
+    reopened(folder)
+    [path] = paths(folder)
+    whole = path.read_bytes()
+    for at in reversed(range(len(whole))):
+        flip(path, at, 1 << at % 8)
+        files = reopened(folder)
+        assert here(files) == [*entries(2, 2), *entries(3, 3, term=3)]
+        assert files.state == HardState(3, OWN)
+        assert path.read_bytes() == whole
+
+
+def test_a_torn_write_is_not_taken_for_a_flipped_bit(folder: Path) -> None:
+    """Of torn records of a MiB, one in 500 is a bit away from another one with their CRC32C."""
+    files = LogFiles(folder, OWN, DISK)
+    add(files, 2, 2)
+    files.close()
+    reopened(folder)
+    [path] = paths(folder)
+    before, synced = path.read_bytes(), (folder / "synced").read_bytes()
+    files = LogFiles(folder, OWN, DISK)
+    add(files, 3, 3)
+    files.close()
+    payload = next(read_frames(BytesIO(path.read_bytes()[len(before) :]), 1000))
+    path.write_bytes(before + frame(payload.replace(b"commit", b"\1\0\0\0\0\0")).replace(b"\1\0\0\0\0\0", bytes(6)))
+    (folder / "synced").write_bytes(synced)
+    files = reopened(folder)
+    assert here(files) == entries(2, 2)
+    assert not files.state.is_damaged
+
+
+def test_the_build_before_reads_records_with_their_second_checksum(folder: Path) -> None:
+    payload = next(read_frames(BytesIO(paths(folder)[0].read_bytes()), 1000))
+    fields = [
+        ("number", int),
+        ("state", HardState),
+        ("base", Base | None),
+        ("is_whole", bool),
+        ("entries", list[Entry]),
+    ]
+    record = msgspec.msgpack.decode(payload[16:], type=msgspec.defstruct("Record", fields, array_like=True))
+    assert msgspec.structs.astuple(record)[:2] == (1, HardState(1))
+    paths(folder)[0].write_bytes(frame(payload[:16] + msgspec.msgpack.encode(record)))
+    assert reopened(folder).state == HardState(1)
 
 
 @pytest.mark.parametrize("place", [b"commit 3 of", b"commit 6 of"], ids=["in its middle", "at its end"])
