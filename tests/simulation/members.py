@@ -61,15 +61,19 @@ def _outer_records(path: Path) -> list[tuple[int, int]]:
     return [(0, ends[1]), (ends[-2], ends[-1])] if len(ends) > 1 else [(0, 0)]
 
 
-def _between_spared_records(path: Path, logs: list[Path]) -> tuple[int, int]:
-    """Offsets in one of the files of a log. Between them any damage may be. Without its first record an operator is
-    needed; a last one of which `synced` does not tell, behind a power cut, would be taken for torn (raft/log.py)."""
+def _between_spared_records(path: Path, logs: list[Path], chance: Random) -> tuple[int, int]:
+    """Offsets in one of the files of a log, between which any damage may be. Its first record or its last is left, or
+    nothing might tell of the member's vote. A last one of which `synced` does not tell, behind a power cut, is always
+    left: with more than a bit wrong it would be taken for torn (raft/log.py)."""
     note = path.with_name("synced")
     synced = int.from_bytes(next(read_frames(BytesIO(note.read_bytes() if note.exists() else b""), 8), b""), "little")
-    records = list(log._records(path, _mark(path)))
-    if path == logs[-1] and records and records[-1][0].number > synced:
-        records.pop()
-    return (records[0][1] if path == logs[0] else 0, records[-1][1]) if records else (0, 0)
+    records = [(one, record.number, end) for one in logs for record, end in log._records(one, _mark(one))]
+    if not records:
+        return 0, 0
+    spares_last = records[-1][1] > synced or chance.random() < 0.5
+    start = records[0][2] if not spares_last and records[0][0] == path else 0
+    ends = [end for one, _, end in (records[:-1] if spares_last else records) if one == path]
+    return start, max(ends, default=0)
 
 
 class _Harms:
@@ -263,7 +267,7 @@ class _Harms:
         content = bytearray(path.read_bytes())
         start, end = 0, len(content.rstrip(b"\0"))
         if path in logs and (count > 1 or self._wounded is not None):  # the bit of before may be wrong still
-            start, end = _between_spared_records(path, logs)
+            start, end = _between_spared_records(path, logs, self._chance)
         elif path in logs and self._chance.random() < 0.7:
             start, end = self._chance.choice(_outer_records(path))
         if start >= end:

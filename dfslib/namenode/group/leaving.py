@@ -12,7 +12,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from dfslib.errors import InvalidArgument
+from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.namenode.group.commits import decode_writes
 from dfslib.namenode.group.database_log import NOTE
 from dfslib.namenode.group.directory import LOG, Directory
@@ -73,8 +73,15 @@ def give_up_log(folder: Path, ports: Ports) -> bool:
 
 
 def _entries(path: Path, directory: Directory) -> Entries:
+    """Raises InputOutput where the log has lost its beginning, OSError."""
     files = LogFiles(path, directory.id, directory.disk)
     files.close()
+    if files.state.is_damaged and not files.entries.members:
+        raise InputOutput(
+            "this log is damaged, and does not tell who is in its group: start this namenode with --id and --peers, "
+            "and the others give it what it has lost",
+            str(path),
+        )
     return files.entries
 
 

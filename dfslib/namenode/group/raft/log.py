@@ -7,7 +7,7 @@
 A record in which one bit has flipped is set right first. A write that was broken off by a power cut is the last one,
 and nobody has been told of it: it is passed over. Where others stand behind a bad one, or `synced` tells of more,
 something was lost: then the log goes as far as it is whole, and the member does not vote until it has the rest again
-(core.py).
+(core.py). Without its first record none of it is whole: it is empty then, with the term and the vote of its last one.
 """
 
 from __future__ import annotations
@@ -114,11 +114,16 @@ class LogFiles:
 
     def _read(self) -> tuple[HardState, Entries]:
         state, entries, is_damaged, last_at = HardState(), None, False, 0
-        for path in sorted(self._folder.glob("*.log")):
+        paths = sorted(self._folder.glob("*.log"))
+        for path in paths:
             self._mend(path)
             records = list(_records(path, self._mark))
             if not records:
-                path.unlink()  # it was begun, and the power went
+                if path == paths[-1] and self._number:
+                    path.unlink()  # it was begun, and the power went
+                else:
+                    is_damaged = True
+                    self._files.append(_File(path, 0))
                 continue
             base = records[0][0].base
             last_at = records[-2][1] if len(records) > 1 else 0
@@ -130,8 +135,10 @@ class LogFiles:
                 self._number, state = record.number, record.state
                 if not is_damaged:
                     entries = _with(entries, record)
-        if entries is None:
+        if not self._number:  # nothing tells for whom it has voted
             raise InputOutput(f"{self._folder} has no log of this member: remove it from the group, and add it anew")
+        if entries is None:
+            entries, is_damaged = Entries(Base()), True
         if is_damaged or self._synced > self._number:
             self._set_aside(state := HardState(state.term, state.vote, is_damaged=True), entries)
         else:
@@ -171,7 +178,7 @@ class LogFiles:
             )
         )
         damaged, self._files = self._files, []
-        self._number = max(self._number, self._synced)
+        self._number = max(self._number, self._synced, *(int(file.path.stem) for file in damaged))
         self._append(_Record(self._number + 1, state, entries.base, True, entries.after(entries.base.index, 1 << 62)))
         for file in damaged:
             file.path.rename(file.path.with_suffix(".damaged"))

@@ -48,6 +48,8 @@ class Store:
             if entries.voters == [self._core.own] and not self._core.state.is_damaged:
                 raise InputOutput("the metadata is older than the log of its group, which has no other member")
             self._core.lacks_store = True
+        if self._core.state.is_damaged and not entries.members:  # the log has lost its beginning
+            self._core.lacks_store = True
         self.applied = entries.base.index
 
     def notice(self) -> None:

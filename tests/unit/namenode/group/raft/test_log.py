@@ -233,3 +233,40 @@ def test_a_log_begins_anew_behind_a_snapshot(folder: Path) -> None:
     files = reopened(folder)
     assert files.entries.base == base
     assert here(files) == entries(41, 42, term=7)
+
+
+@pytest.mark.parametrize("file_bytes", [1, 1 << 20], ids=["alone in its file", "before others"])
+def test_without_its_first_record_a_log_is_empty_and_keeps_its_vote(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, file_bytes: int
+) -> None:
+    monkeypatch.setattr(log_module, "_FILE_BYTES", file_bytes)
+    files = LogFiles(folder, OWN, DISK)
+    add(files, 2, 3)
+    add(files, 4, 4, term=3)
+    files.close()
+    flip(first := paths(folder)[0], 30, 0xFF)
+    for _ in range(2):
+        files = reopened(folder)
+        assert (files.entries.base, here(files)) == (Base(), [])
+        assert files.state == HardState(3, OWN, is_damaged=True)
+    assert first.with_suffix(".damaged").exists()
+
+
+def test_a_log_without_any_record_is_refused_and_stays(folder: Path) -> None:
+    """Nothing tells for whom it has voted."""
+    flip(path := paths(folder)[0], 30, 0xFF)
+    with pytest.raises(InputOutput):
+        reopened(folder)
+    assert paths(folder) == [path]
+
+
+def test_a_file_that_was_begun_as_the_power_went_is_no_damage(folder: Path) -> None:
+    (folder / f"{2:020d}.log").write_bytes(bytes(100))
+    assert not reopened(folder).state.is_damaged
+    assert len(paths(folder)) == 1
+
+
+def test_a_file_without_a_record_is_damage_where_another_was_begun_behind_it(folder: Path) -> None:
+    for number in (2, 3):
+        (folder / f"{number:020d}.log").write_bytes(bytes(100))
+    assert reopened(folder).state.is_damaged
