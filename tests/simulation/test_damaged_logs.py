@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 from asyncio import sleep
 from unittest.mock import patch
 
-from tests.simulation.cluster import Server
+from tests.simulation.cluster import PORT, Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_group import change, members
@@ -64,3 +65,72 @@ async def test_a_member_without_its_first_record_does_not_go_on_alone(scene: Sce
     await scene.stop(harmed)
     start_single(harmed)
     assert "does not tell who is in its group" in await last_words(scene, harmed, 5)
+
+
+async def only_member(scene: Scene) -> Server:
+    """The single namenode, stopped as a group of one."""
+    await scene.stop(member := scene.namenode)
+    member.set("DFS_PEERS", f"1@{member.process.ip}:{PORT}")
+    member.set("DFS_NODE_ID", "1")
+    member.set("DFS_NEW_CLUSTER", "false")
+    member.set("DFS_INSECURE", "true")
+    member.start()
+    await sleep(8)
+    await scene.write("/file", b"content")
+    await scene.write("/later", b"content")
+    await sleep(10)
+    await scene.stop(member)
+    return member
+
+
+@scenario()
+async def test_the_only_member_ends_with_a_line_where_log_and_store_are_damaged(scene: Scene) -> None:
+    member = await only_member(scene)
+    damage_log(member, b"later")
+    store = member.folder / "db/data.mdb"
+    store.write_bytes(store.read_bytes().replace(b"later", b"other"))
+    for _ in range(2):
+        assert "no other namenode" in await last_words(scene, member, 40)
+    shutil.rmtree(member.folder / "db")  # as the line says
+    start_single(member)
+    member.start()
+    await sleep(20)
+    assert await scene.read("/later") == b"content"
+
+
+@scenario()
+async def test_the_only_member_ends_with_a_line_without_its_first_record(scene: Scene) -> None:
+    member = await only_member(scene)
+    damage_log(member, b"http://")
+    assert "no other namenode" in await last_words(scene, member, 40)
+
+
+@scenario(namenodes=3)
+async def test_who_has_gone_on_alone_does_not_wait_for_those_that_it_gave_up(scene: Scene) -> None:
+    *others, member = await members(scene)
+    for other in others:
+        scene.kill(other)
+    await sleep(8)
+    answer = await scene.call("POST", "/cluster/open?force=true", server=member)
+    assert b"goes on alone" in answer.body, answer
+    await sleep(20)
+    assert (await scene.call("POST", "/fs/later?op=mkdir", server=member)).status == 201
+    await scene.stop(member)
+    damage_log(member, b"later")
+    assert "no other namenode" in await last_words(scene, member, 40)
+
+
+@scenario(namenodes=3)
+async def test_a_damaged_member_that_was_told_of_no_others_waits_for_one_that_it_hears(scene: Scene) -> None:
+    """As the first of a group to which they were added."""
+    leader, away, harmed = await members(scene)
+    await scene.stop(harmed)
+    scene.kill(away)
+    await sleep(5)
+    damage_log(harmed, b"http://")
+    harmed.set("DFS_PEERS", f"{scene.cluster.namenodes.index(harmed) + 1}@{harmed.process.ip}:{PORT}")
+    harmed.start()
+    await sleep(60)
+    away.start()
+    await sleep(10)
+    assert await change(scene, leader, "transfer", harmed) == 204

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from dfslib.config import ConfigError
-from dfslib.errors import InvalidArgument
+from dfslib.errors import InputOutput, InvalidArgument
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
@@ -28,6 +28,9 @@ from dfslib.security.keys import ROOT_FILE
 from dfslib.server_urls import is_local_url, with_scheme
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire.namenodes import InvitationBody, PeerBody
+
+_STRANDED_S: Final = 30.0
+"""Members of which a damaged log no longer tells connect within a second, once their hosts have started."""
 
 
 class ByRaft:
@@ -117,8 +120,23 @@ class ByRaft:
                 tasks.create_task(self.members.until_alone())
                 tasks.create_task(self._parting.tell())
                 tasks.create_task(self._parting.until_given_up())
+                tasks.create_task(self._end_if_stranded())
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None
+
+    async def _end_if_stranded(self) -> None:
+        """Raises InputOutput where the log is damaged, and nothing tells of another member that has the rest."""
+        lost = {one.id for one in self._directory.given_up}
+        if not self.log.is_stranded or any(one is not self._own and one.id not in lost for one in self._peers):
+            return
+        await asyncio.sleep(_STRANDED_S)
+        if self.log.is_stranded:
+            raise InputOutput(
+                "the log is damaged, and no other namenode is known that has the rest. If the group has others, start "
+                "them, and this one again. Else move this folder away, and start without --id and --peers: the "
+                "metadata is restored from the datanodes",
+                str(self._directory.path),
+            )
 
     def _members_known(self) -> list[PeerBody]:
         return [PeerBody(one.id, one.url, one.folder) for one in self.log.peers if one.folder]

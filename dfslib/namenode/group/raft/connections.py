@@ -87,6 +87,10 @@ class Connections:
         """Whether a connection is open over which it speaks. One from a host that is lost stays so for a while."""
         return name in self._heard
 
+    @property
+    def hears_anybody(self) -> bool:
+        return bool(self._heard)
+
     def _connect(self) -> None:
         own = self._identity.own.folder
         names = {*(one.folder for one in self._members), *self._heard} - {own}

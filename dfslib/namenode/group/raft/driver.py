@@ -190,6 +190,13 @@ class RaftLog:
         """Whether the store lacks what is in the log no more."""
         return self._core.lacks_store
 
+    @property
+    def is_stranded(self) -> bool:
+        """Whether its log is damaged, and it neither knows nor hears another member that could mend it."""
+        core = self._core
+        knows_others = any(one.name != core.own for one in present(core.log.members))
+        return core.state.is_damaged and not knows_others and not self._connections.hears_anybody
+
     def standing(self) -> list[Standing]:
         """Of all members, and of those who are expected, by their ids. Only who leads knows all of it."""
         core, now_s = self._core, self._clock()
