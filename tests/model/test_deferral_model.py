@@ -6,9 +6,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from random import Random
 from typing import NamedTuple
+from unittest.mock import Mock
 
 import pytest
 from crc32c import crc32c
@@ -21,7 +22,7 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.moving import Mover
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
-from dfslib.namenode.namespace import content, extents, records
+from dfslib.namenode.namespace import content, extents, holders, keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.deferred import add_deferred, find_deferred, scan_deferred
@@ -263,6 +264,61 @@ def test_bytes_that_follow_one_another_become_one_extent() -> None:
             assert len(tree.extents(ino)) == 1
 
     run(whole())
+
+
+def test_a_move_writes_the_new_block_once_and_deletes_only_what_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def whole() -> None:
+        tree = Tree()
+        await tree.begin()
+        for turn in range(20):
+            await tree.change(Write(turn % FILES, None, b"%02d" % turn))
+        changed = Mock(wraps=holders.change_block)
+        monkeypatch.setattr(holders, "change_block", changed)
+        deleted: set[bytes] = set()
+        tree.engine.journal(lambda _, writes: deleted.update(key for key, value in writes.items() if value is None))
+        before = tree.engine.read(lambda txn: dict(txn.scan(b"", b"\xff")))
+        await tree.deferral.run_once()
+        tree.audit()
+        (new,) = tree.datanodes.blocks
+        assert [call.args[1] for call in changed.call_args_list] == [new, new]  # entered, and then used
+        assert deleted - before.keys() == {keys.garbage(new)}
+
+    run(whole())
+
+
+REFERENCES = st.sets(st.tuples(st.integers(1, 12), st.integers(1, 4), st.integers(0, 2)), max_size=80)
+
+
+@given(REFERENCES, st.sets(st.integers(0, 13).map(BlockId)))
+def test_references_of_several_blocks_are_those_of_each(there: set[tuple[int, int, int]], asked: set[BlockId]) -> None:
+    def find(txn: Txn) -> set[tuple[InodeId, int]]:
+        for block, ino, chunk in there:
+            txn.put(keys.reference(BlockId(block), InodeId(ino), chunk + 3 * block), b"")
+        return records.find_references(txn, asked)
+
+    found = asyncio.run(memory_engine().transact(find))
+    assert found == {(ino, chunk + 3 * block) for block, ino, chunk in there if block in asked}
+
+
+def test_neighbours_take_one_scan_and_many_references_of_others_are_passed_over() -> None:
+    def count(txn: Txn) -> None:
+        for block in range(1, 100):
+            for ino in range(1000 if block == 50 else 1):
+                txn.put(keys.reference(BlockId(block), InodeId(ino), block), b"")
+        scans: list[list[bytes]] = []
+
+        def scan(start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+            scans.append([])
+            for key, value in txn.scan(start, end):
+                scans[-1].append(key)
+                yield key, value
+
+        asked = [BlockId(block) for block in range(1, 100) if block != 50]
+        assert len(records.find_references(Mock(scan=scan), asked)) == len(asked)
+        assert len(scans) == 2
+        assert sum(map(len, scans)) < len(asked) + 10
+
+    asyncio.run(memory_engine().transact(count))
 
 
 def test_what_is_deferred_has_a_bound() -> None:

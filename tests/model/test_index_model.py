@@ -98,7 +98,7 @@ class Store:
 
     def collect(self, txn: Txn) -> None:
         for number, _ in list(records.scan_state(txn, keys.GARBAGE)):
-            holders.delete_block(txn, BlockId(number))
+            holders.delete_block(txn, BlockId(number), records.used_block(txn, BlockId(number)))
 
     def settle(self, txn: Txn) -> None:
         """As repair does where a block has all copies that its files ask for."""

@@ -297,7 +297,7 @@ class NamespaceModel(RuleBasedStateMachine):
     def collect_garbage(self) -> None:
         def fn(txn: Txn) -> None:
             for number, _ in records.scan_state(txn, keys.GARBAGE):
-                holders.delete_block(txn, BlockId(number))
+                holders.delete_block(txn, BlockId(number), records.used_block(txn, BlockId(number)))
 
         self.transact(fn)
 

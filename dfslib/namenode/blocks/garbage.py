@@ -97,6 +97,6 @@ class GarbageCollector:
         for block in blocks:
             record = records.find_block(txn, block)
             if record is not None and record.live == 0 and block not in self._in_flight:
-                holders.delete_block(txn, block)
+                holders.delete_block(txn, block, record)
                 collected.append(Garbage(block, record.nodes))
         return collected

@@ -129,7 +129,7 @@ def _merged(pieces: list[UsedPiece]) -> list[UsedPiece]:
 
 def _chunks(txn: ReadTxn, blocks: Iterable[BlockId]) -> list[tuple[InodeId, int]]:
     """The chunks that use any of the blocks, each once."""
-    return sorted({chunk for block in blocks for chunk in records.scan_references(txn, block)})
+    return sorted(records.find_references(txn, blocks))
 
 
 def _origins(pieces: Sequence[UsedPiece], paths: Mapping[InodeId, bytes]) -> list[Origin]:
@@ -155,13 +155,15 @@ def _repoint(
     """`suffices`: whether the new block is enough for a file of this replication. Where all of it was overwritten
     meanwhile, it is garbage as it was entered, and is collected."""
     extents.add_block(txn, ref)
+    changes: list[extents.ChunkChange] = []
     for ino, index in _chunks(txn, ranges):
         if not suffices(records.get_attr(txn, ino).replication):
             continue
         old = records.get_chunk(txn, ino, index)
         new = extents.join([_moved(extent, ranges.get(extent.block, ()), ref.block) for extent in old])
         if new != old:
-            extents.store_chunk(txn, ino, index, old, new)
+            changes.append(extents.ChunkChange(ino, index, old, new))
+    extents.store_moved(txn, changes)
     for block in ranges:
         drop_unused(txn, block)
 

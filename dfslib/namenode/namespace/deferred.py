@@ -69,4 +69,4 @@ def drop_unused(txn: Txn, block: BlockId) -> None:
     not be kept for anyone, as other garbage is."""
     record = records.find_block(txn, block)
     if record is not None and record.deferred and not record.live:
-        holders.delete_block(txn, block)
+        holders.delete_block(txn, block, record)

@@ -1,13 +1,15 @@
-"""Extents: which bytes of a file lie where. Pure functions on the extents of one chunk, and the one
-function that stores a chunk and keeps the blocks' accounts true."""
+"""Extents: which bytes of a file lie where. Pure functions on the extents of one chunk, and those
+that store a chunk and keep the blocks' accounts true."""
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import compress, count, pairwise
 from operator import attrgetter, is_not
+from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, BlockId, BlockRef, Extent, InodeId
@@ -18,6 +20,22 @@ from dfslib.namenode.namespace.records import BlockRecord
 _offset = attrgetter("offset")
 _end = attrgetter("end")
 _block = attrgetter("block")
+
+
+class ChunkChange(NamedTuple):
+    """A chunk of a file has the extents `old`, and is to have `new`."""
+
+    ino: InodeId
+    chunk: int
+    old: list[Extent]
+    new: list[Extent]
+
+
+class _Use(msgspec.Struct):
+    """How the use of a block has changed: `grown` by so many live bytes."""
+
+    grown: int = 0
+    has_other_files: bool = False
 
 
 def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
@@ -117,23 +135,27 @@ def store_chunk(txn: Txn, ino: InodeId, index: int, old: list[Extent], new: list
 
     Returns by how many bytes the file's allocation grew.
     """
-    gone, come = _differences(old, new)
-    before, after = bytes_by_block(gone), bytes_by_block(come)
-    stay = before.keys() & map(_block, new) if before else ()
-    were = after.keys() & map(_block, old)
-    for block in before.keys() | after.keys():
-        is_new = block in after and block not in were
-        is_gone = block in before and block not in stay
-        if is_new:
-            txn.put(keys.reference(block, ino, index), b"")
-        elif is_gone:
-            txn.delete(keys.reference(block, ino, index))
-        if change := after.get(block, 0) - before.get(block, 0):
-            record = _add_live(txn, block, change)
-            if is_new or is_gone:  # its files may ask for other copies now
-                holders.look_at(txn, block, record)
-    records.put_chunk(txn, ino, index, new)
-    return sum(after.values()) - sum(before.values())
+    uses: dict[BlockId, _Use] = {}
+    _replace_extents(txn, ChunkChange(ino, index, old, new), uses)
+    grown = 0
+    for block, use in uses.items():
+        _account(txn, block, records.used_block(txn, block), use)
+        grown += use.grown
+    return grown
+
+
+def store_moved(txn: Txn, changes: Iterable[ChunkChange]) -> None:
+    """As `store_chunk` of each, where bytes have moved to another block: each block's record is written once. A
+    deferred block that they have all left is forgotten, as by `deferred.drop_unused`."""
+    uses: dict[BlockId, _Use] = {}
+    for change in changes:
+        _replace_extents(txn, change, uses)
+    for block, use in uses.items():
+        record = records.used_block(txn, block)
+        if record.deferred and record.live + use.grown == 0:
+            holders.delete_block(txn, block, record)
+        else:
+            _account(txn, block, record, use)
 
 
 def bytes_by_block(extents: Sequence[Extent]) -> dict[BlockId, int]:
@@ -176,8 +198,34 @@ def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], li
     return old[first : len(old) - last], new[first : len(new) - last]
 
 
-def _add_live(txn: Txn, block: BlockId, change: int) -> BlockRecord:
-    record = records.used_block(txn, block)
+def _replace_extents(txn: Txn, change: ChunkChange, uses: dict[BlockId, _Use]) -> None:
+    """Write the chunk and its references, and add to `uses` what the blocks' records still have to be told."""
+    ino, index, old, new = change
+    gone, come = _differences(old, new)
+    before, after = bytes_by_block(gone), bytes_by_block(come)
+    stay = before.keys() & map(_block, new) if before else ()
+    were = after.keys() & map(_block, old)
+    for block in before.keys() | after.keys():
+        is_new = block in after and block not in were
+        is_gone = block in before and block not in stay
+        if is_new:
+            txn.put(keys.reference(block, ino, index), b"")
+        elif is_gone:
+            txn.delete(keys.reference(block, ino, index))
+        if grown := after.get(block, 0) - before.get(block, 0):
+            use = uses.setdefault(block, _Use())
+            use.grown += grown
+            use.has_other_files |= is_new or is_gone
+    records.put_chunk(txn, ino, index, new)
+
+
+def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
+    record = _add_live(txn, block, record, use.grown)
+    if use.has_other_files:  # they may ask for other copies
+        holders.look_at(txn, block, record)
+
+
+def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> BlockRecord:
     changed = replace(record, live=record.live + change)
     if changed.live < 0:
         raise DamagedMetadata(f"block {block:016x} would have {changed.live} live bytes")

@@ -30,13 +30,14 @@ def change_block(txn: Txn, block: BlockId, before: BlockRecord | None, after: Bl
     _index(txn, block, before, after)
 
 
-def delete_block(txn: Txn, block: BlockId) -> None:
-    """Forget a block that nothing uses, its bytes where they are here, and the note that it is garbage."""
-    before = records.find_block(txn, block)
-    if txn.get(keys.deferred(block)) is not None:
+def delete_block(txn: Txn, block: BlockId, before: BlockRecord) -> None:
+    """Forget a block that nothing uses, its bytes where they are here, and the note that it is garbage. `before`: its
+    record, as it was just read."""
+    if before.deferred:
         txn.delete(keys.deferred(block))
     txn.delete(keys.block(block))
-    txn.delete(keys.garbage(block))
+    if not before.live:
+        txn.delete(keys.garbage(block))
     _index(txn, block, before, None)
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterator
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 import msgspec
@@ -14,6 +15,9 @@ from dfslib.model import ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, 
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
 from dfslib.wire.features import CHECKED_VALUES, NEWEST_LEVEL, OLDEST_LEVEL
+
+_PASSED_MAX: Final = 4
+"""Keys that a scan passes over; to begin another one behind them costs as much."""
 
 
 class Dentry(msgspec.Struct, frozen=True, array_like=True):
@@ -296,6 +300,27 @@ def scan_references(txn: ReadTxn, block: BlockId) -> Iterator[tuple[InodeId, int
     prefix = keys.references(block)
     for key, _ in txn.scan(prefix, prefix_end(prefix)):
         yield keys.reference_target(key)
+
+
+def find_references(txn: ReadTxn, blocks: Iterable[BlockId]) -> set[tuple[InodeId, int]]:
+    """The (inode, chunk) pairs whose extents use any of the blocks. Blocks that were made one after the other are
+    neighbours in the store, and take one scan together."""
+    found: set[tuple[InodeId, int]] = set()
+    wanted = set(blocks)
+    in_order = sorted(wanted)
+    at = 0
+    while at < len(in_order):
+        passed = 0
+        for key, _ in txn.scan(keys.references(in_order[at]), prefix_end(keys.references(in_order[-1]))):
+            if (block := keys.owner(key)) in wanted:
+                found.add(keys.reference_target(key))
+                passed = 0
+            elif (passed := passed + 1) > _PASSED_MAX:
+                at = bisect_left(in_order, block)
+                break
+        else:
+            break
+    return found
 
 
 def get_totals(txn: ReadTxn) -> Totals:
