@@ -51,7 +51,7 @@ class BareGroup:
                 process.kill()
 
 
-class _Ring:
+class Ring:
     """A file that does not grow, so that a sync writes nothing but the bytes."""
 
     def __init__(self, path: Path) -> None:
@@ -65,7 +65,7 @@ class _Ring:
         os.fdatasync(self._file)
 
 
-def _follow(ring: _Ring, port: int) -> None:
+def _follow(ring: Ring, port: int) -> None:
     with socket.create_server((_HOST, port)) as server:
         print(flush=True)
         leader, _ = server.accept()
@@ -76,7 +76,7 @@ def _follow(ring: _Ring, port: int) -> None:
         leader.send(b".")
 
 
-async def _lead(ring: _Ring, port: int, others: list[int]) -> None:
+async def _lead(ring: Ring, port: int, others: list[int]) -> None:
     waiting: asyncio.Queue[tuple[bytes, asyncio.Event]] = asyncio.Queue()
     synced: asyncio.Queue[int] = asyncio.Queue()
     """The numbers of batches, as each of the others has them."""
@@ -117,6 +117,6 @@ async def _lead(ring: _Ring, port: int, others: list[int]) -> None:
 if __name__ == "__main__":
     _port, *_others = map(int, sys.argv[2:])
     if _others:
-        uvloop.run(_lead(_Ring(Path(sys.argv[1])), _port, _others))
+        uvloop.run(_lead(Ring(Path(sys.argv[1])), _port, _others))
     else:
-        _follow(_Ring(Path(sys.argv[1])), _port)
+        _follow(Ring(Path(sys.argv[1])), _port)

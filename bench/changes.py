@@ -1,8 +1,8 @@
 """`python -m bench.changes BEFORE AFTER`: small changes at a single namenode of two builds, with and without a datanode
-that follows the log, beside two limits of the machine, all in short turns.
+that follows the log, beside four limits, all in short turns.
 
-"Bare" are two processes of bare_group.py. "The disk" is a commit of LMDB for each round of the clients' mkdirs, and
-three plain files, one by one, for each PUT.
+"Engine" and "dict" are those of bare_namenode.py, "bare" are two processes of bare_group.py. "The disk" is a commit of
+LMDB for each round of the clients' mkdirs, and three plain files, one by one, for each PUT.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ from pathlib import Path
 from typing import Final
 
 from bench.bare_group import BareGroup
+from bench.bare_namenode import BareNamenode, Store
 from bench.builds import cluster_of
 from bench.load import Address, request, run, timed
 from bench.machine import lmdb_commits, write_files
-from tests.cluster.real_cluster import ROOT, Cluster
+from tests.cluster.real_cluster import ROOT
 
 _REQUESTS: Final = 320
 _TURNS: Final = 9
@@ -33,10 +34,10 @@ Way = Callable[[bytes | None, int], float]
 """Takes a file's bytes, None for a directory, and the number of clients; returns the seconds for _REQUESTS of them."""
 
 
-def at_namenode(cluster: Cluster, body: bytes | None, clients: int) -> float:
+def at_namenode(address: Address, body: bytes | None, clients: int) -> float:
     paths = [f"/fs/{next(_numbers)}" for _ in range(_REQUESTS)]
     messages = [request("PUT", path, body) if body else request("POST", f"{path}?op=mkdir", b"") for path in paths]
-    return run(Address.of(cluster.url), messages, clients)
+    return run(address, messages, clients)
 
 
 def at_bare_group(group: BareGroup, body: bytes | None, clients: int) -> float:
@@ -71,10 +72,13 @@ def main() -> None:
             cluster.namenode.env.update(settings)
             stack.callback(cluster.stop)
             cluster.start()
-            ways.append(partial(at_namenode, cluster))
+            ways.append(partial(at_namenode, Address.of(cluster.url)))
+        for store in Store:
+            ways.append(partial(at_namenode, stack.enter_context(closing(BareNamenode(store, folder))).address))
         ways += partial(at_bare_group, stack.enter_context(closing(BareGroup(folder, 2)))), partial(on_disk, folder)
-        print("| in a second | clients | before | after, `DFS_LOG_COPIES=0` | after | bare | the disk |")
-        print("|---" * 7 + "|")
+        columns = ["before", "after, `DFS_LOG_COPIES=0`", "after", *Store, "bare", "the disk"]
+        print(f"| in a second | clients | {' | '.join(columns)} |")
+        print("|---" * (2 + len(columns)) + "|")
         for body, clients in itertools.product((None, _SMALL_FILE), (1, 16)):
             figures = " | ".join(f"{rate:,.0f}" for rate in rates(ways, body, clients))
             print(f"| {'PUT of 4 KiB' if body else 'mkdir'} | {clients} | {figures} |", flush=True)

@@ -127,6 +127,13 @@ def tune_malloc() -> None:
             mallopt(option, value)
 
 
+def tune_interpreter() -> None:
+    """For a process that serves requests: its memory, the turns of its threads, and its collector of cycles."""
+    tune_malloc()
+    sys.setswitchinterval(_SWITCH_S)
+    gc.set_threshold(_YOUNG_OBJECTS)
+
+
 def serve(
     node: Node,
     host: str,
@@ -139,9 +146,7 @@ def serve(
     """Serve until SIGTERM or SIGINT; `on_serving` is called when the socket accepts, and the node is ready. `tls`: None
     for plain HTTP. Raises OSError where the address cannot be had, DfsError where the node cannot start, StartAgain
     where the process is to begin anew."""
-    tune_malloc()
-    sys.setswitchinterval(_SWITCH_S)
-    gc.set_threshold(_YOUNG_OBJECTS)
+    tune_interpreter()
     factory = None
     if getattr(node, "event_loop", "asyncio") == "uvloop":
         import uvloop  # only the nodes that ask for it need it installed
