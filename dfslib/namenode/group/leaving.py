@@ -90,8 +90,7 @@ def _complete_store(folder: Path, entries: Entries, ports: Ports) -> None:
     store = RepeatedStore(folder, ports.disk, ports.executor, Syncs.FIXED)
     try:
         store.open()
-        for entry in entries.after(entries.base.index, 1 << 62):
-            if entry.number > store.history.head.number:
-                store.repeat(entry.number, decode_writes(entry.data))
+        for entry in entries.commits_behind(store.history.head.number):
+            store.repeat(entry.number, decode_writes(entry.data))
     finally:
         store.close()

@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dfslib.config import PEERS_MAX
 from dfslib.errors import DfsError, InvalidArgument, NotFound, Unavailable
+from dfslib.namenode.group.commits import decode_writes
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.port import Deposed
 from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.group.raft.members import Peer, Standing
+from dfslib.namenode.metadata.engine import Writes
 from dfslib.runtime.logs import event
 from dfslib.server_urls import with_scheme
 from dfslib.wire.features import Role, lacking
@@ -136,6 +138,11 @@ class RaftMembers:
 
     def _others(self) -> list[Peer]:
         return [one for one in self._log.peers if one.folder not in ("", self._directory.id)]
+
+    def commits_behind(self, number: int) -> Iterator[Writes]:
+        if not self._log.lacks_store:
+            for commit in reversed(self._log.commits_behind(number)):
+                yield decode_writes(commit.data)
 
     async def go_on_alone(self) -> None:
         if self._log.lacks_store:

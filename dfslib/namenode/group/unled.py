@@ -18,7 +18,8 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.group.port import Members
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.namespace import records
+from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.params import Params
 from dfslib.runtime.audit import tell
 from dfslib.runtime.clocks import Clock, format_utc
@@ -87,17 +88,26 @@ class Unled:
         """See Members. Raises InvalidArgument without `force`."""
         if not Params(request.rel_url.raw_query_string, allowed("POST", request.path)).flag("force"):
             raise InvalidArgument(await self._detail())
-        if self._replica.read(records.get_cluster) is None:
+        if self._last_value(keys.CLUSTER) is None:
             raise InvalidArgument("this namenode has no metadata with which it could go on alone")
         await self._members.go_on_alone()
 
     async def _detail(self) -> str:
-        head = self._replica.history.head
+        lineage = self._last_value(LINEAGE)
+        head = self._replica.history.head if lineage is None else decode_lineage(lineage)
         until = format_utc(head.time_ns)
         return (
             f"no namenode of the group leads: {await self._members.who_is_away()}. This one has all changes up to "
             f"{until}, number {head.number}; others may have acknowledged later ones"
         )
+
+    def _last_value(self, key: bytes) -> bytes | None:
+        """With which this one would go on. Its store may be behind its log: a start takes that back to its fixed
+        commit, and only a leader brings it forward."""
+        for writes in self._members.commits_behind(self._replica.number):
+            if key in writes:
+                return writes[key]
+        return self._replica.read(lambda txn: txn.get(key))
 
 
 def is_asked_from_here(request: web.Request) -> bool:

@@ -190,6 +190,10 @@ class RaftLog:
         """Whether the store lacks what is in the log no more."""
         return self._core.lacks_store
 
+    def commits_behind(self, number: int) -> list[Commit]:
+        """See Entries."""
+        return [Commit(one.number, one.data) for one in self._core.log.commits_behind(number)]
+
     @property
     def is_stranded(self) -> bool:
         """Whether its log is damaged, and it neither knows nor hears another member that could mend it."""

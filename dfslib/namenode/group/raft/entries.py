@@ -83,6 +83,10 @@ class Entries:
             end += 1
         return self._entries[start:end]
 
+    def commits_behind(self, number: int) -> list[Entry]:
+        """Those with a later commit of the store than this one, in order; also those that are not there for ever."""
+        return [entry for entry in self._entries if entry.number > number]
+
     def append(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
             assert entry.index == self.last + 1, "a gap in the log"

@@ -42,7 +42,7 @@ class Store:
         """Raises InputOutput where the store lacks commits that nobody else can have."""
         entries = self._core.log
         # A group that began with a namenode's metadata has commits before its first one that no base tells of.
-        first = next((one.number for one in entries.after(entries.base.index, 1 << 62) if one.number), 0)
+        first = next((one.number for one in entries.commits_behind(0)), 0)
         if self._replica.number < max(entries.base.number, first - 1):
             # A damaged log may end before the others were added.
             if entries.voters == [self._core.own] and not self._core.state.is_damaged:

@@ -1,0 +1,43 @@
+"""The last member of a group, whose store a start has taken back to its fixed commit."""
+
+from __future__ import annotations
+
+import json
+import re
+from asyncio import sleep
+
+from tests.simulation.cluster import Server
+from tests.simulation.scenario import scenario
+from tests.simulation.scene import Scene
+from tests.simulation.test_group import members
+
+
+async def last_member(scene: Scene) -> tuple[Server, int]:
+    """It has led, and acknowledged `/file`; and a number of commits that it has at least."""
+    leader, *others = await members(scene)
+    await scene.write("/file", b"content")
+    number = json.loads((await scene.call("GET", "/cluster", server=leader)).body)["metadata"]["logged"]
+    for member in (*others, leader):
+        scene.kill(member)
+    leader.start()
+    await sleep(8)
+    return leader, number
+
+
+@scenario(namenodes=3)
+async def test_it_goes_on_alone_where_only_its_log_has_the_metadata(scene: Scene) -> None:
+    member, _ = await last_member(scene)
+    answer = await scene.call("POST", "/cluster/open?force=true", server=member)
+    assert b"goes on alone" in answer.body, answer
+    await sleep(20)
+    assert (await scene.call("GET", "/fs/file", server=member)).body == b"content"
+
+
+@scenario(namenodes=3)
+async def test_it_tells_an_operator_of_all_changes_that_its_log_has(scene: Scene) -> None:
+    member, number = await last_member(scene)
+    told = re.search(
+        rb"has all changes up to .*, number (\d+);", (await scene.call("GET", "/cluster", server=member)).body
+    )
+    assert told is not None
+    assert int(told[1]) >= number
