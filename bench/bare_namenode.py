@@ -60,7 +60,8 @@ class BareNamenode:
         command = [*command_of(__name__), store, str(folder / store), str(port)]
         self._process = subprocess.Popen(command, stdout=subprocess.PIPE)
         assert self._process.stdout is not None
-        self._process.stdout.readline()  # it listens
+        if not self._process.stdout.readline():  # it says when it listens
+            raise ChildProcessError(f"the bare namenode has ended with status {self._process.wait()}")
 
     def close(self) -> None:
         with self._process:

@@ -18,7 +18,6 @@ from typing import Final, NamedTuple, Protocol
 from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, Extent, InodeId, NodeId, Origin
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import extents, records
-from dfslib.namenode.namespace.deferred import drop_unused
 
 MOVING: Final = object()
 """Who makes these transactions, for those who watch them: no file has other bytes afterwards."""
@@ -153,7 +152,8 @@ def _repoint(
     txn: Txn, ref: BlockRef, ranges: Mapping[BlockId, Sequence[_Moved]], suffices: Callable[[int], bool]
 ) -> None:
     """`suffices`: whether the new block is enough for a file of this replication. Where all of it was overwritten
-    meanwhile, it is garbage as it was entered, and is collected."""
+    meanwhile, it is garbage as it was entered, and is collected. A deferred block that was overwritten meanwhile is
+    left to the next round of deferral.py."""
     extents.add_block(txn, ref)
     changes: list[extents.ChunkChange] = []
     for ino, index in _chunks(txn, ranges):
@@ -164,8 +164,6 @@ def _repoint(
         if new != old:
             changes.append(extents.ChunkChange(ino, index, old, new))
     extents.store_moved(txn, changes)
-    for block in ranges:
-        drop_unused(txn, block)
 
 
 def _moved(extent: Extent, ranges: Sequence[_Moved], new: BlockId) -> Extent:

@@ -32,10 +32,10 @@ class ChunkChange(NamedTuple):
 
 
 class _Use(msgspec.Struct):
-    """How the use of a block has changed: `grown` by so many live bytes."""
+    """How the use of a block has changed: `grown` by so many live bytes; `files_differ` from those that used it."""
 
     grown: int = 0
-    has_other_files: bool = False
+    files_differ: bool = False
 
 
 def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
@@ -215,13 +215,13 @@ def _replace_extents(txn: Txn, change: ChunkChange, uses: dict[BlockId, _Use]) -
         if grown := after.get(block, 0) - before.get(block, 0):
             use = uses.setdefault(block, _Use())
             use.grown += grown
-            use.has_other_files |= is_new or is_gone
+            use.files_differ |= is_new or is_gone
     records.put_chunk(txn, ino, index, new)
 
 
 def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
     record = _add_live(txn, block, record, use.grown)
-    if use.has_other_files:  # they may ask for other copies
+    if use.files_differ:  # they may ask for other copies
         holders.look_at(txn, block, record)
 
 

@@ -32,7 +32,7 @@ def change_block(txn: Txn, block: BlockId, before: BlockRecord | None, after: Bl
 
 def delete_block(txn: Txn, block: BlockId, before: BlockRecord) -> None:
     """Forget a block that nothing uses, its bytes where they are here, and the note that it is garbage. `before`: its
-    record, as it was just read."""
+    record as it is stored, which may still count the bytes that this transaction has moved away."""
     if before.deferred:
         txn.delete(keys.deferred(block))
     txn.delete(keys.block(block))

@@ -17,7 +17,7 @@ from dfslib.namenode.namespace import keys
 from dfslib.wire.features import CHECKED_VALUES, NEWEST_LEVEL, OLDEST_LEVEL
 
 _PASSED_MAX: Final = 4
-"""Keys that a scan passes over; to begin another one behind them costs as much."""
+"""Keys of other blocks that a scan passes over before another one begins behind them, which costs as much as a few."""
 
 
 class Dentry(msgspec.Struct, frozen=True, array_like=True):
