@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from asyncio import sleep
 from unittest.mock import patch
 
+from dfslib.namenode.group.raft.log import WITHOUT_LOG
 from tests.simulation.cluster import PORT, Server
 from tests.simulation.scenario import scenario
-from tests.simulation.scene import Scene
+from tests.simulation.scene import Scene, blocks
 from tests.simulation.test_group import change, members
+
+LARGE = b"on datanodes at once" * 10_000
 
 
 def damage_log(member: Server, text: bytes) -> None:
@@ -61,14 +65,15 @@ async def test_a_member_without_its_first_record_does_not_go_on_alone(scene: Sce
     harmed.start()
     await sleep(60)
     answer = await scene.call("POST", "/cluster/open?force=true", server=harmed)
-    assert b"lacks a part of the metadata" in answer.body
+    assert (answer.status, WITHOUT_LOG.encode() in answer.body) == (400, True)
+    assert WITHOUT_LOG.encode() in (await scene.call("GET", "/cluster", server=harmed)).body
     await scene.stop(harmed)
     start_single(harmed)
     assert "does not tell who is in its group" in await last_words(scene, harmed, 5)
 
 
 async def only_member(scene: Scene) -> Server:
-    """The single namenode, stopped as a group of one."""
+    """The single namenode as a group of one. It is killed before a datanode knows of its last file, `/later`."""
     await scene.stop(member := scene.namenode)
     member.set("DFS_PEERS", f"1@{member.process.ip}:{PORT}")
     member.set("DFS_NODE_ID", "1")
@@ -76,37 +81,57 @@ async def only_member(scene: Scene) -> Server:
     member.set("DFS_INSECURE", "true")
     member.start()
     await sleep(8)
-    await scene.write("/file", b"content")
-    await scene.write("/later", b"content")
+    await scene.write("/early", b"content")
     await sleep(10)
-    await scene.stop(member)
+    await scene.write("/later", LARGE)
+    scene.kill(member)
     return member
 
 
-@scenario()
-async def test_the_only_member_ends_with_a_line_where_log_and_store_are_damaged(scene: Scene) -> None:
-    member = await only_member(scene)
-    damage_log(member, b"later")
-    store = member.folder / "db/data.mdb"
-    store.write_bytes(store.read_bytes().replace(b"later", b"other"))
+async def go_on_without_log(scene: Scene, member: Server) -> None:
+    """As its line says; no bytes that datanodes had are lost then."""
     for _ in range(2):
-        assert "no other namenode" in await last_words(scene, member, 40)
-    shutil.rmtree(member.folder / "db")  # as the line says
+        assert WITHOUT_LOG in await last_words(scene, member, 40)
+    shutil.rmtree(member.folder / "db")
     start_single(member)
     member.start()
-    await sleep(20)
-    assert await scene.read("/later") == b"content"
+    await sleep(90)
+    assert await scene.read("/early") == b"content"
+    assert json.loads((await scene.call("GET", "/cluster")).body)["metadata"]["held"]
+    assert any(LARGE[:1000] in path.read_bytes() for path in blocks(scene.datanodes[0]).values())
 
 
 @scenario()
-async def test_the_only_member_ends_with_a_line_without_its_first_record(scene: Scene) -> None:
-    member = await only_member(scene)
-    damage_log(member, b"http://")
-    assert "no other namenode" in await last_words(scene, member, 40)
+async def test_the_only_member_tells_the_way_out_where_its_log_is_damaged(scene: Scene) -> None:
+    damage_log(member := await only_member(scene), b"early")
+    await go_on_without_log(scene, member)
+
+
+@scenario()
+async def test_the_only_member_tells_the_way_out_without_its_first_record(scene: Scene) -> None:
+    damage_log(member := await only_member(scene), b"http://")
+    await go_on_without_log(scene, member)
+
+
+@scenario()
+async def test_the_only_member_tells_the_way_out_where_log_and_store_are_damaged(scene: Scene) -> None:
+    damage_log(member := await only_member(scene), b"early")
+    store = member.folder / "db/data.mdb"
+    store.write_bytes(store.read_bytes().replace(b"sktotals", b"sk-other"))
+    await go_on_without_log(scene, member)
+
+
+async def tells_way_out(scene: Scene, member: Server) -> bool:
+    """Start it; whether it does within a minute. It has to go on waiting."""
+    with patch.object(scene.world, "tell", wraps=scene.world.tell) as tell:
+        member.start()
+        await sleep(60)
+    assert member.process.is_alive
+    return any(WITHOUT_LOG in call.args[0] for call in tell.call_args_list)
 
 
 @scenario(namenodes=3)
-async def test_who_has_gone_on_alone_does_not_wait_for_those_that_it_gave_up(scene: Scene) -> None:
+async def test_who_has_gone_on_alone_tells_the_way_out_while_it_waits_for_its_peers(scene: Scene) -> None:
     *others, member = await members(scene)
     for other in others:
         scene.kill(other)
@@ -117,7 +142,19 @@ async def test_who_has_gone_on_alone_does_not_wait_for_those_that_it_gave_up(sce
     assert (await scene.call("POST", "/fs/later?op=mkdir", server=member)).status == 201
     await scene.stop(member)
     damage_log(member, b"later")
-    assert "no other namenode" in await last_words(scene, member, 40)
+    assert await tells_way_out(scene, member)
+
+
+@scenario(namenodes=3)
+async def test_a_damaged_member_whose_log_names_others_waits_for_them(scene: Scene) -> None:
+    *others, harmed = await members(scene)
+    await scene.write("/later", b"content")
+    await sleep(1)
+    await scene.stop(harmed)
+    for other in others:
+        scene.kill(other)
+    damage_log(harmed, b"later")
+    assert not await tells_way_out(scene, harmed)
 
 
 @scenario(namenodes=3)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from asyncio import sleep
 
+from dfslib.security.keys import ROOT_FILE, root_of
+from dfslib.security.tokens import operator_token
+from dfslib.wire import routes
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
@@ -41,3 +45,21 @@ async def test_it_tells_an_operator_of_all_changes_that_its_log_has(scene: Scene
     )
     assert told is not None
     assert int(told[1]) >= number
+
+
+@scenario(namenodes=3)
+async def test_it_asks_for_a_token_that_only_its_log_has(scene: Scene) -> None:
+    group = await members(scene)
+    leader = group[0]
+    root = root_of((leader.folder / "db" / ROOT_FILE).read_bytes().strip())
+    key = f"Bearer {operator_token(root, time.time())}"
+    made = await scene.call("POST", f"{routes.TOKENS}?rights=admin", server=leader, Authorization=key)
+    assert made.status == 201, made
+    for member in group:
+        scene.kill(member)
+    leader.start()
+    await sleep(8)
+    assert (await scene.call("POST", "/cluster/open?force=true", server=leader)).status == 401
+    shown = f"Bearer {json.loads(made.body)['token']}"
+    answer = await scene.call("POST", "/cluster/open?force=true", server=leader, Authorization=shown)
+    assert b"goes on alone" in answer.body, answer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -16,8 +16,8 @@ from dfslib.namenode.group.database import Database
 from dfslib.namenode.group.database_log import NOTE, DatabaseLog
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leaving import leave_group
+from dfslib.namenode.group.port import Commit
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.metadata.engine import Writes
 from dfslib.runtime.own_address import Addresses, advertised_url
 from dfslib.runtime.ports import Ports
 from dfslib.transfer.http_errors import Handler
@@ -70,8 +70,8 @@ class DatabaseMembers:
     async def who_is_away(self) -> str:
         return "the database of their log (DFS_LOG_URL) does not answer, or one of them is about to lead"
 
-    def commits_behind(self, number: int) -> Iterator[Writes]:
-        return iter(())
+    def commits_behind(self, number: int) -> list[Commit]:
+        return []
 
     async def go_on_alone(self) -> None:
         raise InvalidArgument(_BY_ITSELF)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -20,17 +21,20 @@ from dfslib.namenode.group.raft.driver import RaftLog
 from dfslib.namenode.group.raft.log import begin
 from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.group.raft.sockets import Identity
-from dfslib.namenode.group.raft_members import RaftMembers
+from dfslib.namenode.group.raft_members import STRANDED, RaftMembers
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.root_key import open_root
+from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.security.keys import ROOT_FILE
 from dfslib.server_urls import is_local_url, with_scheme
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire.namenodes import InvitationBody, PeerBody
 
+log = logging.getLogger("dfs.group")
+
 _STRANDED_S: Final = 30.0
-"""Members of which a damaged log no longer tells connect within a second, once their hosts have started."""
+"""A damaged log may have lost the names of members. They get so long to start and to connect."""
 
 
 class ByRaft:
@@ -120,23 +124,19 @@ class ByRaft:
                 tasks.create_task(self.members.until_alone())
                 tasks.create_task(self._parting.tell())
                 tasks.create_task(self._parting.until_given_up())
-                tasks.create_task(self._end_if_stranded())
+                tasks.create_task(self._tell_if_stranded())
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None
 
-    async def _end_if_stranded(self) -> None:
-        """Raises InputOutput where the log is damaged, and nothing tells of another member that has the rest."""
-        lost = {one.id for one in self._directory.given_up}
-        if not self.log.is_stranded or any(one is not self._own and one.id not in lost for one in self._peers):
-            return
-        await asyncio.sleep(_STRANDED_S)
-        if self.log.is_stranded:
-            raise InputOutput(
-                "the log is damaged, and no other namenode is known that has the rest. If the group has others, start "
-                "them, and this one again. Else move this folder away, and start without --id and --peers: the "
-                "metadata is restored from the datanodes",
-                str(self._directory.path),
-            )
+    async def _tell_if_stranded(self) -> None:
+        """For as long as nothing but `--peers` tells of a member that could mend a damaged log. Raises InputOutput
+        where that names none, either."""
+        while self.log.is_stranded:
+            await asyncio.sleep(_STRANDED_S)
+            if self.log.is_stranded:
+                if len(self._peers) == 1:
+                    raise InputOutput(STRANDED, str(self._directory.path))
+                log.error(event("waiting for the other namenodes", reason=STRANDED))
 
     def _members_known(self) -> list[PeerBody]:
         return [PeerBody(one.id, one.url, one.folder) for one in self.log.peers if one.folder]

@@ -17,7 +17,7 @@ from dfslib.namenode.group.commits import decode_writes
 from dfslib.namenode.group.database_log import NOTE
 from dfslib.namenode.group.directory import LOG, Directory
 from dfslib.namenode.group.raft.entries import Entries
-from dfslib.namenode.group.raft.log import LogFiles, is_begun
+from dfslib.namenode.group.raft.log import WITHOUT_LOG, LogFiles, is_begun
 from dfslib.namenode.group.raft.members import present
 from dfslib.namenode.metadata.environment import Syncs
 from dfslib.namenode.metadata.repeated_store import RepeatedStore
@@ -45,7 +45,14 @@ def leave_group(folder: Path, ports: Ports) -> None:
     another process has it, InputOutput, OSError."""
     if is_begun(group := folder / LOG):
         directory = Directory.open(folder, ports.chance, ports.disk)
-        members = present(_entries(group, directory).members)
+        files = _read(group, directory)
+        members = present(files.entries.members)
+        if files.state.is_damaged and not members:
+            raise InputOutput(
+                "this log is damaged, and does not tell who is in its group: start this namenode with --id and "
+                f"--peers, and the others give it what it has lost. {WITHOUT_LOG}",
+                str(group),
+            )
         if others := sorted(one.peer.id for one in members if one.name != directory.id):
             raise InvalidArgument(
                 f"{folder} belongs to a group of namenodes: start this one with --id and --peers. To go on with it "
@@ -64,7 +71,7 @@ def give_up_log(folder: Path, ports: Ports) -> bool:
         group.rename(left)
         ports.disk.sync_directory(folder)
     if is_there := left.exists():
-        _complete_store(folder, _entries(left, Directory.open(folder, ports.chance, ports.disk)), ports)
+        _complete_store(folder, _read(left, Directory.open(folder, ports.chance, ports.disk)).entries, ports)
         shutil.rmtree(gone, ignore_errors=True)
         left.rename(gone)  # at once: a part of a log is none
         ports.disk.sync_directory(folder)
@@ -72,17 +79,11 @@ def give_up_log(folder: Path, ports: Ports) -> bool:
     return is_there
 
 
-def _entries(path: Path, directory: Directory) -> Entries:
-    """Raises InputOutput where the log has lost its beginning, OSError."""
+def _read(path: Path, directory: Directory) -> LogFiles:
+    """They are closed. Raises InputOutput, OSError."""
     files = LogFiles(path, directory.id, directory.disk)
     files.close()
-    if files.state.is_damaged and not files.entries.members:
-        raise InputOutput(
-            "this log is damaged, and does not tell who is in its group: start this namenode with --id and --peers, "
-            "and the others give it what it has lost",
-            str(path),
-        )
-    return files.entries
+    return files
 
 
 def _complete_store(folder: Path, entries: Entries, ports: Ports) -> None:

@@ -29,6 +29,7 @@ from dfslib.namenode.group.arrivals import within_lease
 from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leading import Leadership
+from dfslib.namenode.group.logged_store import LoggedStore
 from dfslib.namenode.group.metrics import text_of_follower
 from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
@@ -221,8 +222,9 @@ class GroupMember:
         secret, demanded = self._credentials.secret, self._settings["DFS_AUTH"]
         root = open_root(self._folder, secret, self._ports.chance, self._ports.disk)
         clock = self._ports.clock
-        clients = Clients(self._replica, root, clock.wall_ns, demanded=demanded, has_secret=secret is not None)
-        return Unled(self._settings, self._group.members, self._replica, self._leader_url, clients, clock)
+        store = LoggedStore(self._replica, self._group.members)
+        clients = Clients(store, root, clock.wall_ns, demanded=demanded, has_secret=secret is not None)
+        return Unled(self._settings, self._group.members, store, self._leader_url, clients, clock)
 
     async def _check_replica(self) -> None:
         while True:

@@ -10,11 +10,10 @@ group have the same numbers, lineage and keys, and each of them is what a single
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from dfslib.namenode.metadata.engine import Writes
 from dfslib.wire.group import GroupBody, NamenodeBody
 from dfslib.wire.namenodes import PeerBody
 
@@ -96,9 +95,8 @@ class Members(Protocol):
         """While nobody leads: who is missing, and what helps where that is for good; for people."""
         ...
 
-    def commits_behind(self, number: int) -> Iterator[Writes]:
-        """Those that this one would go on alone with, beyond a store that ends with this number; the last one first.
-        Raises InputOutput."""
+    def commits_behind(self, number: int) -> list[Commit]:
+        """Those with which this one would go on alone, beyond a store that ends with this number; in order."""
         ...
 
     async def go_on_alone(self) -> None:

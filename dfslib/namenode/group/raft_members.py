@@ -5,19 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from dfslib.config import PEERS_MAX
 from dfslib.errors import DfsError, InvalidArgument, NotFound, Unavailable
-from dfslib.namenode.group.commits import decode_writes
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
 from dfslib.namenode.group.handover import Handover
-from dfslib.namenode.group.port import Deposed
+from dfslib.namenode.group.port import Commit, Deposed
 from dfslib.namenode.group.raft.driver import RaftLog
+from dfslib.namenode.group.raft.log import WITHOUT_LOG
 from dfslib.namenode.group.raft.members import Peer, Standing
-from dfslib.namenode.metadata.engine import Writes
 from dfslib.runtime.logs import event
 from dfslib.server_urls import with_scheme
 from dfslib.wire.features import Role, lacking
@@ -31,6 +30,7 @@ _AWAY_S: Final = 5.0
 _FAR_BEHIND: Final = 1000
 """Changes. So many are made in a second or so."""
 _AGAIN_S: Final = 0.5
+STRANDED: Final = f"the log is damaged, and no other namenode is heard that has the rest. {WITHOUT_LOG}"
 
 
 class RaftMembers:
@@ -114,6 +114,8 @@ class RaftMembers:
         return list(filter(None, await asyncio.gather(*map(obstacle, self._others()))))
 
     async def who_is_away(self) -> str:
+        if self._log.is_stranded:
+            return STRANDED
         away = await self._away()
         if not away:
             return "all are there, and are about to elect one"
@@ -139,12 +141,12 @@ class RaftMembers:
     def _others(self) -> list[Peer]:
         return [one for one in self._log.peers if one.folder not in ("", self._directory.id)]
 
-    def commits_behind(self, number: int) -> Iterator[Writes]:
-        if not self._log.lacks_store:
-            for commit in reversed(self._log.commits_behind(number)):
-                yield decode_writes(commit.data)
+    def commits_behind(self, number: int) -> list[Commit]:
+        return [] if self._log.lacks_store else self._log.commits_behind(number)
 
     async def go_on_alone(self) -> None:
+        if self._log.is_stranded:
+            raise InvalidArgument(STRANDED)
         if self._log.lacks_store:
             raise InvalidArgument("this namenode lacks a part of the metadata, which it was to get from the others")
         lost, electors = await self._away(), self._log.voters

@@ -1,6 +1,6 @@
 """What a member answers itself while its group has no leader: how that is, and an operator who has it go on alone.
 
-Everything else waits for a leader (relay.py). Who may ask is told by the tokens that this member's store has. Where
+Everything else waits for a leader (relay.py). Who may ask is told by the tokens that this member has. Where
 there is a secret, or DFS_AUTH demands tokens, an operator has to show the cluster's key, or to be on this host.
 """
 
@@ -16,10 +16,10 @@ from dfslib.errors import DfsError, InvalidArgument
 from dfslib.namenode.access.admission import admit, is_from_here, name_of
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.checkpoint.cluster import Cluster
+from dfslib.namenode.group.logged_store import LoggedStore
 from dfslib.namenode.group.port import Members
-from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.metadata.lineage import LINEAGE, decode_lineage
-from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.metadata.lineage import lineage_of
+from dfslib.namenode.namespace import records
 from dfslib.namenode.params import Params
 from dfslib.runtime.audit import tell
 from dfslib.runtime.clocks import Clock, format_utc
@@ -41,15 +41,15 @@ class Unled:
         self,
         settings: Mapping[str, Any],
         members: Members,
-        replica: StoreReplica,
+        store: LoggedStore,
         leader_url: Callable[[], str | None],
         clients: Clients,
         clock: Clock,
     ) -> None:
-        """`clients`: of the replica."""
+        """`clients`: of that store."""
         self._settings = settings
         self._members = members
-        self._replica = replica
+        self._store = store
         self._leader_url = leader_url
         self._clients = clients
         self._clock = clock
@@ -79,7 +79,7 @@ class Unled:
             except DfsError as error:  # also where it does
                 tell("administration", request, name_of(request), outcome=error)
                 raise
-        cluster = self._replica.read(records.get_cluster)
+        cluster = self._store.read(records.get_cluster)
         cluster_id = "" if cluster is None else cluster.cluster_id
         uptime_s = self._clock.monotonic_s() - self._started_s
         return answer_waiting(self._settings, uptime_s, await self._detail(), self._members.standing(), cluster_id)
@@ -88,26 +88,17 @@ class Unled:
         """See Members. Raises InvalidArgument without `force`."""
         if not Params(request.rel_url.raw_query_string, allowed("POST", request.path)).flag("force"):
             raise InvalidArgument(await self._detail())
-        if self._last_value(keys.CLUSTER) is None:
+        if self._store.read(records.get_cluster) is None:
             raise InvalidArgument("this namenode has no metadata with which it could go on alone")
         await self._members.go_on_alone()
 
     async def _detail(self) -> str:
-        lineage = self._last_value(LINEAGE)
-        head = self._replica.history.head if lineage is None else decode_lineage(lineage)
-        until = format_utc(head.time_ns)
+        head = self._store.read(lineage_of)
+        time_ns, number = (0, 0) if head is None else (head.time_ns, head.number)
         return (
             f"no namenode of the group leads: {await self._members.who_is_away()}. This one has all changes up to "
-            f"{until}, number {head.number}; others may have acknowledged later ones"
+            f"{format_utc(time_ns)}, number {number}; others may have acknowledged later ones"
         )
-
-    def _last_value(self, key: bytes) -> bytes | None:
-        """With which this one would go on. Its store may be behind its log: a start takes that back to its fixed
-        commit, and only a leader brings it forward."""
-        for writes in self._members.commits_behind(self._replica.number):
-            if key in writes:
-                return writes[key]
-        return self._replica.read(lambda txn: txn.get(key))
 
 
 def is_asked_from_here(request: web.Request) -> bool:

@@ -8,6 +8,7 @@ A record in which one bit has flipped is set right first. A write that was broke
 and nobody has been told of it: it is passed over. Where others stand behind a bad one, or `synced` tells of more,
 something was lost: then the log goes as far as it is whole, and the member does not vote until it has the rest again
 (core.py). Without its first record none of it is whole: it is empty then, with the term and the vote of its last one.
+A later file does not begin it, as one does behind `forget`: the entries before that may never have been committed.
 """
 
 from __future__ import annotations
@@ -42,6 +43,13 @@ _FILE_BYTES: Final = 16 << 20
 _AHEAD_BYTES: Final = 1 << 20
 """Of zeros, written at once. With `fallocate` each sync would have to mark a part of the file as written."""
 _SYNCED: Final = "synced"
+_FILES: Final = "[0-9]" * 20 + ".log"
+WITHOUT_LOG: Final = (
+    "Where no other namenode is left, move the data directory away and keep it, and start without --id and --peers: "
+    "the metadata is restored from the datanodes, without the changes of its last seconds"
+)
+"""The way out of a damaged log. The store alone is none: it may lack the last commits by its fixed one, and would have
+their blocks deleted."""
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True):
@@ -68,7 +76,7 @@ class _File(NamedTuple):
 
 def is_begun(folder: Path) -> bool:
     """Whether there is a log."""
-    return any(folder.glob("*.log"))
+    return any(folder.glob(_FILES))
 
 
 def begin(folder: Path, own: str, peers: Sequence[Peer], disk: Disk) -> None:
@@ -114,12 +122,12 @@ class LogFiles:
 
     def _read(self) -> tuple[HardState, Entries]:
         state, entries, is_damaged, last_at = HardState(), None, False, 0
-        paths = sorted(self._folder.glob("*.log"))
+        paths = sorted(self._folder.glob(_FILES))
         for path in paths:
             self._mend(path)
             records = list(_records(path, self._mark))
             if not records:
-                if path == paths[-1] and self._number:
+                if path == paths[-1] and self._number and self._synced <= self._number:
                     path.unlink()  # it was begun, and the power went
                 else:
                     is_damaged = True
@@ -135,8 +143,9 @@ class LogFiles:
                 self._number, state = record.number, record.state
                 if not is_damaged:
                     entries = _with(entries, record)
-        if not self._number:  # nothing tells for whom it has voted
-            raise InputOutput(f"{self._folder} has no log of this member: remove it from the group, and add it anew")
+        if not self._number or (entries is None and self._synced > self._number):  # nothing tells for whom it has voted
+            advice = f"remove it from the group, and add it anew. {WITHOUT_LOG}"
+            raise InputOutput(f"{self._folder} has no log of this member: {advice}")
         if entries is None:
             entries, is_damaged = Entries(Base()), True
         if is_damaged or self._synced > self._number:

@@ -270,3 +270,46 @@ def test_a_file_without_a_record_is_damage_where_another_was_begun_behind_it(fol
     for number in (2, 3):
         (folder / f"{number:020d}.log").write_bytes(bytes(100))
     assert reopened(folder).state.is_damaged
+
+
+def test_a_bit_in_each_of_several_records_is_set_right(folder: Path) -> None:
+    files = LogFiles(folder, OWN, DISK)
+    for index in (2, 3, 4):
+        add(files, index, index)
+    files.close()
+    [path] = paths(folder)
+    for text in (b"commit 2 of", b"commit 4 of"):
+        flip(path, path.read_bytes().index(text), 1)
+    files = reopened(folder)
+    assert (here(files), files.state.is_damaged) == (entries(2, 4), False)
+
+
+def test_a_log_without_its_first_and_its_last_record_is_refused(folder: Path) -> None:
+    """It would come back with an earlier vote."""
+    files = LogFiles(folder, OWN, DISK)
+    add(files, 2, 2)
+    add(files, 3, 3, term=3)
+    files.close()
+    [path] = paths(folder)
+    for at in (30, path.read_bytes().index(b"commit 3 of")):
+        flip(path, at, 0xFF)
+    with pytest.raises(InputOutput):
+        reopened(folder)
+
+
+def test_a_last_file_that_was_durable_is_kept_as_damaged(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_module, "_FILE_BYTES", 1)
+    files = LogFiles(folder, OWN, DISK)
+    add(files, 2, 2)
+    files.close()
+    flip(last := paths(folder)[-1], 30, 0xFF)
+    assert reopened(folder).state.is_damaged
+    assert last.with_suffix(".damaged").exists()
+
+
+def test_files_of_other_names_are_left_alone(folder: Path) -> None:
+    strangers = [folder / f"._{paths(folder)[0].name}", folder / "notes.log"]
+    for path in strangers:
+        path.write_bytes(b"no log")
+    assert not reopened(folder).state.is_damaged
+    assert all(path.exists() for path in strangers)

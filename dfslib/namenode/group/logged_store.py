@@ -1,0 +1,41 @@
+"""A member's metadata as it would go on alone with it: its store, and over that the commits that only its log has.
+
+A start takes the store back to its fixed commit, and only a leader brings it forward. So without a leader the store by
+itself may lack the last changes, among them the cluster's record and its tokens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from dfslib.namenode.group.commits import decode_writes
+from dfslib.namenode.group.port import Commit, Members
+from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.metadata.engine import ReadTxn
+from dfslib.namenode.metadata.memtable import Overlay
+
+T = TypeVar("T")
+
+
+class LoggedStore:
+    """A MetadataReader, for the event loop."""
+
+    def __init__(self, replica: StoreReplica, members: Members) -> None:
+        self._replica = replica
+        self._members = members
+        self._commits: list[Commit] = []
+        self._writes: dict[bytes, bytes | None] = {}
+        self._keys: list[bytes] = []
+        """What `_commits` write, and the keys of that in order. They are decoded once: anybody may ask."""
+
+    def read(self, fn: Callable[[ReadTxn], T]) -> T:
+        """Raises InputOutput, too."""
+        return self._replica.read(lambda store: fn(self._over(store)))
+
+    def _over(self, store: ReadTxn) -> ReadTxn:
+        commits = self._members.commits_behind(store.number)
+        if commits != self._commits:
+            self._writes = {key: value for commit in commits for key, value in decode_writes(commit.data).items()}
+            self._keys, self._commits = sorted(self._writes), commits
+        return Overlay(store, commits[-1].number, self._writes, self._keys) if commits else store
