@@ -10,18 +10,16 @@ begun anew.
 from __future__ import annotations
 
 import logging
-import struct
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache
 from hashlib import blake2b
-from itertools import islice
+from itertools import islice, repeat
 from typing import Final, Literal, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Writes
+from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Lineage, Run
 from dfslib.runtime.logs import event
 from dfslib.wire.undecodable import UNDECODABLE
@@ -42,6 +40,8 @@ _NUMBER_BYTES: Final = 8
 _HASHED_AT_ONCE: Final = 100
 """Records of a scan: few, since a value may have megabytes."""
 _ORDER: Final[Literal["little"]] = "little"
+_HASHERS: Final = [blake2b(b"%d:" % key_bytes, digest_size=HASH_BYTES) for key_bytes in range(KEY_MAX + 1)]
+"""By a key's length, which each one has. To be copied: to set one up takes as long as to hash a record."""
 
 
 class Step(NamedTuple):
@@ -106,7 +106,7 @@ class Digest:
             self._total += _sum_of(_hashes([(key, new)]))
 
     def add_records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
-        """As `change`, of keys that were not there: for scans."""
+        """As `change`, of keys that were not there: for scans. Raises DamagedMetadata for one that is too long."""
         rest = iter(records)
         while some := list(islice(rest, _HASHED_AT_ONCE)):
             self._total += _sum_of(_hashes(some))
@@ -130,26 +130,22 @@ def scan_digest(txn: ReadTxn) -> bytes:
 
 def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> list[bytes]:
     """Hashes each key with its value, but for this module's own; a missing value counts as an empty one. It takes many
-    records, since calls of Python's for each one cost as much as BLAKE2 does."""
+    records, since calls of Python's for each one cost as much as BLAKE2 does. Raises DamagedMetadata."""
     digests = []
     for key, value in records:
         if key not in OWN_KEYS:
-            hasher = _hasher_for(len(key)).copy()
+            try:
+                hasher = _HASHERS[len(key)].copy()
+            except IndexError:
+                raise DamagedMetadata(f"key {key[:64]!r} is longer than any that can be written") from None
             hasher.update(key + value if value else key)
             digests.append(hasher.digest())
     return digests
 
 
-@cache
-def _hasher_for(key_bytes: int) -> blake2b:
-    """It has a key's length, and is to be copied: to set one up takes as long as to hash a record."""
-    return blake2b(b"%d:" % key_bytes, digest_size=HASH_BYTES)
-
-
 def _sum_of(digests: Sequence[bytes]) -> int:
     """As of `_number_of` each, without a step of Python's for each."""
-    halves = struct.unpack(f"<{2 * len(digests)}Q", b"".join(digests))
-    return int(sum(halves[::2]) + (sum(halves[1::2]) << 64))
+    return sum(map(int.from_bytes, digests, repeat(_ORDER)))
 
 
 def _number_of(digest: bytes) -> int:
