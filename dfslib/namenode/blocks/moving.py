@@ -155,15 +155,17 @@ def _repoint(
     meanwhile, it is garbage as it was entered, and is collected. A deferred block that was overwritten meanwhile is
     left to the next round of deferral.py."""
     extents.add_block(txn, ref)
-    changes: list[extents.ChunkChange] = []
-    for ino, index in _chunks(txn, ranges):
-        if not suffices(records.get_attr(txn, ino).replication):
-            continue
-        old = records.get_chunk(txn, ino, index)
-        new = extents.join([_moved(extent, ranges.get(extent.block, ()), ref.block) for extent in old])
-        if new != old:
-            changes.append(extents.ChunkChange(ino, index, old, new))
-    extents.store_moved(txn, changes)
+
+    def changes() -> Iterator[extents.ChunkChange]:
+        """One at a time: each chunk may have thousands of extents."""
+        for ino, index in _chunks(txn, ranges):
+            if suffices(records.get_attr(txn, ino).replication):
+                old = records.get_chunk(txn, ino, index)
+                new = extents.join([_moved(extent, ranges.get(extent.block, ()), ref.block) for extent in old])
+                if new != old:
+                    yield extents.ChunkChange(ino, index, old, new)
+
+    extents.store_moved(txn, changes())
 
 
 def _moved(extent: Extent, ranges: Sequence[_Moved], new: BlockId) -> Extent:
