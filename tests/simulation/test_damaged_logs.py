@@ -69,7 +69,7 @@ async def test_a_member_without_its_first_record_does_not_go_on_alone(scene: Sce
     assert WITHOUT_LOG.encode() in (await scene.call("GET", "/cluster", server=harmed)).body
     await scene.stop(harmed)
     start_single(harmed)
-    assert "does not tell who is in its group" in await last_words(scene, harmed, 5)
+    assert "this log is damaged" in await last_words(scene, harmed, 5)
 
 
 async def only_member(scene: Scene) -> Server:
@@ -92,8 +92,9 @@ async def go_on_without_log(scene: Scene, member: Server) -> None:
     """As its line says; no bytes that datanodes had are lost then."""
     for _ in range(2):
         assert WITHOUT_LOG in await last_words(scene, member, 40)
-    shutil.rmtree(member.folder / "db")
     start_single(member)
+    assert WITHOUT_LOG in await last_words(scene, member, 5), "it goes on with what is left"
+    shutil.rmtree(member.folder / "db")
     member.start()
     await sleep(90)
     assert await scene.read("/early") == b"content"

@@ -46,13 +46,13 @@ def leave_group(folder: Path, ports: Ports) -> None:
     if is_begun(group := folder / LOG):
         directory = Directory.open(folder, ports.chance, ports.disk)
         files = _read(group, directory)
-        members = present(files.entries.members)
-        if files.state.is_damaged and not members:
+        if files.state.is_damaged:  # the store would lack what it has lost, and have the blocks of that deleted
             raise InputOutput(
-                "this log is damaged, and does not tell who is in its group: start this namenode with --id and "
-                f"--peers, and the others give it what it has lost. {WITHOUT_LOG}",
+                "this log is damaged: start this namenode with --id and --peers, and the others give it what it has "
+                f"lost. {WITHOUT_LOG}",
                 str(group),
             )
+        members = present(files.entries.members)
         if others := sorted(one.peer.id for one in members if one.name != directory.id):
             raise InvalidArgument(
                 f"{folder} belongs to a group of namenodes: start this one with --id and --peers. To go on with it "
