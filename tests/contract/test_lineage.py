@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata import lmdb_engine
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, DamagedMetadata, MetadataEngine, Txn, Writes
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship, place_of
 from dfslib.namenode.metadata.lineage import (
     LINEAGE,
@@ -317,10 +317,3 @@ def test_the_runs_that_are_remembered_are_bounded(tmp_path: Path, monkeypatch: p
         assert len(engine.history.runs) == min(3, number + 1)
         assert place_of(first.run, first.number, first.chain, engine.history) is Kinship.PAST
         engine.close()
-
-
-def test_a_key_that_is_longer_than_any_is_damage() -> None:
-    digest = Digest()
-    digest.add_records([(b"k" * KEY_MAX, b"")])
-    with pytest.raises(DamagedMetadata):
-        digest.add_records([(b"k" * (KEY_MAX + 1), b"")])

@@ -19,7 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn, Writes
+from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Lineage, Run
 from dfslib.runtime.logs import event
 from dfslib.wire.undecodable import UNDECODABLE
@@ -40,8 +40,6 @@ _NUMBER_BYTES: Final = 8
 _HASHED_AT_ONCE: Final = 100
 """Records of a scan: few, since a value may have megabytes."""
 _ORDER: Final[Literal["little"]] = "little"
-_HASHERS: Final = [blake2b(b"%d:" % key_bytes, digest_size=HASH_BYTES) for key_bytes in range(KEY_MAX + 1)]
-"""By a key's length, which each one has. To be copied: to set one up takes as long as to hash a record."""
 
 
 class Step(NamedTuple):
@@ -106,7 +104,7 @@ class Digest:
             self._total += _sum_of(_hashes([(key, new)]))
 
     def add_records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
-        """As `change`, of keys that were not there: for scans. Raises DamagedMetadata for one that is too long."""
+        """As `change`, of keys that were not there: for scans."""
         rest = iter(records)
         while some := list(islice(rest, _HASHED_AT_ONCE)):
             self._total += _sum_of(_hashes(some))
@@ -128,16 +126,24 @@ def scan_digest(txn: ReadTxn) -> bytes:
     return digest.value
 
 
+def _new_hasher(key_bytes: int) -> blake2b:
+    return blake2b(b"%d:" % key_bytes, digest_size=HASH_BYTES)
+
+
+_HASHERS: Final = list(map(_new_hasher, range(KEY_MAX + 1)))
+"""By a key's length. To be copied: to set one up takes as long as to hash a record."""
+
+
 def _hashes(records: Iterable[tuple[bytes, bytes | None]]) -> list[bytes]:
     """Hashes each key with its value, but for this module's own; a missing value counts as an empty one. It takes many
-    records, since calls of Python's for each one cost as much as BLAKE2 does. Raises DamagedMetadata."""
+    records, since calls of Python's for each one cost as much as BLAKE2 does."""
     digests = []
     for key, value in records:
         if key not in OWN_KEYS:
             try:
                 hasher = _HASHERS[len(key)].copy()
-            except IndexError:
-                raise DamagedMetadata(f"key {key[:64]!r} is longer than any that can be written") from None
+            except IndexError:  # in a damaged store
+                hasher = _new_hasher(len(key))
             hasher.update(key + value if value else key)
             digests.append(hasher.digest())
     return digests
