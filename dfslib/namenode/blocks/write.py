@@ -237,6 +237,10 @@ class BlockWriter:
         them, and `committing` refuses them behind a drain."""
         return sum(node in nodes for block, nodes in self._sent_to.items() if block not in self._granted)
 
+    def count_granted_on(self, node: NodeId) -> int:
+        """Those that `count_sent_to` leaves out."""
+        return sum(node in self._sent_to[block] for block in self._granted)
+
     def accepted_without(self, nodes: Collection[NodeId]) -> None:
         """A mount's block was accepted, and these, which it was granted on, did not answer that they have it: some may
         have it all the same, and it lacks copies."""

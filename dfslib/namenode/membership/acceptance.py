@@ -14,7 +14,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
@@ -45,6 +45,17 @@ log = logging.getLogger("dfs.membership")
 LETTERS_MIN: Final = 8
 """Of an id where only its beginning is given: a slip of one or two would mean another datanode."""
 _ALONE_COUNTED: Final = 1000
+_LOOK_S: Final = 0.05
+_LOOKS: Final = 100
+"""While blocks are on their way to a datanode: five seconds, in which it gets no others."""
+
+
+class NewBlocks(Protocol):
+    """Blocks that are not in the metadata yet, as BlockWriter counts them."""
+
+    def count_sent_to(self, node: NodeId) -> int: ...
+
+    def count_granted_on(self, node: NodeId) -> int: ...
 
 
 class Acceptance:
@@ -55,6 +66,7 @@ class Acceptance:
         cluster: Cluster,
         registry: Registry,
         orders: Orders,
+        new_blocks: NewBlocks,
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
         clients_need_tokens: Callable[[], bool],
@@ -68,6 +80,7 @@ class Acceptance:
         self._registry = registry
         self._standings = registry.standings
         self._orders = orders
+        self._new_blocks = new_blocks
         self._monotonic = monotonic
         self._now_ns = now_ns
         self._clients_need_tokens = clients_need_tokens
@@ -184,14 +197,7 @@ class Acceptance:
             return
         if datanode is not None and not by_force:
             with self._registry.avoiding(node):
-                alone = await asyncio.to_thread(self._engine.read_long, lambda txn: self._count_alone(txn, node))
-            if alone:
-                more = "at least " if alone == _ALONE_COUNTED else ""
-                raise InvalidArgument(
-                    f"{more}{alone} blocks have no copy on another datanode that is there: "
-                    f"`dfs drain {node[:LETTERS_MIN]} --wait` first, or `--force` to lose them",
-                    node,
-                )
+                await self._require_other_copies(node)
         url = datanode.url if datanode is not None else record.address if record is not None else ""
         revoked = StandingRecord(node, Standing.REVOKED, self._now_ns(), url)
         self._standings.put(revoked)  # first: from here on nothing of it is heard
@@ -199,6 +205,26 @@ class Acceptance:
         generation = await self._engine.transact(lambda txn: _revoke(txn, revoked))
         self._trust.readings.opened(generation)
         log.warning(event("datanode revoked", node=node, url=url))
+
+    async def _require_other_copies(self, node: NodeId) -> None:
+        """Of a datanode that gets no new blocks. Those on their way to it are in no snapshot yet, and may take the
+        place of a file's bytes in the metadata: so they are waited for. Raises InvalidArgument."""
+        for _ in range(_LOOKS):
+            if self._new_blocks.count_sent_to(node):
+                await asyncio.sleep(_LOOK_S)
+                continue
+            granted = self._new_blocks.count_granted_on(node)
+            if alone := await asyncio.to_thread(self._engine.read_long, lambda txn: self._count_alone(txn, node)):
+                more = "at least " if alone == _ALONE_COUNTED else ""
+                raise InvalidArgument(
+                    f"{more}{alone} blocks have no copy on another datanode that is there: "
+                    f"`dfs drain {node[:LETTERS_MIN]} --wait` first, or `--force` to lose them",
+                    node,
+                )
+            # A mount may have committed one meanwhile.
+            if self._new_blocks.count_granted_on(node) == granted and not self._new_blocks.count_sent_to(node):
+                return
+        raise InvalidArgument("blocks on their way to it may have no other copy: ask again, or `--force`", node)
 
     async def forget(self, node: NodeId) -> None:
         """Strike a datanode. One that comes back is new, also to whoever lets datanodes in. Where an operator has

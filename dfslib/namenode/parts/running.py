@@ -66,6 +66,7 @@ class Running:
             keeper.cluster,
             registry,
             blocks.orders,
+            blocks.writer,
             monotonic_s,
             wall_ns,
             clients.are_asked,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -33,8 +34,9 @@ async def _approve_twice() -> None:
     cluster.state = State.OPEN
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.standings.accepts, has_secret=True)
     acceptance = Acceptance(
-        engine, trust, cluster, registry, Orders(), CLOCK.monotonic_s, CLOCK.wall_ns, lambda: False, is_asked=False
-    )
+        engine, trust, cluster, registry, Orders(), Mock(), CLOCK.monotonic_s, CLOCK.wall_ns, lambda: False,
+        is_asked=False,
+    )  # fmt: skip
     with pytest.raises(Unproven):
         await acceptance.enrol(NODE, ADDRESS)
     first = asyncio.create_task(acceptance.approve(NODE))
