@@ -95,10 +95,7 @@ class Leaves:
     async def _recall(self, session_id: str, kept: Iterable[Told]) -> None:
         if (session := self._sessions.get(session_id)) is None:
             return
-        try:
-            async with asyncio.timeout(max(0.0, session.relies_until_s - self._monotonic())):
-                await session.give_back(*_sorted_out(kept))
-        except TimeoutError:
+        if not await session.give_back(*_sorted_out(kept), max(0.0, session.relies_until_s - self._monotonic())):
             self._is_late(session)
 
     def over(self, change: Change) -> None:

@@ -273,12 +273,14 @@ class Session:
             return self._told_before
         return any(directory in cached for cached in (self.inodes, self.directories, self.pages, self._forgetting))
 
-    async def give_back(self, files: list[InodeId], names: list[Name]) -> None:
-        """Have it rely on these no more; return when it has said so."""
+    async def give_back(self, files: list[InodeId], names: list[Name], within_s: float) -> bool:
+        """Have it rely on these no more; whether it has said so in time. If not, `gave_back` is False when it does: a
+        timeout around this could end it although that has said True."""
         try:
             async with self._recalling() as (number, given_back):
                 self.send(Recall(number, files, names))
-                await given_back
+                await asyncio.wait([given_back], timeout=within_s)
+                return given_back.done()
         finally:
             self.pages.difference_update(parent for parent, _ in names)
 
