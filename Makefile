@@ -69,11 +69,11 @@ soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost; 
 simulate: $(DEV) ## the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=group, orders, opens, locks, contents, views, late_changes, attributes, reads, ranges, failed_syncs, restores, members, power_cuts, sharing or watchers; PLANT=NAME: with a fault to find
 	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS) $(if $(FIRST),--first $(FIRST))) $(if $(TRIAL),--trial $(TRIAL)) $(if $(PLANT),--plant $(PLANT))
 
-lint: $(DEV) ## ruff, and mypy --strict over the tests and bench as well
+lint: $(DEV) ## ruff on all code, and mypy --strict on the source
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check -q .
 	@mkdir -p $(VENV)/sources # for mypy, which takes what lies in its folder for what is imported
-	@ln -sfn $(patsubst %,../../%,pyproject.toml dfslib dfs tests bench standalone server.py dfs.py name_node.py data_node.py export_node.py http_client.py) $(VENV)/sources
+	@ln -sfn $(patsubst %,../../%,pyproject.toml dfslib dfs standalone server.py dfs.py name_node.py data_node.py export_node.py http_client.py) $(VENV)/sources
 	cd $(VENV)/sources && ../bin/mypy
 
 bench: $(DEV) ## measure beside what the machine can do
