@@ -23,8 +23,8 @@ from rich.table import Table
 
 from bench.load import Address
 from dfslib.model import ROOT, FileType, InodeId
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import session as wire
-from dfslib.wire.features import Role, named
 from tests.cluster.real_cluster import Cluster, wait_until
 
 ENTRIES = 40_000
@@ -89,7 +89,7 @@ def session(url: str, operations: Sequence[wire.Operation], *, ahead: int = _WIN
 
     async def run() -> wire.Answer:
         async with aiohttp.ClientSession() as http, http.ws_connect(f"{url}session", max_msg_size=0) as socket:
-            hello = wire.Hello(wire.SESSION_PROTOCOL, "bench", "", named(Role.MOUNT))
+            hello = wire.Hello(PROTOCOL_VERSION, "bench", "")
             await socket.send_bytes(wire.encode(hello))
             answers = 0
             last: wire.Answer | None = None

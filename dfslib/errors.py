@@ -253,6 +253,12 @@ class Unavailable(DfsError):
     code, errno, http_status, retryable = "EUNAVAILABLE", _errno.EIO, 503, True
 
 
+class VersionMismatch(Unavailable):
+    """The peer speaks another protocol version. Worth retrying: one of the two is about to be updated."""
+
+    code = "EVERSION"
+
+
 class SessionLost(Unavailable):
     """A mount's session ended while a request was under way: whether that was done is not known. `request`: how it may
     be asked after (wire.session.Commit.repeats), or ""."""

@@ -1,3 +1,9 @@
-"""Which DFS this is: the number in pyproject.toml. Imports nothing, so that `dfs --version` takes no time."""
+"""The versions of this build. Imports nothing, so that `dfs --version` is quick."""
 
-VERSION = "0.2.0"
+VERSION = "0.3.0"
+"""The release, as in pyproject.toml."""
+FORMAT_VERSION = 7
+"""Of everything that servers store. Older data is migrated when it is opened (migrations/); newer data is refused."""
+PROTOCOL_VERSION = 7
+"""Between namenodes, datanodes, exporters and mounts. Peers with another one are refused. Releases up to 0.2.0 send a
+number from 1 to 6 in its place. The public HTTP API has a version of its own (wire/routes.py)."""

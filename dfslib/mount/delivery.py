@@ -31,7 +31,6 @@ from dfslib.mount.session import SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
-from dfslib.wire.features import LOST_REQUESTS
 
 log = logging.getLogger("dfs.writer")
 
@@ -230,11 +229,11 @@ class Delivery:
     def _condition(self, batch: Batch) -> tuple[int, float | None]:
         """The version that the file must have, 0 for any, and how long the attempt may take. What was appended in a
         session that is over must not be appended twice: the namenode knows for some minutes whether it was, and after
-        that by the file being as it was before. Raises _OutcomeUnknown where it is no namenode that can tell."""
+        that by the file being as it was before. Raises _OutcomeUnknown after too many lost attempts."""
         attempts = batch.attempts
         if not attempts.lost:
             return 0, None
-        if LOST_REQUESTS.name not in self._session.namenode_features or len(attempts.lost) > _ATTEMPTS_MOST:
+        if len(attempts.lost) > _ATTEMPTS_MOST:
             raise _OutcomeUnknown
         left_s = _KNOWN_S - attempts.age_s(self._clock.monotonic_s(), self._clock.wall_ns())
         return (0, left_s) if left_s > _ATTEMPT_S else (attempts.version, None)

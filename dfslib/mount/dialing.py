@@ -14,9 +14,9 @@ from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire import routes
 from dfslib.wire.error_headers import message_in
-from dfslib.wire.features import Role
 from dfslib.wire.servers import wrong_server
 from dfslib.wire.session import FRAME_MAX
+from dfslib.wire.versions import Role
 
 CONNECT_TIMEOUT_S: Final = 5.0
 _HANDSHAKE_S: Final = 15.0

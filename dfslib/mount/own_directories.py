@@ -22,7 +22,6 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
-from dfslib.wire.features import DELEGATION
 
 log = logging.getLogger("dfs.delegation")
 
@@ -144,7 +143,6 @@ class OwnDirectories:
             or directory in self._changing or directory in self.asking or directory in self._returning
             or not self._session.has_leave
             or self._session.has_abandoned  # such a change may come behind the names that are given
-            or self._session.level < DELEGATION.level  # then a namenode may follow that knows of no steps
             or self._refused.get(directory, 0.0) > self._clock.monotonic_s()
         ):  # fmt: skip
             return
@@ -243,7 +241,7 @@ class OwnDirectories:
         """The namenode may take some directories for this mount's, of which nothing is known any more. That is said
         once, however often this is called: said later, it would take away what was given since."""
         ended = self._connections
-        if self._settling < ended and DELEGATION.name in self._session.namenode_features:
+        if self._settling < ended:
             self._settling = ended
             await asyncio.gather(*self.asking.values(), return_exceptions=True)
             await self._tell_all([wire.ALL_OF_THEM])

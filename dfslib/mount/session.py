@@ -41,17 +41,14 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import ShownToken, TokenSource
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
-from dfslib.version import VERSION
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, Role, named
+from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.session import (
-    SESSION_PROTOCOL,
     Answer,
     Failure,
     FromNamenode,
     Goodbye,
     Hello,
     Invalidate,
-    LevelRaised,
     Node,
     Nodes,
     Operation,
@@ -162,9 +159,6 @@ class SessionClient:
         self._recovery: asyncio.Task[None] | None = None
         self._closing = False
         self._cluster_id = ""
-        self.level = OLDEST_LEVEL
-        """Of the cluster, as far as this mount has been told (wire/features.py)."""
-        self.namenode_features: frozenset[str] = frozenset()
         self.read_only = False
         """Whether the token allows no more."""
         self.reserve: int | None = None
@@ -377,7 +371,6 @@ class SessionClient:
             await socket.close()
             raise
         self._socket, self._cluster_id = socket, first.cluster_id
-        self.level, self.namenode_features = first.level, frozenset(first.features)
         self.read_only = first.rights is Rights.READ
         self.reserve, self.grace_s = first.reserve, first.grace_s
         self._leave_s, self._has_leave_until_s = first.leave_s, 0.0
@@ -391,7 +384,7 @@ class SessionClient:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 dead = [] if self._id else self._predecessors.find()
-                hello = Hello(SESSION_PROTOCOL, self._name, self._id, named(Role.MOUNT), VERSION, dead)
+                hello = Hello(PROTOCOL_VERSION, self._name, self._id, dead, VERSION)
                 await socket.send_bytes(encode(hello))
                 first = _decode(await socket.receive())
         except (OSError, TimeoutError, aiohttp.ClientError, Unavailable) as error:
@@ -402,11 +395,6 @@ class SessionClient:
             raise InvalidArgument(f"{self._url} is no namenode that this mount understands")
         if self._cluster_id not in ("", first.cluster_id):
             raise InvalidArgument(f"{self._url} is the namenode of another cluster: {first.cluster_id}")
-        if first.level > NEWEST_LEVEL:
-            raise InvalidArgument(
-                f"the cluster of {self._url} has level {first.level}, and this mount knows levels up to "
-                f"{NEWEST_LEVEL}: update it"
-            )
         return first
 
     async def _serve(self, welcome: Welcome, *, lost: bool) -> bool:
@@ -525,8 +513,6 @@ class SessionClient:
                 self._listener.nodes_changed(nodes)
             case Recall():
                 self._listener.recalled(message)
-            case LevelRaised(level):
-                self.level = level
 
     def _answered(self, seq: int) -> asyncio.Future[Result] | None:
         """What waits for the answer that has come; None where nothing does."""

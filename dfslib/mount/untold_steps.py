@@ -16,7 +16,6 @@ from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
-from dfslib.wire.features import DELEGATION
 
 log = logging.getLogger("dfs.delegation")
 
@@ -114,9 +113,8 @@ class UntoldSteps:
 
     async def tell_lost(self) -> None:
         """How many there are."""
-        if DELEGATION.name in self._session.namenode_features:
-            with suppress(DfsError):  # it is for operators to see
-                await self._session.ask(wire.Follow([], lost=self.lost))
+        with suppress(DfsError):  # it is for operators to see
+            await self._session.ask(wire.Follow([], lost=self.lost))
 
     def mark(self) -> int:
         """To be taken before the namenode is asked for something."""

@@ -39,24 +39,19 @@ newest level asks a feature of every role: nothing else tells who would refuse t
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Collection
 from itertools import pairwise
 from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta
 
+from dfslib.wire.versions import Role as Role
+
 OLDEST_LEVEL: Final = 1
 NEWEST_LEVEL: Final = 6
 """The latest one that this build knows."""
 _COUNT_MAX: Final = 64
 """Features that a peer may name: some ten times those of today."""
-
-
-class Role(enum.StrEnum):
-    NAMENODE = "namenode"
-    DATANODE = "datanode"
-    MOUNT = "mount"
 
 
 class Feature(NamedTuple):

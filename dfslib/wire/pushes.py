@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 
 from dfslib.model import InodeId, NodeId
-from dfslib.wire.features import LevelNumber
 
 
 class Node(msgspec.Struct, frozen=True, array_like=True):
@@ -36,14 +35,8 @@ class Nodes(msgspec.Struct, frozen=True, array_like=True, tag=4):
     reserve: int | None = None
 
 
-class LevelRaised(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """The cluster has this level from now on. Not sent to mounts that do not know of levels: there are none by then."""
-
-    level: LevelNumber
-
-
 class Recall(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Somebody is about to change these files, or where these names lead. Sent to mounts with the feature `leaves`.
+    """Somebody is about to change these files, or where these names lead.
     `number`: for `GaveBack`; 0 where none is waited for. `directories`: to be given back with all that was done
     there; with a `number`, to be forgotten, since they are going to be another mount's."""
 

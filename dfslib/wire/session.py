@@ -23,7 +23,7 @@ A mount that has been told of a file and of the names that lead to it may open i
 behind the beginning of the last request that was answered. Before somebody changes the file, or where one of the names
 leads, the namenode takes that back (`Recall`), and waits until the mount has said so (`GaveBack`) or the time is over.
 
-Arrays on the wire; they evolve by appending fields with defaults.
+Messages are arrays. Within one protocol version (version.py) they change only by appending fields with defaults.
 """
 
 from __future__ import annotations
@@ -52,8 +52,8 @@ from dfslib.wire.answers import (
     Target,
     Value,
 )
-from dfslib.wire.features import OLDEST_LEVEL, FeatureNames, LevelNumber, Version, check_sorted
-from dfslib.wire.pushes import Invalidate, LevelRaised, Node, Nodes, Recall
+from dfslib.wire.pushes import Invalidate, Node, Nodes, Recall
+from dfslib.wire.versions import Version
 
 __all__ = [
     "Attributes",
@@ -67,7 +67,6 @@ __all__ = [
     "Grants",
     "Invalidate",
     "Layout",
-    "LevelRaised",
     "LockAnswer",
     "Names",
     "Node",
@@ -80,8 +79,6 @@ __all__ = [
     "Value",
 ]  # with all that is here
 
-SESSION_PROTOCOL: Final = 2
-"""Raised when a mount of the version before could not work with this one."""
 FRAME_MAX: Final = 4 << 20
 NEAR_MAX: Final = 64
 """Datanodes that a mount names as those of its host: one for each disk of a large one."""
@@ -109,40 +106,36 @@ DEAD_MAX: Final = 64
 """Sessions that one mount has end."""
 
 
-class Hello(msgspec.Struct, frozen=True, array_like=True):
-    """`name`: of the mount, for operators: `host:/mnt/point`. `session`: to resume, else "". `features`, `version`: of
-    the mount (features.py). `dead`: sessions of mounts whose process has died, which are to end at once."""
+class Greeting(msgspec.Struct, frozen=True, array_like=True):
+    """The fields that begin a `Hello` in every protocol version. `name` identifies the mount to operators:
+    `host:/mnt/point`."""
 
     protocol: int
     name: str
-    session: str = ""
-    features: FeatureNames = []
-    version: Version = ""
-    dead: Annotated[list[str], msgspec.Meta(max_length=DEAD_MAX)] = []
 
-    def __post_init__(self) -> None:
-        check_sorted(self.features)
+
+class Hello(Greeting, frozen=True):
+    """A mount's first frame. `session`: the one to resume, or "". `dead`: sessions of mounts whose process has died,
+    which end at once."""
+
+    session: str = ""
+    dead: Annotated[list[str], msgspec.Meta(max_length=DEAD_MAX)] = []
+    version: Version = ""
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """`restarted`: the namenode knows the session, but not what is open and locked: it has been started since. The
-    mount opens and claims its locks again, before all else. `level`: of the cluster; `features`: the namenode's
-    (features.py). `rights`: of the token that the mount has shown. `leave_s`: see above; 0 where it is to ask.
-    `reserve`: as in `Nodes`."""
+    mount opens and claims its locks again, before all else. `rights`: of the token that the mount has shown.
+    `leave_s`: see above; 0 where it is to ask. `reserve`: as in `Nodes`."""
 
     session: str
     cluster_id: str
     grace_s: float
     nodes: list[Node]
     restarted: bool = False
-    level: LevelNumber = OLDEST_LEVEL
-    features: FeatureNames = []
     rights: Rights = Rights.WRITE
     leave_s: float = 0.0
     reserve: int | None = None
-
-    def __post_init__(self) -> None:
-        check_sorted(self.features)
 
 
 # ---------------------------------------------------------------------------------------------- operations
@@ -166,7 +159,7 @@ class GetAttr(msgspec.Struct, frozen=True, array_like=True, tag=2):
 class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """-> Attributes. None leaves as it is. `kill_privileges` clears setuid, and setgid of what its group may
     execute. `generation`: as in `Commit`, where there is a `size`. `grow`: a file that is longer than `size` stays as
-    it is; namenodes of before cut it."""
+    it is."""
 
     ino: Inode
     mode: int | None = None
@@ -456,8 +449,8 @@ class ReadDeferred(msgspec.Struct, frozen=True, array_like=True, tag=31):
 
 
 class GetExport(msgspec.Struct, frozen=True, array_like=True, tag=32):
-    """-> Exporter: who has the files of a directory that is an export (exports.py). For namenodes with the feature
-    `exports`. InvalidArgument where it is none, ExporterAway."""
+    """-> Exporter: who has the files of a directory that is an export (exports.py). InvalidArgument if it is not
+    one, ExporterAway."""
 
     ino: Inode
 
@@ -557,9 +550,10 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
     message: str = ""
 
 
-FromNamenode = Welcome | Answer | Failure | Invalidate | Nodes | LevelRaised | Recall
+FromNamenode = Welcome | Answer | Failure | Invalidate | Nodes | Recall
 
 encode: Final = msgspec.msgpack.Encoder().encode
+decode_greeting: Final = msgspec.msgpack.Decoder(Greeting).decode
 decode_hello: Final = msgspec.msgpack.Decoder(Hello).decode
 decode_request: Final = msgspec.msgpack.Decoder(Request).decode
 decode_from_namenode: Final = msgspec.msgpack.Decoder(FromNamenode).decode

@@ -15,8 +15,8 @@ import requests
 
 from dfslib.model import ROOT, Attr, BlockId, BlockRef, Extent, FileType, InodeId, format_block
 from dfslib.runtime.shown_token import authorization
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import session as wire
-from dfslib.wire.features import Role, named
 from dfslib.wire.routes import HEADER_PASS
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
@@ -27,10 +27,10 @@ _numbers = itertools.count(1)
 
 def greeting(name: str, session: str = "") -> wire.Hello:
     """Of a mount of this build."""
-    return wire.Hello(wire.SESSION_PROTOCOL, name, session, named(Role.MOUNT))
+    return wire.Hello(PROTOCOL_VERSION, name, session)
 
 
-Push = wire.Invalidate | wire.Nodes | wire.LevelRaised | wire.Recall
+Push = wire.Invalidate | wire.Nodes | wire.Recall
 Outcome = wire.Result | str
 """What an operation came to, or the code of its error."""
 
@@ -135,7 +135,7 @@ def name() -> bytes:
 @pytest.mark.parametrize(
     ("hello", "error"),
     [
-        (wire.encode(wire.Hello(99, "x")), "EINVAL"),
+        (wire.encode(wire.Hello(99, "x")), "EVERSION"),
         (b"\xc1 nonsense", "EINVAL"),
         (wire.encode(greeting("x", "unknown")), "ESTALE"),
     ],

@@ -40,10 +40,8 @@ from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.answers import told_in
 from dfslib.wire.api import allowed
-from dfslib.wire.features import DELEGATION, LEAVES, Role, named
 from dfslib.wire.session import (
     FRAME_MAX,
-    SESSION_PROTOCOL,
     Allocate,
     Answer,
     CancelLock,
@@ -57,10 +55,12 @@ from dfslib.wire.session import (
     Request,
     SetLock,
     Welcome,
+    decode_greeting,
     decode_hello,
     decode_request,
 )
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.versions import Role, require_protocol
 
 log = logging.getLogger("dfs.sessions")
 
@@ -132,19 +132,13 @@ class SessionRoutes:
             self._sessions.disconnected(session, connection)
 
     async def _greet(self, socket: web.WebSocketResponse, connection: Connection, request: web.Request) -> Session:
-        """Raises Stale, InvalidArgument, LimitReached, TimeoutError."""
+        """Raises Stale, VersionMismatch, InvalidArgument, LimitReached, TimeoutError."""
         who, payer = who_asks(request), payer_of(request)
         async with asyncio.timeout(_HELLO_S):
             message = await socket.receive()
         if message.type is not WSMsgType.BINARY:
             raise InvalidArgument("a session begins with a binary frame")
         hello = _decode_hello(message.data)
-        if hello.protocol != SESSION_PROTOCOL:
-            raise InvalidArgument(
-                f"this namenode speaks version {SESSION_PROTOCOL} of a mount's protocol, not {hello.protocol}"
-            )
-        level = self._cluster.level
-        level.require(Role.MOUNT, hello.features)
         for dead in hello.dead:
             with suppress(Stale):
                 await self._sessions.end(self._sessions.resume(dead))
@@ -159,16 +153,9 @@ class SessionRoutes:
             with self._limits.beginning(payer, (one.payer for one in self._sessions.all())):
                 session = await self._sessions.begin(hello.name)
                 session.payer = payer
-            try:
-                level.require(Role.MOUNT, hello.features)  # it may have risen while the session was not known yet
-            except InvalidArgument:
-                await self._sessions.end(session)
-                raise
-        session.version, session.features = hello.version, frozenset(hello.features)
+        session.version = hello.version
         session.who, session.payer, session.address = who, payer, request.remote or ""
-        session.may_rely = LEAVES.name in session.features and who.user is None and not who.is_bound
-        if DELEGATION.name not in session.features:
-            self._sessions.delegations.is_sure(session.id)
+        session.may_rely = who.user is None and not who.is_bound
         restarted, told = session.known_before, self._sessions.tell_nodes()
         connection.send(
             Welcome(
@@ -177,8 +164,6 @@ class SessionRoutes:
                 self._sessions.grace_s,
                 seen_by(who, told.nodes),
                 restarted,
-                level.current,
-                named(Role.NAMENODE),
                 who.rights,
                 LEAVE_S if session.may_rely else 0.0,
                 told.reserve,
@@ -333,6 +318,7 @@ def _tell(session: Session, request: Request, error: DfsError) -> None:
 
 def _decode_hello(data: bytes) -> Hello:
     try:
+        require_protocol(Role.MOUNT, decode_greeting(data).protocol, "")
         return decode_hello(data)
     except UNDECODABLE as error:
         raise InvalidArgument(f"no frame that begins a session: {error}") from None

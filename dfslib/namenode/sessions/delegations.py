@@ -20,7 +20,6 @@ from dfslib.model import InodeId
 from dfslib.namenode.sessions.session import WAITED_S, Session
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
-from dfslib.wire.features import DELEGATION
 
 log = logging.getLogger("dfs.delegations")
 
@@ -145,8 +144,6 @@ class Delegations:
         if not self._is_free(directory):
             return False
         if knowing := self._who_knows(directory, session):
-            if not all(DELEGATION.name in one.features for one in knowing):  # some do not know how to forget
-                return False
             with suppress(TimeoutError):
                 async with asyncio.timeout(_FORGET_S):
                     await asyncio.gather(*(one.forget_directory(directory) for one in knowing))
@@ -154,11 +151,11 @@ class Delegations:
 
     async def have_forgotten(self, directories: Sequence[InodeId]) -> None:
         """Tell all mounts to forget what they know of these. One that is slow is not waited for."""
-        able = [one for one in self._sessions.values() if DELEGATION.name in one.features]
+        mounts = self._sessions.values()
         with suppress(TimeoutError):
             async with asyncio.timeout(_FORGET_S):
                 await asyncio.gather(
-                    *(one.forget_directory(ino) for one in able for ino in directories if one.may_know(ino))
+                    *(one.forget_directory(ino) for one in mounts for ino in directories if one.may_know(ino))
                 )
 
     def _is_free(self, directory: InodeId) -> bool:

@@ -19,7 +19,7 @@ from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.operations.recalls import Told
 from dfslib.namenode.sessions.connection import Connection
-from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, LevelRaised, Nodes, Recall, encode
+from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, encode
 
 LEAVE_S: Final = 1.0
 """For so long behind a question that was answered a mount may rely on what it knows, and complete what programs do in
@@ -59,8 +59,7 @@ class Session:
         self.recovering = known_before
         """It may open again what has no name any more."""
         self.version = ""
-        self.features: frozenset[str] = frozenset()
-        """What the mount told when it last came (wire/features.py)."""
+        """The release that the mount stated when it last connected."""
         self.who = ANYBODY
         """Whose mount it is, as he showed when it last came."""
         self.payer = ""
@@ -173,7 +172,7 @@ class Session:
     def may_ask_for_locks(self) -> bool:
         return len(self.running) - self._changes < _LOCKS_MAX
 
-    def send(self, message: Answer | Failure | Invalidate | Nodes | LevelRaised | Recall) -> None:
+    def send(self, message: Answer | Failure | Invalidate | Nodes | Recall) -> None:
         if self.connection is not None:
             self.connection.send(message)
 

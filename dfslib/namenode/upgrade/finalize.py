@@ -19,7 +19,6 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.version import VERSION
 from dfslib.wire.features import NEWEST_LEVEL, Role, lacking, named
 from dfslib.wire.messages import UpgradeBody, UpgradeMountBody, UpgradeNodeBody
-from dfslib.wire.session import LevelRaised
 
 log = logging.getLogger("dfs.upgrade")
 
@@ -91,8 +90,6 @@ class Upgrade:
         for node in self._registry.all():
             if lacking(Role.DATANODE, node.features, level.current):
                 self._registry.dismiss(node.id)
-        for session in self._sessions.all():
-            session.send(LevelRaised(level.current))
 
     def _nodes(self) -> list[UpgradeNodeBody]:
         now = self._monotonic()
@@ -116,7 +113,7 @@ class Upgrade:
         for session in self._sessions.all():
             obstacle = standing.of_mount(
                 back=not session.known_before or session.connection is not None,
-                features=session.features,
+                features=named(Role.MOUNT),
                 level=NEWEST_LEVEL,
             )
             found.append(
@@ -124,7 +121,7 @@ class Upgrade:
                     name=session.name,
                     connected=session.connection is not None,
                     version=session.version,
-                    features=sorted(session.features),
+                    features=[],
                     obstacle=obstacle,
                 )
             )

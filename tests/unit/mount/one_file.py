@@ -39,7 +39,6 @@ class OneFile:
         self.version = 1
         self.faults: dict[str, deque[DfsError | None]] = {}
         self.asked: Counter[str] = Counter()
-        self.namenode_features: frozenset[str] = frozenset()
         self.lost: dict[str, wire.Attributes] = {}
         """What requests of lost sessions came to that were done."""
         self.operations: list[Any] = []

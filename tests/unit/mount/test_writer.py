@@ -406,9 +406,10 @@ def test_an_append_whose_outcome_nobody_knows_is_not_done_again() -> None:
         opened = Opened(place)
         await opened.open(os.O_WRONLY | os.O_APPEND)
         with pytest.raises(InputOutput) as told:
-            await append_in_a_lost_session(opened, b"line\n", "s:1")
+            await append_in_a_lost_session(opened, b"line\n", *(f"s{one}:1" for one in range(100)))
         assert told.value.errno == errno.EIO
-        assert place.asked["commit"] == 1
+        assert place.asked["commit"] < 100
+        assert place.content == b""
         await opened.close()
 
     asyncio.run(run())
@@ -419,7 +420,6 @@ def test_an_append_whose_outcome_nobody_knows_is_not_done_again() -> None:
 def test_an_append_of_a_lost_session_is_there_once(size: int, done: str | None) -> None:
     async def run() -> None:
         place = OneFile()
-        place.namenode_features = frozenset({"lost-requests"})
         opened = Opened(place)
         await opened.open(os.O_WRONLY | os.O_APPEND)
         line = b"x" * size
@@ -446,7 +446,6 @@ def test_what_the_namenode_may_have_forgotten_is_done_again_only_if_the_file_is_
     async def run() -> None:
         passed_s = {"monotonic": 0.0, "wall": 0.0}
         place = OneFile()
-        place.namenode_features = frozenset({"lost-requests"})
         opened = Opened(
             place,
             clock=Clock(lambda: 10**18 + int(passed_s["wall"] * 1e9), lambda: passed_s["monotonic"]),

@@ -17,7 +17,6 @@ from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions import delegations
 from dfslib.wire import session as wire
-from dfslib.wire.features import DELEGATION
 from tests.interleaving import memory_engine, run
 from tests.unit.namenode.sessions.test_table import requests_on, table
 
@@ -144,7 +143,6 @@ def test_a_directory_is_not_given_while_another_mount_has_not_forgotten_it(monke
     async def scenario() -> None:
         sessions = table(memory_engine())
         session, other = await sessions.begin("mount"), await sessions.begin("other")
-        other.features = frozenset({DELEGATION.name})
         other.connection = cast(Any, SimpleNamespace(send=lambda _: None))  # it says nothing
         other.directories.add(ROOT)
         assert not await sessions.delegations.give(session, ROOT)

@@ -1,4 +1,4 @@
-"""How a mount is greeted: by what it names, and by the cluster's level at that moment. A real WebSocket."""
+"""How the namenode greets and serves a mount, over a real WebSocket."""
 
 from __future__ import annotations
 
@@ -26,10 +26,8 @@ from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
-from dfslib.version import VERSION
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, Role, named
+from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.session import (
-    SESSION_PROTOCOL,
     Answer,
     CancelLock,
     Done,
@@ -38,7 +36,6 @@ from dfslib.wire.session import (
     GetSpace,
     Hello,
     Layout,
-    LevelRaised,
     Operation,
     Request,
     Welcome,
@@ -47,19 +44,7 @@ from dfslib.wire.session import (
 )
 from tests.unit.namenode.no_limits import NO_LIMITS
 
-NEW = Hello(SESSION_PROTOCOL, "new:/mnt", "", named(Role.MOUNT), VERSION)
-OLD = Hello(SESSION_PROTOCOL, "old:/mnt")
-
-
-class SlowSessions(Sessions):
-    """What `meanwhile` does happens while a session is being kept."""
-
-    meanwhile: Callable[[], None] = staticmethod(lambda: None)
-
-    async def begin(self, name: str) -> Session:
-        session = await super().begin(name)
-        self.meanwhile()
-        return session
+NEW = Hello(PROTOCOL_VERSION, "new:/mnt", version=VERSION)
 
 
 class Namenode:
@@ -69,7 +54,7 @@ class Namenode:
         self.cluster, self.tasks = Cluster(), Tasks()
         engine = MemoryEngine(EXECUTOR)
         writer, stamp = cast(BlockWriter, None), itertools.count(1).__next__
-        self.sessions = SlowSessions(engine, writer, Registry(5, 60), 60.0, lambda: 0.0, stamp, CHANCE, EXECUTOR)
+        self.sessions = Sessions(engine, writer, Registry(5, 60), 60.0, lambda: 0.0, stamp, CHANCE, EXECUTOR)
         self.requests = SimpleNamespace(
             done=Done(), look=lambda session, operation: None, in_the_way=lambda session, operation: []
         )
@@ -99,22 +84,6 @@ def run(work: Callable[[Namenode], Awaitable[None]]) -> None:
     asyncio.run(body())
 
 
-def test_old_and_new_mounts_are_welcome_until_the_level_asks_for_more() -> None:
-    async def work(namenode: Namenode) -> None:
-        for hello in (OLD, NEW):
-            welcome = await namenode.greet(hello)
-            assert isinstance(welcome, Welcome)
-            assert (welcome.level, welcome.features) == (OLDEST_LEVEL, named(Role.NAMENODE))
-        told = {session.name: (session.version, sorted(session.features)) for session in namenode.sessions.all()}
-        assert told == {"old:/mnt": ("", []), "new:/mnt": (VERSION, named(Role.MOUNT))}
-        for session in namenode.sessions.all():
-            if session.features:
-                session.send(LevelRaised(NEWEST_LEVEL))
-        assert await namenode.frame() == LevelRaised(NEWEST_LEVEL)
-
-    run(work)
-
-
 def test_who_leads_no_more_answers_nothing() -> None:
     async def work(namenode: Namenode) -> None:
         may_answer = [True]
@@ -129,27 +98,20 @@ def test_who_leads_no_more_answers_nothing() -> None:
     run(work)
 
 
-def test_a_mount_that_lacks_what_the_level_asks_for_is_refused_and_leaves_nothing() -> None:
-    async def work(namenode: Namenode) -> None:
-        namenode.cluster.level.opened(NEWEST_LEVEL)
-        failure = await namenode.greet(OLD)
+@pytest.mark.parametrize(
+    ("hello", "older"),
+    [([2, "m", "", ["levels"], "0.2.0", []], "mount"), ([PROTOCOL_VERSION + 1, "m", {"new": 1}], "namenode")],
+)
+def test_a_mount_of_another_protocol_version_is_refused_with_both_versions(hello, older):
+    async def work(namenode):
+        failure = await namenode.greet(hello)
         assert isinstance(failure, Failure)
-        assert (failure.seq, failure.error) == (-1, "EINVAL")
-        assert failure.message.endswith("update the mount")
+        assert (failure.seq, failure.error) == (-1, "EVERSION")
+        assert f"protocol {PROTOCOL_VERSION} " in failure.message
+        assert failure.message.endswith(f"protocol {hello[0]}: update the {older}")
         assert namenode.sessions.all() == []
-        welcome = await namenode.greet(NEW)
-        assert (welcome.level, len(namenode.sessions.all())) == (NEWEST_LEVEL, 1)
-
-    run(work)
-
-
-@pytest.mark.parametrize("hello", [OLD, NEW], ids=lambda hello: hello.name)
-def test_the_level_may_rise_while_a_session_begins(hello: Hello) -> None:
-    async def work(namenode: Namenode) -> None:
-        namenode.sessions.meanwhile = lambda: namenode.cluster.level.opened(NEWEST_LEVEL)
-        first = await namenode.greet(hello)
-        assert isinstance(first, Failure if hello is OLD else Welcome)
-        assert len(namenode.sessions.all()) == int(hello is NEW)
+        assert isinstance(await namenode.greet(NEW), Welcome)
+        assert [session.version for session in namenode.sessions.all()] == [VERSION]
 
     run(work)
 

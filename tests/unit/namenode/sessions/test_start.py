@@ -14,9 +14,8 @@ import aiohttp
 from dfslib.namenode.node import NameNode
 from dfslib.namenode.sessions.session import LEAVE_S
 from dfslib.runtime.serving import Node, serve_in_loop
-from dfslib.version import VERSION
+from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire import session as wire
-from dfslib.wire.features import Role, named
 from tests.cluster.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
@@ -49,9 +48,7 @@ def test_the_first_change_after_a_start_waits_for_mounts_that_have_not_come_back
         async with namenode() as client:
             await make(client, "one")
             async with client.ws_connect(f"{url}/session") as socket:
-                await socket.send_bytes(
-                    wire.encode(wire.Hello(wire.SESSION_PROTOCOL, "m", "", named(Role.MOUNT), VERSION))
-                )
+                await socket.send_bytes(wire.encode(wire.Hello(PROTOCOL_VERSION, "m", "", [], VERSION)))
                 assert isinstance(wire.decode_from_namenode((await socket.receive()).data), wire.Welcome)
         begun_s = time.monotonic()
         async with namenode() as client:
