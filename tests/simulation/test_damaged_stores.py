@@ -232,6 +232,14 @@ async def test_a_member_whose_meta_pages_have_changed_their_order_leads_with_all
             await require_open(scene, files)
 
 
+def replace_in_store(member: Server, old: bytes, new: bytes) -> None:
+    """Change bytes of the store in place, so that a running member sees them."""
+    with (member.folder / "db" / "data.mdb").open("r+b") as store:
+        changed = store.read().replace(old, new)
+        store.seek(0)
+        store.write(changed)
+
+
 async def lead_with_damage_behind_a_check(scene: Scene, text: bytes) -> None:
     """The member was right at its start, which may be months ago. `text`: in the records that are damaged since."""
     files = await write_files(scene)
@@ -240,10 +248,7 @@ async def lead_with_damage_behind_a_check(scene: Scene, text: bytes) -> None:
     (member.folder / "db" / "crash.txt").write_text("Fatal Python error: Bus error\n")
     member.start()
     await sleep(5)
-    with (member.folder / "db" / "data.mdb").open("r+b") as store:
-        changed = store.read().replace(text, b"?" + text[1:])
-        store.seek(0)
-        store.write(changed)
+    replace_in_store(member, text, b"?" + text[1:])
     await scene.call("POST", f"/cluster/namenodes/transfer?namenode={scene.cluster.namenodes.index(member) + 1}")
     await sleep(10)
     assert list((member.folder / "db").glob("damaged-*"))
@@ -259,6 +264,31 @@ async def test_a_member_that_was_right_at_its_start_begins_anew_for_damaged_data
 async def test_a_member_that_was_right_at_its_start_begins_anew_for_a_damaged_session(scene: Scene) -> None:
     await (mount := Mount(scene.world, 0, completes=False)).start()
     await lead_with_damage_behind_a_check(scene, mount.name.encode())
+
+
+@scenario(namenodes=3)
+async def test_a_member_restarts_when_it_meets_the_same_damage_twice(scene: Scene) -> None:
+    """The first damage is gone when the member checks its store, so the check clears that very record."""
+    files = await write_files(scene)
+    member = next(one for one in scene.cluster.namenodes[1:] if not one.leads)
+    transfer = f"/cluster/namenodes/transfer?namenode={scene.cluster.namenodes.index(member) + 1}"
+    intact, damaged = b"//10.0.2.", b"?/10.0.2."
+    await sleep(5)
+
+    replace_in_store(member, intact, damaged)
+    starts = member.starts
+    member.process.on_death.append(lambda: replace_in_store(member, damaged, intact))
+    await scene.call("POST", transfer)
+    await sleep(10)
+    assert member.starts > starts
+    assert not list((member.folder / "db").glob("damaged-*"))
+    assert not member.leads
+
+    replace_in_store(member, intact, damaged)
+    await scene.call("POST", transfer)
+    await sleep(10)
+    assert list((member.folder / "db").glob("damaged-*"))
+    await require_open(scene, files)
 
 
 @scenario(2)

@@ -207,8 +207,9 @@ class Guard:
         with self._lock:
             if self._met:
                 return False
-            if self._has_others and not self._is_watched and reason != self._marker.absolved:
-                # That check may be months old, and what fails while the store is opened waits for no other one.
+            if self._has_others and not self._is_watched:
+                # A follower's check may be months old, even for this very record, and no other check runs before the
+                # store is open. So the member restarts and checks first; another one leads meanwhile.
                 self._marker = replace(self._marker, absolved="")
             if self._marker.absolved:  # it was right when it was checked for that: no start after the other
                 log.error(event("metadata cannot be read", reason=reason, action="the store is checked once more"))
