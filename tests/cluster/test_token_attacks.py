@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from dfslib.errors import IncompleteBody
 from dfslib.wire import routes
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.cluster.test_tokens import Tenants, make_token, prepare
@@ -83,4 +84,7 @@ def test_bodies_that_never_come_keep_nobody_out(make_cluster: MakeCluster) -> No
     url = urlsplit(cluster.url)
     with socket.create_connection((url.hostname, url.port), timeout=DEADLINE_S) as stalled:
         stalled.sendall(b"POST /login HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nd")
-        assert stalled.recv(1) or True  # it is answered, or closed, before the deadline
+        with closing(http.client.HTTPResponse(stalled)) as response:
+            response.begin()
+            assert response.status == IncompleteBody.http_status
+            assert IncompleteBody.code.encode() in response.read()
