@@ -29,22 +29,35 @@ PACKER_READY := $(PACKER)/.installed
 PYTHON_VERSION = $(shell sed -n 's/^ARG BASE_IMAGE=python:\([0-9.]*\).*/\1/p' Dockerfile)
 OTHER_PYTHON = $(CURDIR)/build/python-$(PYTHON_VERSION)
 
-.PHONY: help setup up test test-mount test-python test-dist test-swarm test-mesh test-all soak simulate lint bench dist lock \
-	modules clean install uninstall
+# Every test belongs to exactly one of these targets (tests/suites.py). test-python repeats some with another Python.
+ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-faults test-database test-mount test-python test-dist test-swarm test-mesh
+PYTEST := $(BIN)/python -m pytest
+SUITE = -m $(@:test-%=%) $(TESTS)
+
+.PHONY: help setup up $(ALL) test-all soak simulate lint bench dist lock clean install uninstall
 
 help: ## this list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 10
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 17
 
 setup: $(RUNTIME) ## make .venv from the lock file
 
 up: $(RUNTIME) ## a namenode, 3 datanodes and a mount at ./mnt (with FUSE), state in ./var, until Ctrl-C
 	@$(BIN)/python dfs.py up --datanodes 3 --data ./var --port $(PORT) $(if $(wildcard /dev/fuse),--mount ./mnt)
 
-test: $(DEV) ## run the tests of the cluster, WORKERS=4 side by side; TESTS=tests/unit: only these
-	$(BIN)/python -m pytest $(PARALLEL) $(TESTS)
+test: DFS_SEED ?= 1
+test: $(DEV) ## the quick tests, with fixed seeds; TESTS=tests/unit: all tests of these paths, slow ones too
+	DFS_SEED=$(DFS_SEED) PYTHONHASHSEED=0 $(PYTEST) $(PARALLEL) $(or $(TESTS),-m "not slow")
 
-test-mount: $(DEV) ## run the tests of mounts: needs /dev/fuse
-	$(BIN)/python -m pytest $(PARALLEL) tests/mount
+test-unit: ## the slow unit, contract and model tests
+test-simulation: ## the slow scenarios of the simulated cluster
+test-seeds: ## every trial of the simulator with new seeds
+test-plants: ## check that the simulator finds every planted fault
+test-cluster: ## clusters of real processes
+test-faults: ## real servers under load that are killed, cut off and given failing disks: needs root
+test-database: ## namenodes on Redis and PostgreSQL
+test-mount: ## mounts, POSIX behaviour and programs on a mount: needs /dev/fuse and root
+test-unit test-simulation test-seeds test-plants test-cluster test-faults test-database test-mount: $(DEV)
+	$(PYTEST) $(PARALLEL) $(SUITE)
 
 test-python: TESTS = $(addprefix tests/unit/,runtime transfer mount namenode/group datanode/test_damage.py) tests/cluster/test_group.py
 test-python: ## run the tests of tasks and connections with the image's Python, or PYTHON_VERSION=3.14: needs micromamba
@@ -52,16 +65,17 @@ test-python: ## run the tests of tasks and connections with the image's Python, 
 	$(MAKE) test PYTHON="$(OTHER_PYTHON)/bin/python" VENV=build/venv-$(PYTHON_VERSION) TESTS="$(TESTS)"
 
 test-dist: $(DEV) dist ## make dist, and run the tests of dist/dfs: needs root, Debian
-	$(BIN)/python -m pytest tests/standalone
+	$(PYTEST) $(SUITE)
 
 test-swarm: $(DEV) ## run the tests of the image and of stacks on a swarm: needs root, docker.io, docker-compose, docker-registry, debootstrap
-	$(MODULE) pytest -p tests.swarm.passed --stamp swarm tests/swarm --ignore tests/swarm/mesh_vm
+	$(PYTEST) $(SUITE)
 
 test-mesh: $(DEV) ## behind a swarm's true routing mesh, in a virtual machine: needs qemu-system-x86 and what test-swarm needs
-	$(MODULE) pytest -p tests.swarm.passed --stamp mesh -s tests/swarm/mesh_vm
+	$(PYTEST) -s $(SUITE)
 
-test-all: ## lint and all tests, whatever has passed before
-	for target in lint test test-mount test-python test-dist test-swarm test-mesh; do $(MAKE) $$target || exit; done
+test-all: ## lint and every test target, one after the other; names those that failed at the end
+	@failed=; for target in lint $(ALL); do $(MAKE) $$target || failed="$$failed $$target"; done; \
+	test -z "$$failed" || { echo "FAILED:$$failed"; exit 1; }
 
 soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost; TRIAL=group: against groups with Raft alone; TRIAL=database (or redis, postgres): against namenodes on a database
 	$(MODULE) tests.faults.soak --minutes $(MINUTES) $(if $(TRIAL),--trial $(TRIAL))
@@ -106,9 +120,6 @@ install: $(RUNTIME) ## mount.dfs for mount(8), fstab and systemd, the command df
 uninstall: ## remove what install has made
 	rm -f "$(DESTDIR)$(SBINDIR)/mount.dfs" "$(DESTDIR)$(SBINDIR)/mount.fuse.dfs" "$(DESTDIR)$(PREFIX)/bin/dfs"
 	rm -f "$(MAN)" "$(BASH_COMPLETION)" "$(ZSH_COMPLETION)" "$(FISH_COMPLETION)"
-
-modules: ## write docs/design/modules.md from what the modules say of themselves
-	$(PYTHON) tests/arch/modules.py
 
 lock: ## resolve the lock files anew (needs uv)
 	uv pip compile -q --universal --python-version 3.11 --generate-hashes pyproject.toml --extra all --group build -o requirements/runtime.lock

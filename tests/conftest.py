@@ -1,8 +1,8 @@
-"""What all suites share: how their servers start, how tests are dealt out to workers that run side by side, and how a
-test that fails by chance is repeated."""
+"""Shared by all suites: server start-up, seeds, and the distribution of tests to targets and workers."""
 
 from __future__ import annotations
 
+import random
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Final
@@ -10,7 +10,7 @@ from typing import Final
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests import interleaving
+from tests import interleaving, suites
 from tests.children import hear_signals
 from tests.cluster.forked_server import Zygote
 from tests.cluster.real_cluster import Server
@@ -20,7 +20,13 @@ _LONGEST_FIRST: Final = ("model", "faults", "cluster", "contract", "arch", "unit
 
 
 # A busy machine takes its time, also for a single example.
-settings.register_profile("any machine", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
+settings.register_profile(
+    "any machine",
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    print_blob=True,
+    derandomize=interleaving.IS_FIXED,
+)
 settings.load_profile("any machine")
 
 
@@ -46,7 +52,9 @@ def _own_home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """For `pytest -n`: the tests of a module that share a fixture stay together, all others go anywhere."""
+    """Mark each test for its target. With `pytest -n`, keep tests that share a module's fixture on one worker."""
+    for item in items:
+        suites.assign(item)
     if not hasattr(config, "workerinput"):
         return
     for item in items:
@@ -64,6 +72,12 @@ def pytest_collection_finish(session: pytest.Session) -> None:
         raise pytest.UsageError("this pytest-xdist does not group tests with this pytest: see pyproject.toml")
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Make the functions of the `random` module follow the seed of the run."""
+    random.seed(interleaving.seed_of(item.nodeid))
+
+
 def _shares_a_fixture(item: pytest.Item) -> bool:
     fixtures = item._fixtureinfo.name2fixturedefs.values() if isinstance(item, pytest.Function) else ()
     return any(fixture.scope in ("class", "module") for found in fixtures for fixture in found)
@@ -77,7 +91,7 @@ def _rank(path: Path) -> int:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
-    if report.failed and item.nodeid in interleaving.seeded:
-        again = f"{interleaving.VARIABLE}={interleaving.SEED} pytest '{item.nodeid}'"
+    if report.failed:
+        again = f"{interleaving.VARIABLE}={interleaving.SEED} pytest '{interleaving.without_group(item.nodeid)}'"
         report.sections.append(("how to repeat it", again))
     return report

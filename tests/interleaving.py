@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import re
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
@@ -18,17 +19,23 @@ P = ParamSpec("P")
 VARIABLE = "DFS_SEED"
 _STUCK_S = 300.0
 SEED = os.environ.get(VARIABLE) or f"{random.randrange(1 << 32)}"
-"""Of this run of the tests."""
+"""The seed of this run of the tests."""
+IS_FIXED = bool(os.environ.get(VARIABLE))
 
-seeded: set[str] = set()
-"""The tests that have asked for a chance."""
+
+def without_group(test: str) -> str:
+    """Return a test's id without the `@group` that pytest-xdist appends."""
+    return re.sub(r"@\w+$", "", test)
+
+
+def seed_of(test: str) -> str:
+    return f"{SEED} {without_group(test)}"
 
 
 def chance() -> random.Random:
-    """The same at every call of one test; of another one, and in another run, another."""
-    test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]  # behind it stands the phase
-    seeded.add(test)
-    return random.Random(f"{SEED} {test}")
+    """Return a generator whose sequence depends only on the running test and the seed of the run."""
+    test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]  # the phase follows the id
+    return random.Random(seed_of(test))
 
 
 def memory_engine() -> MemoryEngine:

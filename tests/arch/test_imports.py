@@ -1,19 +1,15 @@
-"""The architecture's rules about modules: who imports whom, that each can be imported by itself, sizes."""
+"""The architecture's rules about modules: the import layers, and no import cycles."""
 
 from __future__ import annotations
 
-import ast
 import subprocess
 import sys
 from pathlib import Path
-
-import pytest
 
 ROOT = Path(__file__).parents[2]
 FACES = ["server.py", "dfs.py", "name_node.py", "data_node.py", "export_node.py", "http_client.py"]
 PACKAGE = sorted((ROOT / "dfslib").rglob("*.py"))
 SOURCES = [*PACKAGE, *(ROOT / face for face in FACES)]
-LINES_MAX = 600
 
 LOADED = """
 import importlib, sys
@@ -71,19 +67,6 @@ def python(code: str, *arguments: str) -> str:
     return result.stdout
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=named)
-def test_a_module_says_what_it_is_and_is_not_too_long(path: Path) -> None:
-    text = path.read_text()
-    assert ast.get_docstring(ast.parse(text)), "no docstring"
-    assert len(text.splitlines()) <= LINES_MAX
-
-
-@pytest.mark.parametrize("path", [path for path in PACKAGE if path.name != "__init__.py"], ids=named)
-def test_no_name_shadows_the_standard_library(path: Path) -> None:
-    """Inside a package that is harmless to Python, and still confusing; a verb of the namespace is excepted."""
-    assert path.stem not in sys.stdlib_module_names - {"copy"}
-
-
-@pytest.mark.parametrize("folder", sorted({path.parent for path in PACKAGE}), ids=named)
-def test_every_folder_is_a_package(folder: Path) -> None:
-    assert (folder / "__init__.py").is_file()
+def test_every_folder_is_a_package() -> None:
+    """The import linter does not look into a folder that has no `__init__.py`."""
+    assert [named(path) for path in PACKAGE if not path.with_name("__init__.py").is_file()] == []

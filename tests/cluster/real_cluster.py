@@ -43,7 +43,7 @@ def free_ports(count: int) -> list[int]:
     """Ports that nobody listens on now, in a row."""
     own = own_ports()
     while True:
-        first = random.randrange(own.start, own.stop - count)
+        first = random.SystemRandom().randrange(own.start, own.stop - count)  # runs with one seed must not collide
         with contextlib.ExitStack() as held:
             try:
                 for port in range(first, first + count):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from http_client import HttpNameNode
+from tests import interleaving
 from tests.children import child
 from tests.cluster.balancer import Balancer
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, Server, wait_until
@@ -21,7 +22,7 @@ from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, Server, wait_
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-SEED = random.randrange(1 << 32)
+SEED = random.Random(interleaving.SEED).randrange(1 << 32)
 MIB = 1 << 20
 SIZE_MIB = 104
 """Linux lets a connection hold 36 MiB (tcp_rmem and tcp_wmem), and a balancer makes two; most break at 20."""

@@ -17,6 +17,8 @@ from tests.cluster.real_cluster import Server, free_ports, wait_until
 from tests.contract.databases import PostgresServer, RedisServer, listens
 from tests.deadline import DEADLINE_S
 
+pytestmark = pytest.mark.database
+
 
 @pytest.fixture
 def database(tmp_path: Path) -> Iterator[RedisServer]:

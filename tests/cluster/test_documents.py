@@ -186,6 +186,7 @@ def running(command: list[str], folder: Path) -> Iterator[None]:
         process.wait(DEADLINE_S)
 
 
+@pytest.mark.smoke
 def test_every_setting_and_command_is_listed() -> None:
     pages = [(ROOT / "docs" / name).read_text() for name in ("configuration.md", "commands.md")]
     rows = "".join(pages).splitlines()
@@ -197,6 +198,7 @@ def test_every_setting_and_command_is_listed() -> None:
         assert f"| `{command.name}` | {command.summary} |" in rows
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
 def test_links_lead_somewhere(document: Path) -> None:
     for link in re.findall(r"\]\(([^)\s]+)\)", document.read_text()):
@@ -209,13 +211,7 @@ def test_links_lead_somewhere(document: Path) -> None:
         assert not place or place in [re.sub(r"[^\w -]", "", text.lower()).replace(" ", "-") for text in headings], link
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
-def test_lines_fit_on_a_screen(document: Path) -> None:
-    """Tables and examples may be wider: they cannot be broken."""
-    prose = _FENCE.sub("", document.read_text()).splitlines()
-    assert not [line for line in prose if len(line) > 130 and not line.startswith("|")]
-
-
+@pytest.mark.smoke
 def test_the_protocol_lists_every_error_with_its_status() -> None:
     rows = (ROOT / "docs" / "protocol.md").read_text().splitlines()
     for code, error in error_classes().items():

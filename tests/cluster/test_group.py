@@ -47,6 +47,7 @@ def test_any_member_answers(group: Group) -> None:
         assert sorted(entry.name for entry in dfs.ls("/")) == ["large", "namenode1", "namenode2", "namenode3"]
 
 
+@pytest.mark.smoke
 def test_what_was_acknowledged_survives_each_leader(group: Group) -> None:
     written: dict[str, bytes] = {}
     for round_ in range(3):

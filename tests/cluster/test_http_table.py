@@ -15,6 +15,8 @@ from tests.cluster.leave import leave
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import Cluster
 
+pytestmark = pytest.mark.smoke
+
 
 def test_put_makes_and_replaces_a_file(cluster: Cluster) -> None:
     made = call(cluster.url, "PUT", "/fs/put.txt", b"one")

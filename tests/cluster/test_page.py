@@ -77,6 +77,7 @@ def test_folders_are_walked_filtered_and_sorted(page: Page, dfs: HttpNameNode) -
     page.wait_names(["photos"])
 
 
+@pytest.mark.smoke
 @needs_browser
 def test_files_are_uploaded_renamed_and_deleted(page: Page, dfs: HttpNameNode, tmp_path: Path) -> None:
     (tmp_path / "a b#c?.txt").write_text("one")

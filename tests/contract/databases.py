@@ -21,8 +21,9 @@ from dfslib.namenode.group.database import Database
 from dfslib.namenode.group.postgres_log import PostgresDatabase
 from dfslib.namenode.group.redis_log import RedisDatabase
 from tests.cluster.real_cluster import free_ports, wait_until
+from tests.suites import require
 
-BINARIES: Final = max(Path("/usr/lib/postgresql").glob("*/bin"))
+BINARIES: Final = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/lib/postgresql/bin"))
 
 
 class DatabaseServer(Protocol):
@@ -48,6 +49,7 @@ class DatabaseServer(Protocol):
 class RedisServer:
     def __init__(self, folder: Path, *settings: str) -> None:
         """`settings`: further ones, as `--name value`."""
+        require("redis-server")
         self._folder = folder
         self._settings = ["--appendonly", "yes", "--appendfsync", "always", "--save", "", *settings]
         (self.port,) = free_ports(1)
@@ -113,6 +115,7 @@ def empty_cluster() -> Path:
 
 
 def run_tool(name: str, *arguments: str | Path) -> None:
+    require(BINARIES / name)
     command = [*AS_USER, str(BINARIES / name), *map(str, arguments)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL, cwd="/", env={"LC_ALL": "C"})
 
@@ -156,6 +159,7 @@ class Postgres:
 class PostgresServer(Postgres):
     def __init__(self, folder: Path, primary: PostgresServer | None = None, port: int = 0) -> None:
         """`primary`: this one is its standby. `port`: in place of a free one."""
+        require(BINARIES / "postgres")
         made = new_folder() / folder.name
         if primary is None:
             subprocess.run(["cp", "-a", empty_cluster(), made], check=True)

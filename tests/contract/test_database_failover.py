@@ -20,6 +20,8 @@ from tests.contract.databases import PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
 from tests.deadline import DEADLINE_S
 
+pytestmark = pytest.mark.database
+
 
 async def commit_past_a_failover(member: Member, fail_over: Callable[[], None]) -> None:
     """What was acknowledged before is there afterwards, and the same namenode goes on."""

@@ -28,6 +28,8 @@ from tests.contract.databases import DatabaseServer, PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
 from tests.deadline import DEADLINE_S
 
+pytestmark = pytest.mark.database
+
 SERVERS = {"postgres": PostgresServer, "redis": RedisServer}
 
 

@@ -6,6 +6,8 @@ import os
 import random
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.real_cluster import wait_until
 from tests.faults.database_trial import breakable_database, lose_all_folders, promote
 from tests.faults.database_trial import run_trial as run_database_trial
@@ -30,6 +32,7 @@ def test_a_group_loses_nothing_that_it_has_acknowledged(tmp_path: Path) -> None:
         run_group_trial(group, seed, GROUP_SECONDS, means)
 
 
+@pytest.mark.database
 def test_namenodes_lose_nothing_with_their_database_and_their_folders(tmp_path: Path) -> None:
     """It takes PostgreSQL: a Redis goes on without a replica that a busy machine holds up."""
     seed = int(os.environ.get("DFS_SEED") or random.randrange(1 << 32))

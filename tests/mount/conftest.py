@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,16 +14,18 @@ from tests.cluster.conftest import cluster, make_cluster
 from tests.cluster.exporter import Exporter
 from tests.cluster.real_cluster import Cluster
 from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount
+from tests.suites import require
 
 __all__ = ["cluster", "make_cluster"]
 
 DEVICE = Path("/dev/fuse")
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not DEVICE.exists():
-        for item in items:
-            item.add_marker(pytest.mark.skip(reason=f"{DEVICE} is missing: nothing can be mounted here"))
+def pytest_runtest_setup() -> None:
+    if not os.access(DEVICE, os.R_OK | os.W_OK):
+        pytest.skip(f"mounts need read and write access to {DEVICE}")
+    if os.geteuid() != 0:
+        require("fusermount3")
 
 
 @pytest.fixture

@@ -10,6 +10,8 @@ import pytest
 
 from tests.mount.real_mount import Mount, run
 
+pytestmark = pytest.mark.smoke
+
 
 def test_a_file_is_written_and_read_on_another_mount(folder: Path, mount: Mount, other_mount: Mount) -> None:
     elsewhere = other_mount.path / folder.relative_to(mount.path)

@@ -20,9 +20,11 @@ from tests.simulation.cluster import Mount
 from tests.simulation.processes import CURRENT, Process
 from tests.simulation.scenario import Simulator, scenario
 from tests.simulation.scene import Scene
+from tests.simulation.trial import TRIALS
 
-_NEW_SEEDS_S: Final = 120
-"""No other is begun after that."""
+_NEW_SEEDS_S: Final = {"any": 120, "group": 40}
+"""How long a trial tries new seeds. The narrow trials, whose seeds are short, get `_NARROW_S`."""
+_NARROW_S: Final = 15
 
 
 def trace(seed: int) -> str:
@@ -41,36 +43,22 @@ def test_the_same_seed_gives_the_same_trace() -> None:
     assert trace(1) == first
 
 
-def test_new_seeds_find_nothing() -> None:
-    """Others each time. One that fails prints the end of its trace, and the command that repeats it."""
-    command = [*command_of("tests.simulation"), "--seeds", "1000", "--seconds", str(_NEW_SEEDS_S), "--jobs", "1"]
+def require_no_finding(trial: str, *options: str) -> None:
+    """A seed that fails prints the end of its trace, and the command that repeats it."""
+    command = [*command_of("tests.simulation"), "--trial", trial, "--jobs", "1", *options]
     done = subprocess.run(command, capture_output=True, text=True, timeout=10 * DEADLINE_S)
     assert done.returncode == 0, done.stdout[-10_000:] + done.stderr
 
 
-@pytest.mark.parametrize(
-    ("trial", "seeds"),
-    [
-        ("opens", 25),
-        ("locks", 15),
-        ("views", 15),
-        ("contents", 5),
-        ("late_changes", 15),
-        ("attributes", 10),
-        ("reads", 10),
-        ("ranges", 10),
-        ("failed_syncs", 10),
-        ("restores", 5),
-        ("power_cuts", 5),
-        ("watchers", 5),
-        ("members", 3),
-        ("sharing", 3),
-    ],
-)
-def test_new_seeds_of_a_narrow_trial_find_nothing(trial: str, seeds: int) -> None:
-    command = [*command_of("tests.simulation"), "--trial", trial, "--seeds", str(seeds), "--jobs", "1"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=10 * DEADLINE_S)
-    assert done.returncode == 0, done.stdout[-10_000:] + done.stderr
+@pytest.mark.parametrize("trial", TRIALS)
+def test_fixed_seeds_find_nothing(trial: str) -> None:
+    require_no_finding(trial, "--first", "2", "--seeds", "2")
+
+
+@pytest.mark.seeds
+@pytest.mark.parametrize("trial", TRIALS)
+def test_new_seeds_find_nothing(trial: str) -> None:
+    require_no_finding(trial, "--seeds", "1000", "--seconds", str(_NEW_SEEDS_S.get(trial, _NARROW_S)))
 
 
 def test_a_planted_fault_is_found(tmp_path: Path) -> None:

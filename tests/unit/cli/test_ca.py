@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from dfslib.cli.main import main
+from tests.suites import require
 
 NAMES = ["node1", "*.nodes.example.org", "10.0.0.7", "::1"]
 
@@ -19,6 +20,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_a_certificate_is_good_for_its_names(folder: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    require("openssl")
     assert main(["ca", "init"]) == 0
     assert main(["ca", "issue", *NAMES]) == 0
     assert capfd.readouterr().out == "made: ca/ca.crt\nmade: ca/node1.crt\nmade: ca/node1.key\n"

@@ -152,7 +152,8 @@ def test_of_a_release_without_lineage_a_number_tells_where_it_has_made_the_histo
     assert {place_of_unknown(number, recorded) for number in (5, 8, 9)} == {Kinship.APART}
 
 
-def test_many_runs(seed: int = random.randrange(1 << 30)) -> None:
+def test_many_runs() -> None:
+    seed = random.randrange(1 << 30)
     print(f"seed {seed}")
     chance = random.Random(seed)
     store = Store()

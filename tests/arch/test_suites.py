@@ -1,0 +1,12 @@
+"""`make test-all` leaves no test out."""
+
+import re
+from pathlib import Path
+
+from tests.suites import SUITES
+
+
+def test_make_test_all_selects_every_suite():
+    makefile = (Path(__file__).parents[2] / "Makefile").read_text()
+    targets = re.search(r"^ALL := (.*)$", makefile, re.MULTILINE)[1].split()
+    assert {"test", *(f"test-{suite}" for suite in SUITES)} <= set(targets)
