@@ -18,6 +18,7 @@ from typing import Final
 
 from dfslib.errors import Unavailable
 from dfslib.model import InodeId
+from dfslib.mount.deadlines import Deadlines
 from dfslib.mount.outbox import Pending
 from dfslib.wire import session as wire
 
@@ -35,7 +36,9 @@ class AbandonedRequests:
         new: Callable[[wire.Operation], tuple[int, Pending]],
         send: Callable[[Pending], None],
         invalidate: Callable[[wire.Invalidate], None],
+        deadlines: Deadlines,
     ) -> None:
+        self._deadlines = deadlines
         self._pending = pending
         self._new = new
         self._send = send
@@ -64,9 +67,11 @@ class AbandonedRequests:
             for seq, one in self.followed.items()
             if _changed_by(one) is not None and any(ino in inodes for ino in wire.named_in(one))
         ]:
-            _, late = await asyncio.wait(answers, timeout=limit_s)
-            if late:
-                raise Unavailable(f"no answer from the namenode for {limit_s:g} s to an earlier change")
+            try:
+                async with self._deadlines.within(limit_s):
+                    await asyncio.wait(answers)
+            except TimeoutError:
+                raise Unavailable(f"no answer from the namenode for {limit_s:g} s to an earlier change") from None
 
     def settle(self, message: wire.Answer | wire.Failure) -> None:
         """One of those that are `followed` is answered."""

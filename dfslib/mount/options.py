@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,7 +15,8 @@ class Options(NamedTuple):
     call waits for a namenode or datanodes that are away. `names`: so many are remembered past the kernel. `token`: see
     ShownToken. `local_folders`: where datanodes of this host have their sockets (runtime/local_sockets.py).
     `unchanging`: nothing is written, and nobody changes a file that is open here: see passthrough.py. `completes`: see
-    completing.py. `notes_accesses`: reading a file sets its time of access."""
+    completing.py. `notes_accesses`: reading a file sets its time of access. `on_session`: called with the session's id
+    and the token at each connection (watchdog.py)."""
 
     cache_bytes: int = 256 << 20
     timeout_s: float = 30.0
@@ -24,3 +26,4 @@ class Options(NamedTuple):
     unchanging: bool = False
     completes: bool = False
     notes_accesses: bool = True
+    on_session: Callable[[str, str], None] = lambda session, token: None

@@ -24,6 +24,7 @@ from dfslib.mount.mount_options import MS_NOATIME, flags_of, for_fusermount
 from dfslib.mount.options import Options
 from dfslib.mount.stop_signals import stopped_by_signals
 from dfslib.mount.vfs import VFS
+from dfslib.mount.watchdog import Watchdog
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import tune_malloc
 from dfslib.runtime.shown_token import TokenSource
@@ -70,15 +71,19 @@ def run_mount(settings: MountSettings, ready: Callable[[], None]) -> bool:
     tune_malloc()
     import uvloop  # a mount needs it; the rest of the command line does not
 
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(_run(settings, ready))
+    with (
+        contextlib.closing(Watchdog(settings.url)) as watchdog,
+        asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
+    ):
+        return runner.run(_run(settings, ready, watchdog))
 
 
-async def _run(settings: MountSettings, ready: Callable[[], None]) -> bool:
+async def _run(settings: MountSettings, ready: Callable[[], None], watchdog: Watchdog) -> bool:
     name = f"{socket.gethostname()}:{settings.mountpoint}"
     options = Options(
         settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
         settings.unchanging, settings.completes, notes_accesses=not flags_of(settings.kernel_options) & MS_NOATIME,
+        on_session=watchdog.watch,
     )  # fmt: skip
     vfs = VFS(settings.url, name, options, SYSTEM)
     await vfs.start()

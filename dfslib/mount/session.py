@@ -34,6 +34,7 @@ from dfslib.errors import (
 )
 from dfslib.model import InodeId, Rights
 from dfslib.mount.abandoned_requests import AbandonedRequests
+from dfslib.mount.deadlines import Deadlines
 from dfslib.mount.dialing import CONNECT_TIMEOUT_S, Dialing
 from dfslib.mount.outbox import Outbox, Pending
 from dfslib.mount.predecessors import Predecessors
@@ -55,6 +56,7 @@ from dfslib.wire.session import (
     Recall,
     Request,
     Result,
+    Waiting,
     Welcome,
     decode_from_namenode,
     encode,
@@ -69,6 +71,8 @@ _RETRY_MOST_S: Final = 1.0
 _SHORT_S: Final = 1.0
 """A connection that ends before."""
 _GOODBYE_S: Final = 2.0
+_WAITING_LOG_S: Final = 10.0
+"""A wait for another mount is logged this often."""
 
 Call = Callable[[Operation], Awaitable[Result]]
 
@@ -121,7 +125,7 @@ class SessionClient:
     asked. `timeout_s`: how long a call waits for a namenode that is away. `name`: of the mount, for operators.
     `chance`: keeps apart those that come back after a restart. `since_boot_s` goes on while the machine sleeps, and
     while the process is stopped in the midst of a step: what the namenode allows for a time is over then. `token`: see
-    ShownToken."""
+    ShownToken. `on_session`: see Options."""
 
     def __init__(
         self,
@@ -134,6 +138,7 @@ class SessionClient:
         token: TokenSource | None = None,
         tls: ClientTls | None = None,
         predecessors: Predecessors | None = None,
+        on_session: Callable[[str, str], None] = lambda session, token: None,
     ) -> None:
         self._urls = [one.rstrip("/") for one in full_urls(url)]
         self._url = self._urls[0]
@@ -143,13 +148,17 @@ class SessionClient:
         self.timeout_s = timeout_s
         self._chance = chance
         self._since_boot_s = since_boot_s
-        self._dialing = Dialing(ShownToken(token), tls or ClientTls())
+        self._token = ShownToken(token)
+        self._on_session = on_session
+        self._dialing = Dialing(self._token, tls or ClientTls())
         self._predecessors = predecessors or Predecessors((), url)
         self._id = ""
         self._seq = 0
         self._pending: dict[int, Pending] = {}
+        self.deadlines: Final = Deadlines()
+        self._waiting_logged_s = float("-inf")
         self._abandoned = AbandonedRequests(
-            self._pending, partial(self._new, first=False), self._send, listener.may_have_changed
+            self._pending, partial(self._new, first=False), self._send, listener.may_have_changed, self.deadlines
         )
         self._outbox: Outbox | None = None
         self._socket: aiohttp.ClientWebSocketResponse | None = None
@@ -305,7 +314,7 @@ class SessionClient:
             self._send(pending)
             if patient:
                 return await pending.answer
-            async with asyncio.timeout(self.timeout_s):
+            async with self.deadlines.within(self.timeout_s):
                 return await pending.answer
         except (TimeoutError, asyncio.CancelledError) as error:
             self._abandoned.given_up(seq, operation)
@@ -405,6 +414,7 @@ class SessionClient:
             self._id = welcome.session
             self._predecessors.have_ended()
             self._predecessors.note(self._id)
+        self._on_session(self._id, self._token.text())
         self._listener.nodes_changed(welcome.nodes)
         self._reader = reading = asyncio.create_task(self._read(socket), name="session reading")
         self._outbox = Outbox(socket, self._since_boot_s)
@@ -513,6 +523,11 @@ class SessionClient:
                 self._listener.nodes_changed(nodes)
             case Recall():
                 self._listener.recalled(message)
+            case Waiting(holder):
+                self.deadlines.restart()
+                if (now_s := self._since_boot_s()) - self._waiting_logged_s > _WAITING_LOG_S:
+                    self._waiting_logged_s = now_s
+                    log.info(event("waiting for another mount to return a directory", mount=holder))
 
     def _answered(self, seq: int) -> asyncio.Future[Result] | None:
         """What waits for the answer that has come; None where nothing does."""

@@ -75,7 +75,8 @@ from dfslib.wire import session as wire
 log = logging.getLogger("dfs.vfs")
 
 _AGE_S: Final = 1.0
-"""What was written is sent by then, so that others see a file grow."""
+"""A file that is written without a break is sent this often, so that others see it grow."""
+_WRITE_BACK_S: Final = 0.25
 _TICK_S: Final = 0.5
 _ACCESSES_S: Final = 5.0
 """Times of access are told so rarely: a transaction for each file that is read would be most of the namenode's work."""
@@ -96,7 +97,7 @@ class VFS:
         tls = ClientTls.of_environment()
         self._session = SessionClient(
             url, name, self, options.timeout_s, ports.chance, ports.lease_clock.monotonic_s, options.token, tls,
-            Predecessors(options.local_folders, url),
+            Predecessors(options.local_folders, url), options.on_session,
         )  # fmt: skip
         self._tree = KnownTree(options.names, lambda ino: self._forgetting.remembers_no_more(ino))
         self._invalidations = Invalidations(lambda ino: self._leaves.changed(ino))
@@ -194,6 +195,7 @@ class VFS:
         where it wants another token."""
         await self._session.start()
         self._tasks.spawn(run_forever(self._tick, _TICK_S, "mount"), "mount tick")
+        self._tasks.spawn(run_forever(self._write_back, _WRITE_BACK_S, "write-back"), "write-back")
 
     async def close(self) -> int:
         """Write what is to be written, end the session. How many files, and changes of names, could not be in time."""
@@ -212,11 +214,14 @@ class VFS:
         await self._client.close()
         return late
 
+    async def _write_back(self) -> None:
+        """Separate from `_tick`, which can wait for the namenode."""
+        self._files.seal(self._clock.monotonic_s() - _AGE_S)
+
     async def _tick(self) -> None:
         self._retries.expire()
         self._local.tick()
         self._passthrough.tick()
-        self._files.seal(self._clock.monotonic_s() - _AGE_S)
         if self._session.connected and self._clock.monotonic_s() >= self._tell_accesses_s:
             self._tell_accesses_s = self._clock.monotonic_s() + _ACCESSES_S
             await self._files.accesses.tell()

@@ -55,6 +55,9 @@ _AHEAD: Final = 2
 """Batches on their way; behind so many, the current one is filled to the full."""
 _REST_S: Final = 0.5
 """By then the kernel has brought the second part of a write."""
+_QUIET_S: Final = 0.2
+"""A file is sent once it has not been written for this long. With the mount's timer and the namenode's sync of the
+datanodes, that makes it durable about a second after its last write."""
 _SYNC_PATIENCE: Final = 4
 """Time limits that the datanodes may take to sync all that they have in memory."""
 
@@ -93,6 +96,7 @@ class Writer:
             file, outlets.locks, outlets.clock, outlets.session, outlets.datanodes, outlets.invalidations, self._refused
         )
         self._current: Batch | None = None
+        self._written_s = 0.0
         self._queue: deque[Batch] = deque()
         self._tasks: dict[Batch, asyncio.Task[None]] = {}
 
@@ -223,11 +227,11 @@ class Writer:
         if position != offset:
             self._out.content_is_off(self.file)
         self._out.budget.give(len(data) - (batch.size_bytes - before))  # written over: counted once
-        batch.mtime_ns = now_ns
+        batch.mtime_ns, self._written_s = now_ns, self._out.clock.monotonic_s()
         batch.kill_privileges |= kill_privileges
         ends_page = offset % mmap.PAGESIZE != 0 and (offset + len(data)) % mmap.PAGESIZE == 0
         is_first_part = append and ends_page and batch.first_part_s is None  # never two in a row: the batch is to go
-        batch.first_part_s = self._out.clock.monotonic_s() if is_first_part else None
+        batch.first_part_s = self._written_s if is_first_part else None
         self._send_if_full()
 
     @property
@@ -274,7 +278,10 @@ class Writer:
         return True
 
     def seal_if_older(self, born_before_s: float) -> None:
-        if self._current is not None and self._current.born_s < born_before_s and not self._awaits_rest:
+        """Send the current batch if it was begun before this time, or its writer has paused."""
+        if self._current is None or self._awaits_rest:
+            return
+        if self._current.born_s < born_before_s or self._out.clock.monotonic_s() - self._written_s > _QUIET_S:
             self.seal()
 
     async def flush(self, *, sync: bool = False) -> DfsError | None:

@@ -10,7 +10,7 @@ from typing import Final
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from dfslib.errors import DfsError, InputOutput, InvalidArgument, LimitReached, NoSpace, NoSuchAddress
+from dfslib.errors import DfsError, InputOutput, InvalidArgument, LimitReached, NoSpace, NoSuchAddress, Unavailable
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.wire import messages
 from dfslib.wire.error_headers import error_headers
@@ -30,7 +30,9 @@ Listener = Callable[[web.Request, web.StreamResponse], None]
 def error_response(error: DfsError, headers: dict[str, str] | None = None, status: int = 0) -> web.Response:
     """An error as JSON, and in headers too, because an answer to HEAD has no body."""
     challenge = {"WWW-Authenticate": 'Bearer realm="dfs"'} if error.http_status == 401 else {}  # RFC 9110, 11.6.1
-    later = {"Retry-After": str(error.retry_after_s)} if isinstance(error, LimitReached) else {}
+    later = {"Retry-After": "1"} if isinstance(error, Unavailable) else {}
+    if isinstance(error, LimitReached):
+        later = {"Retry-After": str(error.retry_after_s)}
     return web.Response(
         status=status or error.http_status,
         body=messages.encode_error(error),

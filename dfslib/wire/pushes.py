@@ -44,3 +44,10 @@ class Recall(msgspec.Struct, frozen=True, array_like=True, tag=6):
     files: list[InodeId]
     names: list[tuple[InodeId, bytes]]
     directories: list[InodeId] = []
+
+
+class Waiting(msgspec.Struct, frozen=True, array_like=True, tag=16):
+    """A request of this session waits for a directory that the mount named `holder` has not returned. Repeated twice a
+    second for as long as that lasts; the time does not count against the mount's timeout."""
+
+    holder: str

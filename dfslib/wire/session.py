@@ -52,7 +52,7 @@ from dfslib.wire.answers import (
     Target,
     Value,
 )
-from dfslib.wire.pushes import Invalidate, Node, Nodes, Recall
+from dfslib.wire.pushes import Invalidate, Node, Nodes, Recall, Waiting
 from dfslib.wire.versions import Version
 
 __all__ = [
@@ -77,6 +77,7 @@ __all__ = [
     "SpaceAnswer",
     "Target",
     "Value",
+    "Waiting",
 ]  # with all that is here
 
 FRAME_MAX: Final = 4 << 20
@@ -478,13 +479,15 @@ class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
     """What the mount has done. `ino`: what it has made, removed, renamed or changed. `replaced`: what had the new
-    name, or the file of which bytes are written over. `version`: of the file that it removes or replaces, if told."""
+    name, or the file of which bytes are written over. `version`: of the file that it removes or replaces, if known.
+    `named`: the file that it writes had a name, so the bytes must not vanish with a file that others have removed."""
 
     operation: Create | Link | Unlink | Rmdir | Rename | SetAttr | Write | Open | Close
     time_ns: Annotated[int, msgspec.Meta(ge=0)]
     ino: Inode
     replaced: Inode = NOTHING
     version: int = 0
+    named: bool = False
 
     @property
     def opens(self) -> int:
@@ -550,7 +553,7 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
     message: str = ""
 
 
-FromNamenode = Welcome | Answer | Failure | Invalidate | Nodes | Recall
+FromNamenode = Welcome | Answer | Failure | Invalidate | Nodes | Recall | Waiting
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_greeting: Final = msgspec.msgpack.Decoder(Greeting).decode

@@ -40,8 +40,8 @@ _SURVEY_EVERY_S: Final = 1
 _DEATHS_EVERY_S: Final = 1
 _DEFER_S: Final = 1
 """Small writes of a mount are brought to datanodes together so often."""
-_SYNC_EVERY_S: Final = 3
-"""What a mount closed is in the datanodes' memory for no longer than about this."""
+_SYNC_EVERY_S: Final = 0.5
+"""Part of the second within which a mount's writes are durable. Only datanodes with unsynced blocks are asked."""
 
 
 class Blocks:

@@ -19,7 +19,7 @@ from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.operations.recalls import Told
 from dfslib.namenode.sessions.connection import Connection
-from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, encode
+from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, Waiting, encode
 
 LEAVE_S: Final = 1.0
 """For so long behind a question that was answered a mount may rely on what it knows, and complete what programs do in
@@ -172,7 +172,7 @@ class Session:
     def may_ask_for_locks(self) -> bool:
         return len(self.running) - self._changes < _LOCKS_MAX
 
-    def send(self, message: Answer | Failure | Invalidate | Nodes | Recall) -> None:
+    def send(self, message: Answer | Failure | Invalidate | Nodes | Recall | Waiting) -> None:
         if self.connection is not None:
             self.connection.send(message)
 
