@@ -90,12 +90,13 @@ class LockKind(enum.IntEnum):
 
 class Lock(NamedTuple):
     """A POSIX lock on bytes [start, end]; `end` is the last byte, (1 << 63) - 1 for all to come. A flock
-    covers everything. `pid` is who holds it, for F_GETLK."""
+    covers everything. `pid` is who holds it, for F_GETLK. `receipt`: the namenode's proof of the grant."""
 
     kind: LockKind
     start: int
     end: int
     pid: int
+    receipt: bytes = b""
 
     def overlaps(self, other: Lock) -> bool:
         """Whether some byte is in both."""

@@ -67,6 +67,13 @@ class HeldLocks:
         self._holders.setdefault(holder.ino, set()).add(holder)
         self.granted(holder.ino, generation)
 
+    def downgrade(self, holder: Holder, lock: Lock) -> None:
+        """Turn the write locks within a range into read locks. They keep their receipts."""
+        for held in list(self._locks.get(holder, ())):
+            if held.kind is LockKind.WRITE and held.overlaps(lock):
+                start, end = max(held.start, lock.start), min(held.end, lock.end)
+                self.set(holder, held._replace(kind=LockKind.READ, start=start, end=end))
+
     def granted(self, ino: InodeId, generation: int) -> None:
         """Answers may come in another order than grants: the last generation counts."""
         if ino in self._holders:

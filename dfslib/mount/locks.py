@@ -11,8 +11,8 @@ it. To see it, the kernel here has dropped what it knew from before when a lock 
 mount was away for too long) takes along what was written and is not committed, and what has the file open is of no use
 any more (open_files.py).
 
-What is held here is claimed from a namenode that has started anew, which believes it. So a lock counts as given up, or
-as shared, from before that is asked for.
+What is held here is claimed from a namenode that has restarted, which grants it unless another mount proves a later
+grant. So a lock counts as released, or as shared, from before that is requested.
 
 Answers do not tell in which order the namenode has taken a lock and an unlock of one holder. So bytes are unlocked only
 while no request for them is open: one that is gets withdrawn, and is made again behind the unlock, as the last
@@ -70,6 +70,8 @@ class Locks:
         self._through = LockedThrough()
         self._calls = LockCalls()
         self._giving_up: dict[asyncio.Task[None], Holder] = {}
+        self._closing: dict[asyncio.Future[None], InodeId] = {}
+        """Releases of the locks of closed files that are in progress."""
         self._unsure: set[InodeId] = set()
         """Locked in a session that was lost, and not claimed in this one."""
         self._lost: set[int] = set()
@@ -169,7 +171,7 @@ class Locks:
         if gaps := self._held.gaps(call.holder, call.lock):
             await self._ask(call, gaps[0], wait=wait)
             return False
-        self._held.set(call.holder, call.lock)
+        self._held.downgrade(call.holder, call.lock)
         return await self._ask(call, call.lock, wait=False)
 
     async def _convert(self, call: LockCall) -> bool:
@@ -205,7 +207,7 @@ class Locks:
         answer = await answering
         assert isinstance(answer, wire.Done)
         self._calls.granted(call, lock, self._held.gaps(call.holder, lock))
-        self._held.set(call.holder, lock, answer.generation)
+        self._held.set(call.holder, lock._replace(receipt=answer.receipt), answer.generation)
         return await self._content.seen(call.holder.ino)
 
     async def _withdraw(self, requests: list[LockRequest]) -> None:
@@ -238,8 +240,19 @@ class Locks:
 
     async def closed(self, handle: Handle) -> None:
         """An open file is closed for good: what was locked through it, and is still, goes."""
-        for holder in self._through.close(handle):
-            await self.release(holder)
+        released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        try:
+            for holder in self._through.close(handle):
+                self._closing[released] = holder.ino
+                await self.release(holder)
+        finally:
+            self._closing.pop(released, None)
+            released.set_result(None)
+
+    async def until_closed(self, ino: InodeId) -> None:
+        """Wait until the namenode has released the locks of the file's closed handles."""
+        if closing := [released for released, one in self._closing.items() if one == ino]:
+            await asyncio.wait(closing)
 
     def holds(self, holder: Holder) -> bool:
         return self._held.holds(holder)
@@ -354,4 +367,5 @@ def _request(holder: Holder, lock: Lock, *, wait: bool, claimed: int | None = No
         wait,
         claimed is not None,
         claimed or 0,
+        lock.receipt,
     )

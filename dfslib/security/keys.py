@@ -52,6 +52,9 @@ class RootKey(NamedTuple):
     def of_open_files(self) -> bytes:
         return derived(self.key, "open files")
 
+    def of_locks(self) -> bytes:
+        return derived(self.key, "locks")
+
     def of_namenodes(self) -> bytes:
         """What the namenodes of a group say to one another."""
         return derived(self.key, "namenodes")

@@ -9,17 +9,19 @@ from dfslib.model import Attr, BlockId, Entry, Extent, InodeId, NodeId
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """`directories`: those whose entries were changed, as they are then. `generation`, after `SetLock`: of the locks
-    that the session then has on the inode, 0 without any."""
+    that the session then has on the inode, 0 without any. `receipt`, after `SetLock`: proves the grant in a reclaim."""
 
     directories: list[Attr] = []
     generation: int = 0
+    receipt: bytes = b""
 
 
 class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """`extents`: all of the file's, with `holders` of their blocks, where they were asked for and are few.
     `directories`: those whose entries were changed, as they are then. `deferred`, `passes`: as in `Layout`. `synced`:
     what was written is on disk, even if that was not asked for. `receipt`: that a mount that is bound to a directory
-    has the file open by right; for the next `Open` of it where the session is lost."""
+    has the file open by right; for the next `Open` of it where the session is lost. `direct`, after an open with
+    `OpenMode.MAP`: another mount may have the file mapped, so this open gets `OpenMode.DIRECT`."""
 
     attr: Attr
     created: bool = False
@@ -31,6 +33,7 @@ class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
     synced: bool = False
     passes: list[str] = []
     receipt: str = ""
+    direct: bool = False
 
 
 class Content(msgspec.Struct, frozen=True, array_like=True):

@@ -52,6 +52,7 @@ from dfslib.wire.answers import (
     Target,
     Value,
 )
+from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
 from dfslib.wire.pushes import Invalidate, Node, Nodes, Recall, Waiting
 from dfslib.wire.versions import Version
 
@@ -186,7 +187,8 @@ class ReadDirectory(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """-> Attributes (`created` tells whether it is new). `exclusive`: Exists where the name is taken, else the
-    file that has it; only regular files can be not exclusive. `open`: as `Open` does, in the same step."""
+    file that has it; only regular files can be not exclusive. `open`: as `Open` does with `open_mode`, in
+    the same step."""
 
     parent: Inode
     name: bytes
@@ -198,6 +200,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
     target: bytes = b""
     exclusive: bool = True
     open: bool = False
+    open_mode: OpenMode = OpenMode.READ
 
 
 class Link(msgspec.Struct, frozen=True, array_like=True, tag=6):
@@ -236,10 +239,13 @@ class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
 class Open(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """-> Attributes with `extents` where they are few. The inode is kept, even without a name, until as many
     `Close`. NotFound where it is gone: the name that led here leads elsewhere. `receipt`: what `Attributes` had with it
-    when it was opened last."""
+    when it was opened last. InUse if `open_mode` conflicts with another mount's. `held`: in a recovery, the modes in
+    which programs already have the file open; they are never refused."""
 
     ino: Inode
     receipt: Annotated[str, msgspec.Meta(max_length=128)] = ""
+    open_mode: OpenMode = OpenMode.READ
+    held: OpenModes = []
 
 
 class Close(msgspec.Struct, frozen=True, array_like=True, tag=11):
@@ -399,7 +405,8 @@ class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=25):
     """-> Done with a `generation`, at once or, with `wait`, when it is granted; WouldBlock, Deadlock. A flock
     (`flock`) and a POSIX lock never meet. `owner` is unique in the session. `kind`: 0 read, 1 write, 2 unlock. `end` is
     the last byte. `reclaim`: it was held before, in this `generation`, and the namenode has been started since or the
-    session has been lost; LockLost where somebody may have had it meanwhile."""
+    session has been lost; LockLost where somebody may have had it meanwhile. `receipt`: for a reclaim, what `Done` had
+    when the lock was granted."""
 
     ino: Inode
     owner: int
@@ -411,6 +418,7 @@ class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=25):
     wait: bool = False
     reclaim: bool = False
     generation: int = 0
+    receipt: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
 
 
 class CancelLock(msgspec.Struct, frozen=True, array_like=True, tag=26):
@@ -516,7 +524,7 @@ Operation = (
     Lookup | GetAttr | SetAttr | ReadDirectory | Create | Link | Unlink | Rmdir | Rename | Open | Close | GetLayout
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Forget | Goodbye | NoteAccess
-    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow
+    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed
 )  # fmt: skip
 
 
@@ -553,7 +561,7 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
     message: str = ""
 
 
-FromNamenode = Welcome | Answer | Failure | Invalidate | Nodes | Recall | Waiting
+FromNamenode = Welcome | Answer | Failure | Invalidate | Nodes | Recall | Waiting | Probe
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_greeting: Final = msgspec.msgpack.Decoder(Greeting).decode

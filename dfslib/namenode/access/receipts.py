@@ -2,19 +2,34 @@
 lost: the file may have no name any more, or lie elsewhere by now, and stays open all the same.
 
 They expire, so that one that gets into other hands is of no use for long. Mounts get others in time.
+
+A receipt for a lock says what was granted and when. After a restart, the later grant wins between conflicting claims.
 """
 
 from __future__ import annotations
 
 import hmac
-from typing import Final
+import struct
+from typing import Final, NamedTuple
 
 from dfslib.model import InodeId
 from dfslib.namenode.operations.principal import Principal
 from dfslib.security.keys import Root, RootKey, mac
+from dfslib.wire.session import LOCK_END, SetLock
 
 LASTS_S: Final = 7 * 86400
 """A mount goes on with its files when the namenode was away for less, by some days."""
+_GRANT: Final = struct.Struct(">Q?QQ")
+_MAC_BYTES: Final = 16
+
+
+class LockGrant(NamedTuple):
+    """A lock on bytes [start, end] that was granted at `stamp` (runtime.stamps)."""
+
+    stamp: int
+    write: bool
+    start: int
+    end: int
 
 
 class Receipts:
@@ -32,6 +47,21 @@ class Receipts:
             hmac.compare_digest(text.encode(), _receipt(key, ino, who, end).encode()) for key in self._root.keys
         )
         return is_ours and now_s < int(end, 16)
+
+    def lock_receipt(self, request: SetLock, grant: LockGrant) -> bytes:
+        return _lock_receipt(self._root.first, request, _GRANT.pack(*grant))
+
+    def lock_grant(self, claim: SetLock) -> LockGrant | None:
+        """Return the grant that a claim's receipt proves, or None if it is not valid or covers other bytes."""
+        packed = claim.receipt[: _GRANT.size]
+        if not any(hmac.compare_digest(claim.receipt, _lock_receipt(key, claim, packed)) for key in self._root.keys):
+            return None
+        grant = LockGrant(*_GRANT.unpack(packed))
+        return grant if claim.flock or (grant.start <= claim.start and min(claim.end, LOCK_END) <= grant.end) else None
+
+
+def _lock_receipt(key: RootKey, request: SetLock, grant: bytes) -> bytes:
+    return grant + mac(key.of_locks(), str(request.ino), str(request.flock), str(request.owner), grant)[:_MAC_BYTES]
 
 
 def _receipt(key: RootKey, ino: InodeId, who: Principal, end: str) -> str:

@@ -11,12 +11,12 @@ What is refused at any of them has changed nothing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, Stale
-from dfslib.model import Attr
+from dfslib.model import Attr, InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
@@ -52,6 +52,27 @@ class Gate(Protocol):
         ...
 
 
+class Programs(Protocol):
+    """The files that run as programs on mounts. A mount is refused when it opens one for writing. Other clients open
+    nothing, so their transactions are checked."""
+
+    def overwritten(self, txn: Txn) -> list[InodeId]:
+        """Return the possibly running files whose content the transaction has changed. Called in its thread."""
+        ...
+
+    async def require_stopped(self, inodes: Sequence[InodeId]) -> None:
+        """Find out whether they really run. Raises InUse."""
+        ...
+
+
+class _MayBeRunning(Exception):
+    """Undoes a transaction that has changed these files."""
+
+    def __init__(self, inodes: Sequence[InodeId]) -> None:
+        super().__init__("the file may be running as a program")
+        self.inodes = inodes
+
+
 class Service:
     def __init__(
         self,
@@ -60,6 +81,7 @@ class Service:
         stamp: Callable[[], int],
         gate: Gate | None = None,
         recalls: Recalls | None = None,
+        programs: Programs | None = None,
     ) -> None:
         """`now_ns`: nanoseconds since the epoch. `stamp` gives those by which the age of remembered requests is told
         (runtime.stamps). Without a gate everybody may do everything."""
@@ -68,12 +90,14 @@ class Service:
         self._stamp = stamp
         self._gate = gate
         self._recalls = recalls
+        self._programs = programs
         self._settling: set[asyncio.Task[None]] = set()
 
     async def run(self, operation: Operation, context: Context) -> Outcome:
         """What it came to, once that is durable. Raises what the operation does, Stale, RequestIdReused, and what
         MetadataEngine.transact does."""
         gate = self._gate
+        programs = None if context.session else self._programs
         identity = context.identity if context.session else None
 
         def authorise(txn: ReadTxn) -> None:
@@ -93,11 +117,18 @@ class Service:
                     return gate.run(txn, operation, context, self.now_ns())
 
             done, repeated = once(txn, context.identity, run, self._stamp)
+            if programs is not None and (running := programs.overwritten(txn)):
+                raise _MayBeRunning(running)
             told = () if repeated else context.directories
             return Outcome(done, repeated, [attr for ino in told if (attr := records.find_attr(txn, ino)) is not None])
 
         try:
-            return await self.transact(change, context.by)
+            while True:
+                try:
+                    return await self.transact(change, context.by)
+                except _MayBeRunning as refused:
+                    assert programs is not None
+                    await programs.require_stopped(refused.inodes)
         except (NoSpace, InputOutput):  # all of a commit fail together: neither a refusal nor a repetition is told so
             if gate is not None:
                 self._engine.read(authorise)

@@ -72,7 +72,7 @@ class Files:
             readers,
             lambda: copies.keeper.safe_mode.held,
         )
-        service = self.service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves)
+        service = self.service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves, self.sessions.sharing)
         exported = ExportedFiles(engine, peers.to_exporters, peers.lines.session, peers.exporters, trust, monotonic_s)
         packer, asking, entries = (
             Packer(writer, given.tasks),

@@ -8,7 +8,7 @@ from typing import Final, Protocol
 
 from aiohttp import WSCloseCode
 
-from dfslib.wire.session import Answer, Failure, Invalidate, Nodes, Recall, Waiting, Welcome, encode
+from dfslib.wire.session import FromNamenode, encode
 
 _QUEUE_MAX: Final = 64 << 20
 """Bytes that wait to be sent. A mount that takes so little is cut off: it drops its caches when it comes back."""
@@ -49,7 +49,7 @@ class Connection:
             self._cut_off = reason
             self._wake.set()
 
-    def send(self, message: Welcome | Answer | Failure | Invalidate | Nodes | Recall | Waiting) -> None:
+    def send(self, message: FromNamenode) -> None:
         self.send_frame(encode(message))
 
     def send_frame(self, frame: bytes) -> None:

@@ -10,6 +10,7 @@ from typing import Final
 
 from dfslib.errors import Deadlock, InvalidArgument, LockLost, TooManyLocks, WouldBlock
 from dfslib.model import InodeId
+from dfslib.namenode.access.receipts import LockGrant
 from dfslib.namenode.sessions.ended_locks import EndedLocks
 from dfslib.namenode.sessions.lock_generations import LockGenerations
 from dfslib.namenode.sessions.lock_ranges import Held, Owner
@@ -36,7 +37,10 @@ class LockWaits:
 
     def __init__(self, next_generation: Callable[[], int]) -> None:
         self._table = LockTable()
+        self._stamp = next_generation
         self._generations = LockGenerations(next_generation)
+        self._proven: dict[str, dict[LockDomain, set[LockGrant]]] = {}
+        """The grants that each session's claims have proven, until everybody is back."""
         self._ended = EndedLocks()
         self._waiters: dict[LockDomain, deque[_Waiter]] = {}
         self._waiting: dict[str, dict[int, _Waiter]] = {}
@@ -52,16 +56,27 @@ class LockWaits:
     def everybody_is_back(self) -> None:
         """After a start: whoever had locks has claimed them, or will not any more."""
         self._settled.set()
+        self._proven.clear()
         for woken in self._early.values():
             woken.set()
 
     def count(self, session: str) -> int:
         return self._table.count(session)
 
+    def blockers(self, session: str, request: SetLock | GetLock) -> list[str]:
+        """Return the sessions that hold locks which conflict with a valid request."""
+        return list(dict.fromkeys(held.owner.session for held in self._table.conflicts(*_wanted(session, request))))
+
+    def grant_of(self, session: str, request: SetLock) -> LockGrant | None:
+        """Describe the lock that was just granted. None if the owner has released it again: a later stamp than that of
+        the next holder would let it win a reclaim."""
+        place, lock = _wanted(session, request)
+        return LockGrant(self._stamp(), lock.write, lock.start, lock.end) if self._table.has(place, lock) else None
+
     async def get(self, session: str, request: GetLock) -> LockAnswer:
-        wanted = Held(Owner(session, request.owner), request.write, *_range(request.start, request.end), 0)
+        place, wanted = _wanted(session, request)
         await self._settled.wait()
-        for held in self._table.conflicts(LockDomain(request.ino, flock=False), wanted):
+        for held in self._table.conflicts(place, wanted):
             return LockAnswer(True, held.write, held.start, held.end, held.pid)
         return LockAnswer(False)
 
@@ -71,33 +86,41 @@ class LockWaits:
         if not self._generations.admits(session, ino, generation):
             raise LockLost
 
-    async def acquire(self, session: str, seq: int, request: SetLock, *, recovering: bool = False) -> int:
+    async def acquire(
+        self, session: str, seq: int, request: SetLock, *, recovering: bool = False, proven: LockGrant | None = None
+    ) -> int:
         """The generation of the session's locks on the inode from then on, 0 without any. `recovering`: the session is
-        from before a start of the namenode, and is saying what it had.
+        from before a start of the namenode, and is saying what it had. `proven`: what the receipt of its claim shows.
 
         Raises WouldBlock, Deadlock, TooManyLocks, InvalidArgument; LockLost where a lock that is claimed again is not
         to be had.
         """
         try:
-            await self._acquire(session, seq, request, recovering)
+            await self._acquire(session, seq, request, recovering, proven)
         finally:
             self._given_up.discard((session, seq))
             self._early.pop((session, seq), None)
         return self._generations.of(session, request.ino)
 
-    async def _acquire(self, session: str, seq: int, request: SetLock, recovering: bool) -> None:
+    async def _acquire(
+        self, session: str, seq: int, request: SetLock, recovering: bool, proven: LockGrant | None
+    ) -> None:
         if request.kind not in (_READ, WRITE, UNLOCK):
             raise InvalidArgument(f"{request.kind} is no kind of lock")
-        start, end = (0, LOCK_END) if request.flock else _range(request.start, request.end)
-        lock = Held(Owner(session, request.owner), request.kind == WRITE, start, end, request.pid)
-        place = LockDomain(request.ino, request.flock)
-        if self._table.count(session) >= 2 * LOCKS_MAX and (request.kind, start, end) != (UNLOCK, 0, LOCK_END):
+        place, lock = _wanted(session, request)
+        if self._table.count(session) >= 2 * LOCKS_MAX and (request.kind, lock.start, lock.end) != (
+            UNLOCK,
+            0,
+            LOCK_END,
+        ):
             raise TooManyLocks  # claims make more of them, too, and unlocks that split one
         if request.kind == UNLOCK:
             self._release(place, lock)
             self._serve(place)
             return
         if request.reclaim:
+            if recovering and not self._settled.is_set():
+                self._overrule(place, lock, request.generation, proven)
             self._reclaim(place, lock, request.generation, recovering)
             return
         await self._until_settled(session, seq)
@@ -128,8 +151,6 @@ class LockWaits:
         meanwhile, it has if nobody had anything against it since."""
         session, ino = lock.owner.session, place.ino
         if not self._table.has(place, lock):  # else it is said again
-            if recovering:
-                self._overrule(place, lock, generation)
             free = not any(self._table.conflicts(place, lock))
             if not free or not (recovering or self._ended.may_claim(generation, place, lock)):
                 self._generations.lost(session, ino, generation)
@@ -137,16 +158,35 @@ class LockWaits:
             self._table.grant(place, lock)
         self._generations.claimed(session, ino, generation)
 
-    def _overrule(self, place: LockDomain, lock: Held, generation: int) -> None:
-        """Of two that say they had a lock, the one to whom it was granted later had it. The other one's session had
-        ended; a copy of the metadata that was restored is from before that."""
-        if self._settled.is_set():
-            return
+    def _overrule(self, place: LockDomain, lock: Held, generation: int, proven: LockGrant | None) -> None:
+        """Drop conflicting claims of earlier grants. Such a claim is false, or it comes from a session that had ended
+        after the restored copy of the metadata was made.
+
+        Receipts decide, because nobody can have a receipt from after the grant of a lock that is still held. Only if
+        neither side has a valid one, as after the loss of the root key, the generations that they state decide."""
+        stamp = 0
+        if proven is not None and proven.write >= lock.write:
+            stamp = proven.stamp
+            grants = self._proven.setdefault(lock.owner.session, {}).setdefault(place, set())
+            if len(grants) < 2 * LOCKS_MAX:
+                grants.add(proven)
         for held in list(self._table.conflicts(place, lock)):
             session = held.owner.session
-            if 0 < (older := self._generations.of(session, place.ino)) < generation:
+            older = self._generations.of(session, place.ino)
+            if (self._last_proven(session, place, lock), older) < (stamp, generation):
                 self._table.release(place, held)
                 self._generations.lost(session, place.ino, older)
+
+    def _last_proven(self, session: str, place: LockDomain, against: Held) -> int:
+        """Return the stamp of the session's last proven grant that conflicts with a lock, or 0."""
+        return max(
+            (
+                grant.stamp
+                for grant in self._proven.get(session, {}).get(place, ())
+                if (grant.write or against.write) and grant.start <= against.end and against.start <= grant.end
+            ),
+            default=0,
+        )
 
     def _grant(self, place: LockDomain, lock: Held) -> None:
         self._table.grant(place, lock)
@@ -231,6 +271,15 @@ class LockWaits:
         for waiter in self._owners.get(owner, ()):
             if not waiter.place.flock and not waiter.granted.done():
                 yield from (held.owner for held in self._table.conflicts(waiter.place, waiter.lock))
+
+
+def _wanted(session: str, request: SetLock | GetLock) -> tuple[LockDomain, Held]:
+    """Raises InvalidArgument."""
+    owner = Owner(session, request.owner)
+    if isinstance(request, GetLock):
+        return LockDomain(request.ino, flock=False), Held(owner, request.write, *_range(request.start, request.end), 0)
+    start, end = (0, LOCK_END) if request.flock else _range(request.start, request.end)
+    return LockDomain(request.ino, request.flock), Held(owner, request.kind == WRITE, start, end, request.pid)
 
 
 def _range(start: int, end: int) -> tuple[int, int]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from dfslib.errors import BadHandle, NotEmpty, NotFound
-from dfslib.model import FileType, InodeId
+from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.operations import attributes
 from dfslib.namenode.operations.contents import Punch
@@ -24,6 +24,7 @@ from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.wire import session as wire
+from dfslib.wire.open_modes import OpenMode, Probed
 
 _ACCESSES_MAX: Final = 4096
 """In one transaction; the times of more are not that important."""
@@ -64,13 +65,15 @@ class Requests:
             wire.GetSpace: lambda _, request: replace(reading.space(), reserve=sessions.tell_nodes().reserve),
             wire.Forget: self._forget,
             wire.GaveBack: self._gave_back,
-            wire.Open: self._open,
+            Probed: self._probed,
+            wire.Open: self._open_at_once,
             wire.Close: self._close,
             wire.Allocate: writing.allocate,
             wire.Abandon: writing.abandon,
         }
         self._changes: Mapping[type, Callable[[Session, int, Any], Awaitable[wire.Result]]] = {
             wire.GetLayout: lambda session, seq, request: reading.long_layout(session, request),
+            wire.Open: self._open_shared,
             wire.SetAttr: self._set_attr,
             wire.Create: self._create,
             wire.Link: self._link,
@@ -133,6 +136,10 @@ class Requests:
             self._sessions.unsure_opens.is_back(session)
         return self.done
 
+    def _probed(self, session: Session, request: Probed) -> wire.Result:
+        self._sessions.probes.replied(session, request)
+        return self.done
+
     def _close(self, session: Session, request: wire.Close) -> wire.Result:
         self._sessions.closed(session, request.ino, request.count)
         return self.done
@@ -155,18 +162,48 @@ class Requests:
         self._sessions.leaves.told(session, answer.files, directory=request.ino)
         return answer
 
-    def _open(self, session: Session, request: wire.Open) -> wire.Attributes:
+    def _open_at_once(self, session: Session, request: wire.Open) -> wire.Attributes | None:
+        mode = request.open_mode
+        if mode is OpenMode.READ or (
+            mode is not OpenMode.EXECUTE and self._sessions.sharing.is_clear(session, request.ino, mode)
+        ):
+            return self._open(session, request)
+        return None
+
+    async def _open_shared(self, session: Session, seq: int, request: wire.Open) -> wire.Attributes:
+        """Open a file whose mode may conflict with what others do. Raises InUse."""
+        self._reading.require_openable(session, request.ino)
+        await self._sessions.sharing.settle(session, request.ino, request.open_mode)
+        answer = self._open(session, request)
+        if request.open_mode is not OpenMode.EXECUTE:
+            return answer
+        try:  # a transaction that found no program running may still be on its way, and must not come after the answer
+            await self._service.until_copied()
+            return self._open(session, wire.Open(request.ino))
+        finally:
+            self._sessions.closed(session, request.ino, 1)
+
+    def _open(self, session: Session, request: wire.Open, *, is_new: bool = False) -> wire.Attributes:
         if session.who.is_bound and not self._has_receipt(session, request):
             self._reading.require(session, request.ino)
         self._sessions.opened(session, request.ino)
         try:
             answer = self._reading.file(session, request.ino)
+            if self._must_be_direct(session, request, answer.attr, is_new):
+                answer = replace(answer, direct=True)
         except BaseException:
             self._sessions.closed(session, request.ino, 1)
             raise
         session.files.add(request.ino)
         self._sessions.leaves.told(session, [request.ino])
         return self._with_receipt(session, answer)
+
+    def _must_be_direct(self, session: Session, request: wire.Open, attr: Attr, is_new: bool) -> bool:
+        """Record how the file is opened. Raises InUse."""
+        sharing = self._sessions.sharing
+        if request.held:
+            return sharing.reclaim(session, attr, request.held)
+        return request.open_mode is not OpenMode.READ and sharing.grant(session, attr, request.open_mode, is_new=is_new)
 
     def _get_attr(self, session: Session, request: wire.GetAttr) -> wire.Attributes:
         return self._with_receipt(session, self._reading.get_attr(session, request))
@@ -197,9 +234,12 @@ class Requests:
             self._reading.require_openable(session, request.ino)
         if request.kind == WRITE and not session.who.may_write:
             raise BadHandle("who only reads keeps nobody from writing")  # as flock(2) has it for NFS
-        recovering = session.recovering
-        generation = await self._sessions.locks.acquire(session.id, seq, request, recovering=recovering)
-        return wire.Done(generation=generation)
+        locks = self._sessions.locks
+        proven = self._receipts.lock_grant(request) if request.reclaim else None
+        generation = await locks.acquire(session.id, seq, request, recovering=session.recovering, proven=proven)
+        grant = None if request.reclaim or request.kind == UNLOCK else locks.grant_of(session.id, request)
+        receipt = b"" if grant is None else self._receipts.lock_receipt(request, grant)
+        return wire.Done(generation=generation, receipt=receipt)
 
     # ------------------------------------------------------------------------------------------------------- names
 
@@ -209,8 +249,12 @@ class Requests:
         session.learn(request.parent, request.name, answer.attr.ino)
         if not request.open or answer.attr.type is not FileType.FILE:
             return answer
+        ino, mode = answer.attr.ino, request.open_mode
+        is_new = answer.created and bool(answer.directories)  # a repetition has none, and others may have the file open
+        if not is_new and mode is not OpenMode.READ:
+            await self._sessions.sharing.settle(session, ino, mode)
         try:
-            opened = self._open(session, wire.Open(answer.attr.ino))
+            opened = self._open(session, wire.Open(ino, open_mode=mode), is_new=is_new)
         except NotFound:  # removed since, by somebody else: it was there, and is open
             self._sessions.opened(session, answer.attr.ino)
             return answer

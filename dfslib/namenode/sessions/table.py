@@ -28,8 +28,10 @@ from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.leaves import Leaves
 from dfslib.namenode.sessions.lock_generations import new_session_id
 from dfslib.namenode.sessions.lock_waits import LockWaits
+from dfslib.namenode.sessions.probes import Probes
 from dfslib.namenode.sessions.reserves import reserve
 from dfslib.namenode.sessions.session import HeardBy, Session
+from dfslib.namenode.sessions.sharing import Sharing
 from dfslib.namenode.sessions.unsure_opens import UnsureOpens
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
@@ -76,6 +78,8 @@ class Sessions:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting_for_old = False
         self.locks = LockWaits(stamp)
+        self.probes = Probes(self._sessions, stamp)
+        self.sharing = Sharing(self.probes, monotonic)
         self.unsure_opens = UnsureOpens(monotonic)
         self.delegations = Delegations(self._sessions, monotonic, may_answer)
         self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight, executor)
@@ -92,8 +96,10 @@ class Sessions:
             self._sessions[session_id] = Session(session_id, name, now, known_before=True)
         self.delegations.load(self._sessions)
         self._waiting_for_old = bool(self._sessions)
+        self.sharing.expect_reclaims()
         if not self._waiting_for_old:
             self.locks.everybody_is_back()
+            self.sharing.everybody_is_back()
         self._engine.watch(self._committed)
 
     def all(self) -> list[Session]:
@@ -162,6 +168,8 @@ class Sessions:
         if session not in self._ending:
             return
         self._ending.remove(session)
+        self.probes.ended(session)
+        self.sharing.ended(session)
         for ino in list(session.opens):
             self.closed(session, ino, session.opens[ino])
         self.unsure_opens.ended(session)
@@ -203,6 +211,7 @@ class Sessions:
         if self._waiting_for_old and not any(one.known_before for one in (*self._sessions.values(), *self._ending)):
             self._waiting_for_old = False
             self.locks.everybody_is_back()
+            self.sharing.everybody_is_back()
 
     async def close_connections(self) -> None:
         """The namenode stops: mounts look for the next one."""
@@ -231,6 +240,8 @@ class Sessions:
             counter[ino] -= count
             if counter[ino] <= 0:
                 del counter[ino]
+        if ino not in session.opens:
+            self.sharing.closed(session, ino)
 
     # ------------------------------------------------------------------------------------------------- blocks
 

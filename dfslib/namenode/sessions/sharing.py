@@ -1,0 +1,201 @@
+"""The rules for a file that is open on several mounts. Each kernel enforces them among its own programs only.
+
+- A file that runs as a program on one mount cannot be written elsewhere, and the reverse (ETXTBSY).
+- Shared writable mappings are not coherent across hosts, so one mount at a time may have them (`OpenMode.MAP`).
+
+The table is an upper bound. A mode is added when a file is opened, and removed when the session has closed the file
+altogether or when a probe shows that the mode is no longer in use. So closes need no extra message, and only a
+conflict costs a round trip. The table is not stored: mounts reclaim their modes after a restart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from dfslib.errors import InUse
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.sessions.probes import Probes
+from dfslib.namenode.sessions.session import Session
+from dfslib.security.modes import EXECUTE, WRITE, may
+from dfslib.wire.open_modes import OpenMode
+
+_RECLAIM_S: Final = 3.0
+"""How long after a start conflicting opens wait for mounts to reclaim their modes. Mounts reconnect within a second.
+A dead one must not block all writers for its whole grace period."""
+_WRITING: Final = (OpenMode.WRITE, OpenMode.MAP, OpenMode.DIRECT)
+_RECORDED: Final = (*_WRITING, OpenMode.EXECUTE)
+_RUNNING: Final = "the file is running as a program on a mount; write a new file and rename it over this one"
+
+_Holding = tuple[str, OpenMode]
+"""A session's id, and a mode in which it has a file open."""
+
+
+class Sharing:
+    """Implements `service.Programs`. `monotonic`: seconds."""
+
+    def __init__(self, probes: Probes, monotonic: Callable[[], float]) -> None:
+        self._probes = probes
+        self._monotonic = monotonic
+        self._files: dict[InodeId, dict[_Holding, int]] = {}
+        """With the serial number of the last grant, so that a probe does not remove a grant made after it was sent."""
+        self._serials = itertools.count()
+        self._abandoned: set[InodeId] = set()
+        """Files whose MAP holder vanished while others had them open DIRECT. What it stored in its mapping may be lost.
+        Programs such as SQLite rebuild that only if nobody else has the file open, so nobody maps it until then."""
+        self._complete = asyncio.Event()
+        """Set when every session from before the start has reclaimed its modes or has ended."""
+        self._reclaim_until_s = 0.0
+
+    def expect_reclaims(self) -> None:
+        """Note that the namenode has started, and that sessions from before may have files open."""
+        self._reclaim_until_s = self._monotonic() + _RECLAIM_S
+
+    def everybody_is_back(self) -> None:
+        self._reclaim_until_s = 0.0
+        self._complete.set()
+
+    # Opens.
+
+    def is_clear(self, session: Session, ino: InodeId, mode: OpenMode) -> bool:
+        """Return whether `grant` can decide now, without `settle`."""
+        return not self._awaits_reclaims and not self._conflicts(session.id, ino, mode)
+
+    async def settle(self, session: Session, ino: InodeId, mode: OpenMode) -> None:
+        """Bring the entries that conflict with an open up to date. Takes a few seconds at most."""
+        await self._until_reclaimed()
+        await self._refresh(ino, self._conflicts(session.id, ino, mode))
+
+    def grant(self, session: Session, attr: Attr, mode: OpenMode, *, is_new: bool = False) -> bool:
+        """Record an open, and return whether it must use direct I/O. `is_new`: the file was created by this request.
+
+        Raises InUse."""
+        if not _may_hold(session.who, attr, mode):
+            return mode is OpenMode.MAP
+        conflicts = {held for _, held in self._conflicts(session.id, attr.ino, mode)}
+        if OpenMode.EXECUTE in conflicts:
+            raise InUse(_RUNNING)
+        if conflicts and mode is OpenMode.EXECUTE:
+            raise InUse("the file is open for writing on another mount")
+        if mode is OpenMode.MAP and (session.id, mode) not in self._files.get(attr.ino, ()):
+            may_be_mapped_unseen = not (is_new or self._complete.is_set())
+            if conflicts or may_be_mapped_unseen:
+                mode = OpenMode.DIRECT
+        self.record(session, attr.ino, mode)
+        return mode is OpenMode.DIRECT
+
+    def reclaim(self, session: Session, attr: Attr, modes: Sequence[OpenMode]) -> bool:
+        """Record the modes of descriptors that are already open. Return whether another mount holds MAP."""
+        ino = attr.ino
+        for mode in modes:
+            if _may_hold(session.who, attr, mode):
+                self.record(session, ino, mode)
+        mappers = self._holders(ino, OpenMode.MAP)
+        if not mappers and self._holders(ino, OpenMode.DIRECT):
+            self._abandoned.add(ino)  # unless the holder reclaims it, too
+        elif session.recovering and session.id in mappers:
+            self._abandoned.discard(ino)
+        return any(one != session.id for one in mappers)
+
+    def record(self, session: Session, ino: InodeId, mode: OpenMode) -> None:
+        """Record an open without checking it: the mount has already granted it."""
+        if mode is not OpenMode.READ:
+            self._files.setdefault(ino, {})[session.id, mode] = next(self._serials)
+
+    def closed(self, session: Session, ino: InodeId) -> None:
+        """Note that the session has the file open no more."""
+        if ino in self._files:
+            self._remove(ino, [(session.id, mode) for mode in _RECORDED])
+
+    def ended(self, session: Session) -> None:
+        """Note that the session ends with its files still open. Call this before `closed`."""
+        self._abandoned.update(ino for ino in session.opens if (session.id, OpenMode.MAP) in self._files.get(ino, ()))
+
+    # Changes by clients that open nothing.
+
+    def overwritten(self, txn: Txn) -> list[InodeId]:
+        """See `service.Programs`."""
+        may_be_any = self._awaits_reclaims
+        if not self._files and not may_be_any:
+            return []
+        found = []
+        for key in txn.writes:
+            if key[:1] != keys.INODES:
+                continue
+            ino = keys.inode_of(key)
+            is_running = bool(self._holders(ino, OpenMode.EXECUTE))
+            if not (is_running or may_be_any) or (before := txn.before(key)) is None:
+                continue
+            old, new = records.decode_attr(before), records.find_attr(txn, ino)
+            is_changed = old.type is FileType.FILE and new is not None and new.version != old.version
+            if is_changed and (is_running or old.mode & 0o111):
+                found.append(ino)
+        return found
+
+    async def require_stopped(self, inodes: Sequence[InodeId]) -> None:
+        """See `service.Programs`."""
+        await self._until_reclaimed()
+        for ino in inodes:
+            await self._refresh(ino, self._conflicts("", ino, OpenMode.WRITE))
+            if self._holders(ino, OpenMode.EXECUTE):
+                raise InUse(_RUNNING)
+
+    # The table.
+
+    @property
+    def _awaits_reclaims(self) -> bool:
+        return self._reclaim_until_s > 0 and self._monotonic() < self._reclaim_until_s
+
+    async def _until_reclaimed(self) -> None:
+        if self._awaits_reclaims:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._reclaim_until_s - self._monotonic()):
+                    await self._complete.wait()
+            self._reclaim_until_s = 0.0
+
+    def _holders(self, ino: InodeId, mode: OpenMode) -> list[str]:
+        """Safe to call from any thread."""
+        return [session_id for session_id, held in list(self._files.get(ino, ())) if held is mode]
+
+    def _conflicts(self, session_id: str, ino: InodeId, mode: OpenMode) -> list[_Holding]:
+        holdings = self._files.get(ino)
+        if holdings is None or mode is OpenMode.READ:
+            return []
+        excluded = _WRITING if mode is OpenMode.EXECUTE else (OpenMode.EXECUTE,)
+        found = [one for one in holdings if one[0] != session_id and one[1] in excluded]
+        if mode is OpenMode.MAP and (session_id, mode) not in holdings:
+            rivals = (OpenMode.MAP, OpenMode.DIRECT) if ino in self._abandoned else (OpenMode.MAP,)
+            found += [one for one in holdings if one[1] in rivals]
+        return found
+
+    async def _refresh(self, ino: InodeId, holdings: Iterable[_Holding]) -> None:
+        if sessions := dict.fromkeys(session_id for session_id, _ in holdings):
+            await asyncio.gather(*(self._probe(session_id, ino) for session_id in sessions))
+
+    async def _probe(self, session_id: str, ino: InodeId) -> None:
+        asked = {one: serial for one, serial in self._files.get(ino, {}).items() if one[0] == session_id}
+        if (in_use := await self._probes.ask(session_id, ino)) is not None and (now := self._files.get(ino)):
+            self._remove(ino, [one for one, serial in asked.items() if one[1] not in in_use and now.get(one) == serial])
+
+    def _remove(self, ino: InodeId, ended: Sequence[_Holding]) -> None:
+        holdings = self._files[ino]
+        for one in ended:
+            holdings.pop(one, None)
+        if not holdings:
+            del self._files[ino]
+        if ino in self._abandoned and not self._holders(ino, OpenMode.DIRECT):
+            self._abandoned.remove(ino)
+
+
+def _may_hold(who: Principal, attr: Attr, mode: OpenMode) -> bool:
+    """Return whether a client may block others with this mode. An owner can change the permissions anyway."""
+    needed = EXECUTE if mode is OpenMode.EXECUTE else WRITE
+    if needed == WRITE and not who.may_write:
+        return False
+    return who.user is None or who.user.uid == attr.uid or may(who.user, attr, needed)
