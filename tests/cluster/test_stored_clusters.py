@@ -1,0 +1,127 @@
+"""This build opens the folders, databases and backups that earlier builds wrote (tests/fixtures/README.md)."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from tests.fixtures.stored import ENDINGS, RECIPES, unpacked
+
+QUICK = {("format1", "killed"), ("format6", "killed"), ("format6-raft", "killed")}
+WITH_BACKUP = [name for name in RECIPES if name != "format1"]
+NEW_FILES = {"/new/small": b"small", "/new/large": bytes(range(256)) * 400}
+
+
+def stored(names=RECIPES, endings=ENDINGS, *, quick=(), uses_database=True):
+    """Parametrize a test with stored clusters and their endings. `make test` runs the cases in `quick`."""
+
+    def marks(name, ending):
+        if uses_database and RECIPES[name].log in ("redis", "postgres"):
+            return pytest.mark.database
+        return pytest.mark.smoke if (name, ending) in quick else ()
+
+    cases = [pytest.param(name, ending, marks=marks(name, ending)) for name in names for ending in endings]
+    return pytest.mark.parametrize(("name", "ending"), cases)
+
+
+def write_new_files(cluster):
+    with cluster.client() as dfs:
+        dfs.mkdir("/new")
+        for path, data in NEW_FILES.items():
+            dfs.tee(path, data)
+        dfs.copy("/docs/medium", "/new/extended")  # shares the old blocks
+        dfs.append("/new/extended", b"more")
+
+
+def check_new_files(cluster):
+    with cluster.client() as dfs:
+        assert {path: dfs.cat(path) for path in NEW_FILES} == NEW_FILES
+        assert dfs.cat("/new/extended") == dfs.cat("/docs/medium") + b"more"
+
+
+def check_access_rules(cluster):
+    """Tokens and immutable files, in the clusters that have them."""
+    tokens = cluster.manifest["tokens"]
+    if not tokens:
+        return
+    with cluster.client() as admin, pytest.raises(PermissionError, match="immutable"):
+        admin.rm("/later/immutable")
+    with cluster.client(tokens["reader"]) as reader:
+        assert len(reader.cat("/docs/medium")) == 100_000
+        with pytest.raises(PermissionError):
+            reader.tee("/docs/new", b"")
+    for token in ("", tokens["revoked"]):
+        with cluster.client(token) as stranger, pytest.raises(PermissionError):
+            stranger.ls("/")
+
+
+@stored(quick=QUICK)
+def test_opens_whole_accepts_writes_and_survives_a_kill(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path) as cluster:
+        cluster.start()
+        assert cluster.differences() == []
+        assert cluster.status()["metadata"]["restored_until"] is None
+        check_access_rules(cluster)
+        cluster.wait_healthy()
+        write_new_files(cluster)
+        cluster.kill()
+
+        cluster.start()
+        assert cluster.differences() == []
+        check_new_files(cluster)
+        check_access_rules(cluster)
+        cluster.wait_healthy()
+        assert not list(tmp_path.glob("namenode*/damaged-*"))
+        assert not list(tmp_path.glob("data*/quarantine/*"))
+
+
+@stored(["format6-raft", "level1-raft", "format6-redis", "format6-postgres", "level1-redis"])
+def test_every_member_of_a_group_can_lead(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path) as cluster:
+        cluster.start()
+        write_new_files(cluster)
+        for _ in cluster.namenodes:
+            cluster.wait_all_ready()
+            leader = cluster.leader()
+            leader.stop()
+            cluster.url = next(one.url for one in cluster.namenodes if one is not leader)
+            cluster.wait_serving()
+            assert cluster.differences() == []
+            check_new_files(cluster)
+            leader.start()
+
+
+@stored(["format6-redis", "format6-postgres", "level1-redis"])
+def test_the_database_alone_fills_emptied_namenodes(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path) as cluster:
+        for namenode in cluster.namenodes:
+            shutil.rmtree(tmp_path / namenode.name)
+        cluster.start()
+        assert cluster.differences() == []
+        write_new_files(cluster)
+        cluster.wait_healthy()
+
+
+@stored(quick={("format6", "killed")}, uses_database=False)
+def test_the_datanodes_alone_restore_an_emptied_namenode(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path, single=True) as cluster:
+        shutil.rmtree(tmp_path / "namenode1")
+        cluster.start()
+        assert cluster.status()["metadata"]["restored_until"] is not None
+        # Only a single namenode of a finalized cluster sent each commit to a datanode before it answered.
+        had_log_copy = RECIPES[name].log == "single" and RECIPES[name].format == 6
+        assert cluster.differences(may_lack_last=not had_log_copy) == []
+        check_access_rules(cluster)
+        write_new_files(cluster)
+        cluster.wait_healthy()
+
+
+@stored(WITH_BACKUP, ["stopped"], quick={("format6", "stopped")}, uses_database=False)
+def test_an_old_backup_restores(name, ending, tmp_path):
+    with unpacked(name, ending, tmp_path, single=True) as cluster:
+        cluster.restore(tmp_path / "backup")
+        assert cluster.differences() == []
+        check_access_rules(cluster)
+        write_new_files(cluster)
+        cluster.wait_healthy()
