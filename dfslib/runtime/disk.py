@@ -52,6 +52,10 @@ class Disk(ABC):
         """Fill the buffer as far as that needs no wait for the disk; with how many bytes. Raises BlockingIOError where
         the first one is not in memory, and the disk fetches it then (preadv2(2), RWF_NOWAIT)."""
 
+    def can_sync_filesystem(self, fd: int) -> bool:
+        """Return whether `sync_filesystem` makes writes durable on the file system of this file."""
+        return True
+
     def sync_directory(self, path: Path | str) -> None:
         """Make the names in a directory durable: the sync of a file does not."""
         if os.name != "posix":  # Windows opens no directory; the command writes backups and keys there

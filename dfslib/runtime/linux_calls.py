@@ -16,6 +16,8 @@ F_GET_SEALS: Final = 1034
 _RWF_NOWAIT: Final = 8
 _MFD_CLOEXEC: Final = 1
 _MFD_ALLOW_SEALING: Final = 2
+_STATFS_WORDS: Final = 1024
+"""More than struct statfs takes on any system."""
 _LIBC: Final = ctypes.CDLL(None, use_errno=True) if os.name == "posix" else None
 
 
@@ -47,6 +49,13 @@ def memfd_create(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, flags)
     return _call("memfd_create", name.encode(), flags)
+
+
+def filesystem_type(descriptor: int) -> int:
+    """Return the magic number of the file system that holds an open file: `f_type` of fstatfs(2)."""
+    result = (ctypes.c_ulong * _STATFS_WORDS)()
+    _call("fstatfs64" if hasattr(_LIBC, "fstatfs64") else "fstatfs", descriptor, result)
+    return int(result[0])
 
 
 def _call(name: str, *arguments: object) -> int:

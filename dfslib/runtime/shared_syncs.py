@@ -22,6 +22,8 @@ class FilesystemSync:
         self._disk = disk
         self._probe = folder / "sync-probe"
         self._fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        self.is_effective = disk.can_sync_filesystem(self._fd)
+        """False if `sync` may succeed without making anything durable."""
 
     def sync(self) -> None:
         """Raises OSError where not all that was written before is surely on disk."""

@@ -19,10 +19,16 @@ from typing import Any, Final
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
-from dfslib.runtime.linux_calls import read_without_waiting
+from dfslib.runtime.linux_calls import filesystem_type, read_without_waiting
 from dfslib.runtime.ports import Ports
 
 _libc_syncfs: Final = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None) if os.name == "posix" else None
+_HONOUR_SYNCFS: Final = {
+    0xEF53: "ext4", 0x58465342: "xfs", 0x9123683E: "btrfs", 0xF2F52010: "f2fs", 0x2FC12FC1: "zfs",
+    0x794C7630: "overlay", 0x01021994: "tmpfs",
+}  # fmt: skip
+"""By their magic numbers in statfs(2). On others syncfs(2) may succeed and do nothing: FUSE file systems such as
+mergerfs never receive it."""
 _CLOCK_REALTIME_COARSE: Final = 5
 """Of Linux, which gives files their times by it."""
 
@@ -47,6 +53,9 @@ class SystemDisk(Disk):
         elif _libc_syncfs(fd) != 0:
             number = ctypes.get_errno()
             raise OSError(number, os.strerror(number))
+
+    def can_sync_filesystem(self, fd: int) -> bool:
+        return filesystem_type(fd) in _HONOUR_SYNCFS
 
     def sync_store(self, env: Any) -> None:
         env.sync(True)

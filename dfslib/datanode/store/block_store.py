@@ -16,7 +16,7 @@ import mmap
 import os
 from array import array
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -499,6 +499,23 @@ class BlockStore:
                 except FileNotFoundError:
                     continue  # deleted while we look
         return found
+
+    def sync_each(self, blocks: Iterable[BlockId]) -> None:
+        """Fsync the files of these blocks, then their directories. Deleted blocks are skipped. Raises OSError."""
+        directories: dict[int, BlockId] = {}
+        for block in blocks:
+            try:
+                fd = os.open(self.path(block), os.O_RDONLY | os.O_CLOEXEC)
+            except FileNotFoundError:
+                self._miss(block)
+                continue
+            try:
+                self.disk.sync_file(fd)
+            finally:
+                os.close(fd)
+            directories[directory_number(block)] = block
+        for block in directories.values():
+            self._sync_names(block)
 
     def _sync_of(self, block: BlockId) -> DirectorySync:
         return self._directory_syncs[directory_number(block)]

@@ -8,6 +8,8 @@ cannot be written for a minute is given up: it goes to the quarantine, and the n
 A host that loses its power may leave an unsynced block with its name and without its bytes. So the first sync of the
 next process reads those that came last: else it would vouch for them.
 
+One syncfs(2) covers all blocks. On a file system that may ignore it, such as FUSE, each block's file is synced instead.
+
     sync-failed     there while blocks are to be written anew, for a process that comes after this one
     unsynced-since  nanoseconds since the epoch: older blocks are on disk; a stop with all on disk removes it
 """
@@ -141,7 +143,7 @@ class VolumeSync:
         failed = False
         try:
             with self._unsynced.syncing():
-                self._filesystem.sync()
+                self._sync_blocks(blocks)
             self._unsynced.synced(blocks)
         except OSError as error:
             if error.errno in NO_DESCRIPTORS:
@@ -155,6 +157,15 @@ class VolumeSync:
             if doubts_ns:
                 self._unsynced.doubt(self._not_on_disk(min(doubts_ns)))
         self._unsynced.checked()
+
+    def _sync_blocks(self, blocks: set[BlockId]) -> None:
+        """Make these durable, and those that the previous process left unsynced. Raises OSError."""
+        if self._filesystem.is_effective:
+            self._filesystem.sync()
+            return
+        if self._unsynced.is_new and self._left_since_ns is not None:
+            blocks = blocks.union(self._store.recent(self._left_since_ns - _NAMED_WITHIN_NS))
+        self._store.sync_each(blocks)
 
     def _note(self) -> None:
         """Where it cannot be, the disk takes no writes, and the next process finds that out by itself."""

@@ -102,6 +102,30 @@ def test_a_sync_that_failed_does_not_succeed_the_next_time_for_nothing(datanode:
     assert not datanode.losses.untold()
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("fails", [False, True])
+def test_blocks_are_synced_on_a_fuse_volume_which_ignores_syncfs(datanode, monkeypatch, restarts, fails):
+    monkeypatch.setattr("dfslib.runtime.system.filesystem_type", lambda fd: 0x65735546)
+    monkeypatch.setattr("dfslib.runtime.system._libc_syncfs", lambda fd: 0)
+    datanode.end()
+    datanode.start()
+    for block in ONE, TWO, FAR:
+        datanode.put(block, b"data", sync=False)
+    datanode.store.delete(TWO)
+    if restarts:
+        datanode.end()
+        datanode.start()
+    if fails:
+        datanode.disk.fails = True
+        with pytest.raises(InputOutput):
+            datanode.sync.sync()
+        datanode.disk.fails = False
+    datanode.sync.sync()
+    assert datanode.has(ONE)
+    assert datanode.has(FAR)
+    assert not datanode.losses.untold()
+
+
 def test_what_the_kernel_failed_to_write_by_itself_is_noticed(datanode: Datanode) -> None:
     datanode.sync.sync()
     datanode.put(ONE, b"one", sync=False)
