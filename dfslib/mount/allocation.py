@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import ConditionFailed, FileTooLarge, InvalidArgument, NoSuchOffset, NotSupported
+from dfslib.errors import ConditionFailed, FileTooLarge, InvalidArgument, NoSpace, NoSuchOffset, NotSupported
 from dfslib.model import FILE_SIZE_MAX, InodeId
 from dfslib.mount.capabilities import Capability, has_capability
 from dfslib.mount.file import File
@@ -40,7 +40,7 @@ class Allocation:
         self._kernel = kernel
 
     async def fallocate(self, caller: Caller, number: Handle, mode: int, offset: int, length: int) -> None:
-        """Space is not reserved: the datanodes' disks fill as bytes are written."""
+        """Raises NoSpace for a range that does not fit into the cluster now. Space is not reserved."""
         file = self._files.get(number).file
         if offset < 0 or length <= 0:
             raise InvalidArgument("an offset is not negative, and a length more than 0")
@@ -49,6 +49,8 @@ class Allocation:
         if mode not in (0, _KEEP_SIZE, _PUNCH_HOLE | _KEEP_SIZE, _ZERO_RANGE, _ZERO_RANGE | _KEEP_SIZE):
             raise NotSupported("only holes, zeros and growth")
         await self._files.before_changing(file.ino, number)
+        if not mode & _PUNCH_HOLE:
+            await self._require_space(file, offset, length)
         await self._kill_privileges(caller, file)
         if mode == _KEEP_SIZE:
             return
@@ -59,6 +61,17 @@ class Allocation:
             if file.attr.size < offset + length:
                 size = offset + length
                 await self._change(file.ino, lambda held: wire.SetAttr(file.ino, size=size, generation=held, grow=True))
+
+    async def _require_space(self, file: File, offset: int, length: int) -> None:
+        """Count the file's stored bytes as lying in the range as far as possible, so nothing that fits is refused."""
+        if self._session.reserve is None or length <= self._session.reserve:  # None: datanodes are away
+            return
+        await self._files.states.refresh(file)
+        needed = length - max(0, min(file.attr.allocated, file.attr.size - offset))
+        space = await self._session.call(wire.GetSpace())
+        assert isinstance(space, wire.SpaceAnswer)
+        if space.reserve is not None and needed > space.available:
+            raise NoSpace(f"cannot allocate {needed} bytes: the cluster has {space.available} bytes free")
 
     async def _kill_privileges(self, caller: Caller, file: File) -> None:
         """The kernel leaves it to a file system, and does not say whether the caller may keep them."""

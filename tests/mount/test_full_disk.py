@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.cluster.real_cluster import Cluster, wait_until
+from tests.cluster.real_cluster import ROOT, Cluster, wait_until
 from tests.mount.real_mount import MakeMount, Mount, attempt, run, run_python
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
@@ -370,3 +370,23 @@ def test_what_follows_what_does_not_fit_does_not_happen(
     assert (mount.path / "x").stat().st_size == length
     assert run("cat old", other.path) == "old"
     assert "utime" not in what or (other.path / "x").stat().st_mtime > 1
+
+
+@pytest.mark.slow
+def test_fallocate_refuses_what_does_not_fit_now(small, mount):
+    for options in ("", "--keep-size", "--zero-range"):
+        refused = attempt(f"touch f; fallocate {options} -l {10 * DISK_MIB}MiB f", mount.path)
+        assert "No space left on device" in refused.stderr
+    assert run("stat -c %s f", mount.path) == "0\n"
+    run(f"fallocate --punch-hole -l {10 * DISK_MIB}MiB f; fallocate -l 80MiB f", mount.path)
+    run("dd if=/dev/urandom of=f bs=1M count=80 conv=notrunc,fsync", mount.path)
+    wait_until(lambda: small.room() < 80 * MIB, "the namenode knows the free space")
+    run("fallocate -l 90MiB f", mount.path)  # only the last 10 MiB are new
+    assert "No space left on device" in attempt("fallocate -l 80MiB g", mount.path).stderr
+
+
+def test_syncfs_is_trusted_on_a_local_file_system_and_not_on_fuse(small, mount):
+    code = "import os, sys; sys.path.insert(0, sys.argv[1]); from dfslib.runtime.system import DISK; "
+    code += "print([DISK.can_sync_filesystem(os.open(path, os.O_RDONLY)) for path in sys.argv[2:]])"
+    paths = [str(ROOT), small.datanodes[0].env["DFS_FS_ROOT"], str(mount.path)]
+    assert run([sys.executable, "-c", code, *paths]) == "[True, False]\n"
