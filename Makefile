@@ -104,11 +104,13 @@ BASH_COMPLETION = $(SHARE)/bash-completion/completions/dfs
 ZSH_COMPLETION = $(SHARE)/zsh/site-functions/_dfs
 FISH_COMPLETION = $(SHARE)/fish/vendor_completions.d/dfs.fish
 
-install: $(RUNTIME) ## mount.dfs for mount(8), fstab and systemd, the command dfs, its man page and completion, as root: PREFIX=/usr/local DESTDIR=
+install: $(RUNTIME) ## the helpers for mount(8), umount(8), fstab and systemd, the command dfs, its man page and completion, as root: PREFIX=/usr/local DESTDIR=
 	install -d "$(DESTDIR)$(SBINDIR)" "$(DESTDIR)$(PREFIX)/bin"
-	printf '#!/bin/sh\nPATH=$${PATH:-/usr/sbin:/usr/bin:/sbin:/bin}\nexport PATH\nexec "%s" --mount-helper "$$@"\n' "$(CURDIR)/dfs.py" > "$(DESTDIR)$(SBINDIR)/mount.dfs"
-	chmod 755 "$(DESTDIR)$(SBINDIR)/mount.dfs"
-	ln -sf mount.dfs "$(DESTDIR)$(SBINDIR)/mount.fuse.dfs"
+	set -e; for verb in mount umount; do \
+		printf '#!/bin/sh\nPATH=$${PATH:-/usr/sbin:/usr/bin:/sbin:/bin}\nexport PATH\nexec "%s" --%s-helper "$$@"\n' "$(CURDIR)/dfs.py" $$verb > "$(DESTDIR)$(SBINDIR)/$$verb.dfs"; \
+		chmod 755 "$(DESTDIR)$(SBINDIR)/$$verb.dfs"; \
+		ln -sf $$verb.dfs "$(DESTDIR)$(SBINDIR)/$$verb.fuse.dfs"; \
+	done
 	printf '#!/bin/sh\nexec "%s" "$$@"\n' "$(CURDIR)/dfs.py" > "$(DESTDIR)$(PREFIX)/bin/dfs"
 	chmod 755 "$(DESTDIR)$(PREFIX)/bin/dfs"
 	for file in "$(MAN)" "$(BASH_COMPLETION)" "$(ZSH_COMPLETION)" "$(FISH_COMPLETION)"; do install -d "$$(dirname "$$file")"; done
@@ -119,6 +121,7 @@ install: $(RUNTIME) ## mount.dfs for mount(8), fstab and systemd, the command df
 
 uninstall: ## remove what install has made
 	rm -f "$(DESTDIR)$(SBINDIR)/mount.dfs" "$(DESTDIR)$(SBINDIR)/mount.fuse.dfs" "$(DESTDIR)$(PREFIX)/bin/dfs"
+	rm -f "$(DESTDIR)$(SBINDIR)/umount.dfs" "$(DESTDIR)$(SBINDIR)/umount.fuse.dfs"
 	rm -f "$(MAN)" "$(BASH_COMPLETION)" "$(ZSH_COMPLETION)" "$(FISH_COMPLETION)"
 
 lock: ## resolve the lock files anew (needs uv)

@@ -60,5 +60,6 @@ dfs_is_safe "$dfs_cache/$dfs_build" ||
     dfs_fail "$dfs_cache: others could change it, or a folder above it; set XDG_CACHE_HOME to a folder of your own"
 case ${0##*/} in
     mount.*) set -- --mount-helper "$@" ;; # a link of this name is what mount(8) calls
+    umount.*) set -- --umount-helper "$@" ;;
 esac
 exec "$dfs_cache/$dfs_build/dfs" "$@"

@@ -17,6 +17,8 @@ from dfslib.cli.reading import parse
 
 MOUNT_HELPER: Final = "--mount-helper"
 """By which `dfs.py` is told to be mount(8)'s helper: no name of a directory."""
+UMOUNT_HELPER: Final = "--umount-helper"
+"""The same for umount(8)."""
 COMPLETE: Final = "--complete"
 """By which shells ask what a word may become; see `dfslib.cli.completion`."""
 BROKEN_PIPE: Final = 141
@@ -47,6 +49,10 @@ def _run(arguments: list[str]) -> int:
         from dfslib.cli import mount_helper
 
         return mount_helper.run(arguments[1:])
+    if arguments[:1] == [UMOUNT_HELPER]:
+        from dfslib.cli import umount_helper
+
+        return umount_helper.run(arguments[1:])
     if is_source_and_place(arguments):
         from dfslib.cli import mount_helper
 

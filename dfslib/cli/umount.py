@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from typing import Final
 
 from dfslib.cli.arguments import local_path
 from dfslib.cli.command import Command
@@ -10,6 +11,12 @@ from dfslib.cli.invocation import Invocation
 from dfslib.errors import DfsError
 from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Flushed, mounted
+
+PROBLEMS: Final = {
+    Flushed.NOT_YET: "not all is written yet: try again, or give that up with --lazy",
+    Flushed.LOST: "some changes are lost: the mount's log tells which",
+    Flushed.DIED: "the mount's process has ended before all was written",
+}
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -25,14 +32,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
                     invocation.complain(f"{mountpoint}: not a mount of DFS")
                     continue
                 flushed = Flushed.ALL if args.lazy else found.flush()
-            if flushed is Flushed.NOT_YET:
-                invocation.complain(f"{mountpoint}: not all is written yet: try again, or give that up with --lazy")
-                continue
-            if flushed is Flushed.LOST:
-                invocation.complain(f"{mountpoint}: some changes are lost: the mount's log tells which")
-            if flushed is Flushed.DIED:
-                invocation.complain(f"{mountpoint}: the mount's process has ended before all was written")
-            unmount(mountpoint.absolute(), lazy=args.lazy)
+            if flushed is not Flushed.ALL:
+                invocation.complain(f"{mountpoint}: {PROBLEMS[flushed]}")
+            if flushed is not Flushed.NOT_YET:
+                unmount(mountpoint.absolute(), lazy=args.lazy)
         except DfsError as error:
             invocation.complain(str(error))
 

@@ -64,6 +64,56 @@ def test_mount_findmnt_remount_umount(script: list[str], cluster: Cluster, tmp_p
     assert [" ".join(line.split()) for line in said] == each * 2
 
 
+@pytest.mark.slow
+def test_umount_waits_until_the_cluster_has_everything(script, make_cluster, tmp_path):
+    """The namenode is stopped with writes pending. After umount, the mount's process is killed as at a shutdown."""
+    cluster = make_cluster(1)
+    said = in_namespace(
+        script,
+        f"""
+        "$ROOT/dfs.py" -f -o timeout=3 mnt $SOURCE 2> log & mount=$!
+        trap 'kill -CONT {cluster.namenode.pid}; kill -KILL $mount || true' EXIT
+        until mountpoint -q mnt; do kill -0 $mount; sleep 0.1; done
+        exec 3> mnt/f
+        kill -STOP {cluster.namenode.pid}
+        echo pending >&3
+        exec 3>&- || true
+        status umount mnt
+        grep -c " $PWD/mnt " /proc/self/mountinfo
+        kill -CONT {cluster.namenode.pid}
+        mkdir mnt/d; for n in $(seq 200); do echo $n > mnt/d/$n; done
+        umount "$PWD/mnt" -c  # as systemd calls it
+        kill -KILL $mount || true
+        ls mnt
+        """,
+        tmp_path,
+        f"127.0.0.1:{cluster.namenode.port}",
+    )
+    assert said[0].startswith("32 umount.fuse.dfs: ")
+    assert said[1:] == ["1"]
+    with HttpNameNode(cluster.url) as tree:
+        assert (tree.cat("/f"), tree.cat("/d/200")) == (b"pending\n", b"200\n")
+
+
+@pytest.mark.slow
+def test_umount_keeps_its_flags_and_statuses(script, cluster, tmp_path):
+    said = in_namespace(
+        script,
+        """
+        mount -t dfs $SOURCE mnt
+        exec 3< mnt
+        status umount mnt
+        status umount -l mnt
+        exec 3<&-
+        ls mnt
+        status new/sbin/umount.dfs mnt -x > /dev/null; grep -c "unrecognized" said
+        """,
+        tmp_path,
+        f"127.0.0.1:{cluster.namenode.port}",
+    )
+    assert said == [f"32 umount: {tmp_path}/mnt: target is busy.", "0 ", "1"]
+
+
 def test_the_command_by_its_path(script: list[str], cluster: Cluster, tmp_path: Path) -> None:
     source = f"127.0.0.1:{cluster.namenode.port}"
     said = in_namespace(
@@ -183,6 +233,7 @@ def test_what_is_installed_is_uninstalled(tmp_path: Path) -> None:
         installed = [
             "opt/bin/dfs", "opt/share/bash-completion/completions/dfs", "opt/share/fish/vendor_completions.d/dfs.fish",
             "opt/share/man/man1/dfs.1", "opt/share/zsh/site-functions/_dfs", "sbin/mount.dfs", "sbin/mount.fuse.dfs",
+            "sbin/umount.dfs", "sbin/umount.fuse.dfs",
         ]  # fmt: skip
         assert files == (installed if target == "install" else [])
         if target == "install":
