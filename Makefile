@@ -51,6 +51,7 @@ test: $(DEV) ## the quick tests, with fixed seeds; TESTS=tests/unit: all tests o
 test-unit: ## the slow unit, contract and model tests
 test-simulation: ## the slow scenarios of the simulated cluster
 test-seeds: ## every trial of the simulator with new seeds
+test-plants: PARALLEL += -raP # shows the seeds to record
 test-plants: ## check that the simulator finds every planted fault
 test-cluster: ## clusters of real processes
 test-faults: ## real servers under load that are killed, cut off and given failing disks: needs root

@@ -1,0 +1,60 @@
+"""The simulator finds every planted fault. Seeds that pass mean something only as long as they can fail."""
+
+import os
+import re
+import subprocess
+
+import pytest
+
+from dfslib.runtime.checkout import command_of
+from tests.simulation.plants import PLANTS
+
+pytestmark = pytest.mark.plants
+
+_SEARCH_S = 600
+"""No further seed starts after this time. Most plants are found within 20 seeds."""
+_STARTS = {
+    "cached-record": ("failed_syncs", 4),
+    "dropped-push": ("views", 8),
+    "early-answer": ("failed_syncs", 1),
+    "early-grant": ("any", 1),
+    "early-opening": ("restores", 16),
+    "early-return": ("orders", 15),
+    "endless-lease": ("orders", 1),
+    "false-sync": ("power_cuts", 1),
+    "late-steps": ("orders", 4),
+    "lost-ledger": ("any", 1),
+    "misplaced-append": ("reads", 1),
+    "old-layout": ("contents", 3),
+    "overtaken-commit": ("attributes", 8),
+    "overtaken-steps": ("orders", 20),
+    "put-leak": ("any", 4),
+    "rebuilt-directory": ("orders", 1),
+    "second-clone": ("any", 1),
+    "second-sync": ("failed_syncs", 9),
+    "stale-backup": ("restores", 2),
+    "stale-leader": ("group", 7),
+    "unchecked-reads": ("any", 8),
+    "unclaimed-locks": ("locks", 1),
+    "unfollowed-log": ("restores", 1),
+    "untold-commits": ("watchers", 4),
+}
+"""The trial and the seed that last found each plant. The search starts there, and goes on if the code has changed."""
+
+
+@pytest.mark.parametrize("plant", PLANTS)
+def test_a_plant_is_found(plant, tmp_path):
+    trial, first = _STARTS.get(plant, ("any", 1))
+    options = f"--plant {plant} --trial {trial} --first {first} --seeds 1000 --seconds {_SEARCH_S} --jobs 1"
+    done = subprocess.run(
+        [*command_of("tests.simulation"), *options.split()],
+        capture_output=True,
+        text=True,
+        timeout=_SEARCH_S + 240,
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+    )
+    assert done.stdout.endswith(f"the plant {plant} is found\n"), done.stdout[-10_000:] + done.stderr
+    assert "WITHOUT" not in done.stdout, f"a seed hangs, or fails without the plant:\n{done.stdout[-10_000:]}"
+    (seed,) = map(int, re.findall(r"^SEED (\d+) FAILED after", done.stdout, re.MULTILINE))
+    if seed != first:
+        print(f'record in _STARTS: "{plant}": ("{trial}", {seed}),')
