@@ -80,6 +80,7 @@ def outcomes(txn: ReadTxn) -> set[str]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("has_checksums", "worst"), [(True, "refused"), (False, "wrong")])
 def test_a_bit_of_a_key_or_a_value_changes(tmp_path: Path, has_checksums: bool, worst: str) -> None:
     """Also of the keys in the page that leads to the others."""

@@ -14,7 +14,7 @@ from dfslib.namenode.group.raft.members import Peer
 from dfslib.runtime.system import DISK
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 
-pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")]
 
 OWN = "some folder"
 

@@ -83,6 +83,7 @@ KEYS = st.sampled_from([b"a", b"a\0", b"b", b"c" * KEY_MAX, b"\0", b"\xff", b"sk
 CHANGES = st.dictionaries(KEYS, st.none() | st.binary(max_size=3), max_size=4)
 
 
+@pytest.mark.slow
 @KINDS
 def test_the_digest_is_always_what_the_keys_add_up_to(kind: str) -> None:
     with opened(kind) as engine:

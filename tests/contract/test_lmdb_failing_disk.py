@@ -17,7 +17,7 @@ from dfslib.namenode.metadata.local_log import LOG
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 
-pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")]
 
 
 class Committing:

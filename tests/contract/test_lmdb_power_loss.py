@@ -62,6 +62,7 @@ def commits(tmp_path: Path) -> list[tuple[bytes, Store]]:
     return found
 
 
+@pytest.mark.slow
 def test_a_commit_is_entirely_there_or_not_at_all(tmp_path: Path, commits: list[tuple[bytes, Store]]) -> None:
     seed = random.randrange(1 << 32)
     print("seed", seed)

@@ -180,6 +180,7 @@ OPERATIONS = st.lists(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ENGINES)
 def test_scans_and_writes_are_as_a_dictionary_has_them(kind: str) -> None:
     with opened(kind) as engine, asyncio.Runner() as runner:

@@ -222,6 +222,7 @@ class Tree:
         self.engine.read(look)
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.lists(STEP, max_size=15))
 def test_files_read_as_if_nothing_were_deferred(steps: list[Step]) -> None:

@@ -102,6 +102,7 @@ def one_block_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_indexed", [True, False], ids=["by the indexes", "before they are complete"])
 @pytest.mark.parametrize("replication", [1, 2, REPLICATION_ALL])
 def test_no_datanode_that_is_needed_is_safe_to_remove(replication: int, is_indexed: bool) -> None:

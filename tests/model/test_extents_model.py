@@ -67,6 +67,7 @@ def test_laying_and_cutting_are_as_in_a_file(operations: list[Extent | tuple[int
         assert extents.allocated(chunk) == len(model)
 
 
+@pytest.mark.slow
 @MANY
 @given(st.lists(SMALL, max_size=12), st.lists(SMALL, max_size=12), st.booleans())
 def test_many_are_laid_as_one_after_the_other(before: list[Extent], new: list[Extent], in_order: bool) -> None:
@@ -121,6 +122,7 @@ PLACED = st.builds(
 )
 
 
+@pytest.mark.slow
 @MANY
 @given(st.lists(st.tuples(st.integers(1, 2), st.one_of(PLACED, st.integers(0, 2))), max_size=15))
 def test_the_accounts_of_blocks_are_true(steps: list[tuple[int, tuple[int, Extent] | int]]) -> None:
@@ -175,6 +177,7 @@ ACROSS = st.builds(
 )
 
 
+@pytest.mark.slow
 @MANY
 @given(st.lists(ACROSS, max_size=12))
 def test_what_lies_across_the_borders_of_chunks_is_as_in_a_file(laid: list[Extent]) -> None:

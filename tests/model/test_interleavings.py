@@ -30,6 +30,8 @@ from dfslib.wire import session as wire
 from tests.interleaving import SEED, chance, run
 from tests.model.namenode_parts import Parts, use_parts
 
+pytestmark = pytest.mark.slow
+
 RUNS = 60
 WORKERS = 3
 OPERATIONS = 12

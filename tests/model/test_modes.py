@@ -193,6 +193,7 @@ def one_of_all(random: Random, path: str, to: str) -> tuple[str, Operation, list
     return random.choice(choices)
 
 
+@pytest.mark.slow
 def test_the_kernel_allows_the_same(tmp_path: Path) -> None:
     async def run() -> None:
         engine, clock = MemoryEngine(EXECUTOR), itertools.count(10 * NS, NS)

@@ -7,6 +7,8 @@ import itertools
 from collections import Counter
 from random import Random
 
+import pytest
+
 from dfslib.errors import AccessDenied, DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId, Rights
 from dfslib.namenode.access.clients import Clients
@@ -88,6 +90,7 @@ def below(txn: ReadTxn, directory: InodeId) -> dict[InodeId, Attr]:
     return found
 
 
+@pytest.mark.slow
 def test_nothing_of_the_other_changes_or_is_told() -> None:
     async def run() -> Counter[str]:
         engine, seen = MemoryEngine(EXECUTOR), Counter[str]()

@@ -15,6 +15,8 @@ import pytest
 
 from tests.deadline import DEADLINE_S
 
+pytestmark = pytest.mark.slow
+
 DFS = Path(__file__).parents[3] / "dfs.py"
 SLOW_IMPORT = """
 import sys, time

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
+
+from tests.interleaving import chance
 
 
 @pytest.fixture
@@ -19,6 +20,6 @@ def volume_root(tmp_path: Path) -> Path:
 @pytest.fixture
 def seed() -> int:
     """Of a test's randomness; pytest shows it when the test fails."""
-    number = int.from_bytes(os.urandom(4), "big")
+    number = chance().getrandbits(32)
     print(f"seed={number}")
     return number

@@ -450,7 +450,7 @@ class Failures(RuleBasedStateMachine):
 
 
 Failures.TestCase.settings = settings(max_examples=150, stateful_step_count=30, deadline=None)
-TestFailures = Failures.TestCase
+TestFailures = pytest.mark.slow(Failures.TestCase)
 
 
 def test_the_model_of_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

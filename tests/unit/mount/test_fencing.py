@@ -8,6 +8,7 @@ import os
 import random
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
@@ -18,6 +19,8 @@ from dfslib.mount.vfs import VFS
 from dfslib.wire.session import LOCK_END, Forget
 from tests.deadline import DEADLINE_S
 from tests.unit.mount.in_process import InProcess
+
+pytestmark = pytest.mark.slow
 
 MOUNTS = 2
 OWNER = LockOwner(1)

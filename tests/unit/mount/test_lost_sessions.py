@@ -49,6 +49,7 @@ def run(seed: int, work: Callable[[InProcess], Awaitable[None]]) -> None:
     asyncio.run(begin_and_end())
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
 @given(st.lists(step, min_size=10, max_size=40), st.integers(0, 1 << 20))
 @example([("append", 5), ("seal",), ("turns", 12), ("cut", True)] * 8, 3)

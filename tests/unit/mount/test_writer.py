@@ -166,6 +166,7 @@ class Model:
         self.untold = [True] * len(self.untold)
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(st.lists(step, min_size=6, max_size=40), faults, pace, st.booleans())
 @example(

@@ -198,6 +198,7 @@ def test_the_children_end_with_a_restore_that_is_cancelled(
         assert killed.call_count == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [1, 50, 1000])
 @pytest.mark.parametrize("more", [[], [[(keys.RESTORING, encode(RestoringRecord(CLUSTER, True)))]]])
 def test_the_store_adds_up_to_what_its_lineage_says(

@@ -276,6 +276,7 @@ SUSPICIONS: list[tuple[Callable[[Path], None], str]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("suspicion", "reason"), SUSPICIONS)
 @pytest.mark.parametrize("damaged", [False, True])
 def test_what_the_last_end_tells_is_looked_into_before_the_store_is_opened(
@@ -300,6 +301,7 @@ def test_what_the_last_end_tells_is_looked_into_before_the_store_is_opened(
         assert store.guard().marker.suspect == ""
 
 
+@pytest.mark.slow
 def test_a_large_store_is_looked_at_and_checked_beside(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guards, "SMALL_BYTES", 1)
     for start in range(1, 4):

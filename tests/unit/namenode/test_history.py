@@ -6,6 +6,7 @@ import random
 from dataclasses import dataclass, field
 from typing import Final
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -71,6 +72,7 @@ def stores_of(steps: list[tuple[int, bool, int]]) -> list[Store]:
     return stores
 
 
+@pytest.mark.slow
 @given(STEPS)
 @settings(max_examples=500)
 def test_a_commit_is_in_the_past_of_a_store_if_and_only_if_it_led_to_it(steps: list[tuple[int, bool, int]]) -> None:
@@ -81,6 +83,7 @@ def test_a_commit_is_in_the_past_of_a_store_if_and_only_if_it_led_to_it(steps: l
                 assert (place(commit, store) is Kinship.PAST) == (commit in store.commits)
 
 
+@pytest.mark.slow
 @given(STEPS)
 @settings(max_examples=500)
 def test_of_two_stores_one_is_the_others_past_or_they_have_parted(steps: list[tuple[int, bool, int]]) -> None:

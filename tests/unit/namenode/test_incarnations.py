@@ -244,7 +244,7 @@ class Histories(RuleBasedStateMachine):
 
 
 Histories.TestCase.settings = settings(max_examples=300, stateful_step_count=40, deadline=None)
-TestHistories = Histories.TestCase
+TestHistories = pytest.mark.slow(Histories.TestCase)
 
 
 def test_who_joins_anew_takes_the_place_of_who_still_seems_to_be_there() -> None:

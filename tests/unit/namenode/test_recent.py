@@ -106,6 +106,7 @@ class Store:
         return chain.reach[1], state
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=60, deadline=None)
 def test_nothing_that_was_acknowledged_is_missing(
@@ -137,6 +138,7 @@ def test_nothing_that_was_acknowledged_is_missing(
     assert last_kept(store.recent, "another") == (0, 0)
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=60, deadline=None)
 def test_the_log_makes_good_what_power_cuts_take(tmp_path_factory: pytest.TempPathFactory, data: st.DataObject) -> None:

@@ -70,6 +70,7 @@ def test_a_good_store_is_right(good: Path) -> None:
     assert verdict.keys > FILES
 
 
+@pytest.mark.slow
 @given(st.sampled_from(sorted(HARMS)), st.integers(0, 1 << 32))
 @settings(max_examples=200, deadline=None)
 def test_every_harm_is_found_or_changes_nothing(good: Path, level: int, name: str, seed: int) -> None:
@@ -84,6 +85,7 @@ def test_every_harm_is_found_or_changes_nothing(good: Path, level: int, name: st
         assert check_store(folder, DISK, at_rest=True).damage == ""
 
 
+@pytest.mark.slow
 @given(st.integers(0, 1 << 32))
 @settings(max_examples=30, deadline=None)
 def test_many_flipped_bits_are_found(good: Path, seed: int) -> None:

@@ -53,6 +53,7 @@ def engine(tmp_path: Path) -> Iterator[LmdbEngine]:
         yield opened
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     first=st.dictionaries(KEYS, st.binary(max_size=3), min_size=10),
@@ -89,6 +90,7 @@ def test_a_long_read_sees_one_commit(first: dict[bytes, bytes], later: list[Writ
         engine.read_long(read)
 
 
+@pytest.mark.slow
 def test_the_store_does_not_grow_for_a_long_read(
     engine: LmdbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,6 +150,7 @@ def test_a_commit_that_has_failed_is_not_taken_for_the_next_one(
     assert engine.read_long(read) == wanted
 
 
+@pytest.mark.slow
 def test_a_process_checks_a_store_that_changes_all_the_time(
     engine: LmdbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

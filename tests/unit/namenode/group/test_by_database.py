@@ -41,6 +41,7 @@ def understood(url: str) -> dict[str, Any]:
     return {**found, "hosts": _hosts_in(url)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [*FORMS, *MISTYPED])
 @settings(max_examples=300, deadline=None)
 @given(password=PASSWORDS)

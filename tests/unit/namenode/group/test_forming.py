@@ -32,7 +32,7 @@ def test_an_answer_that_is_told_again_is_not_believed(tmp_path: Path) -> None:
             directory,
             ClientTls(),
             lambda: [b"key"],
-            Random(),
+            Random(0),
             lambda _: None,
             is_alone=False,
             is_open=False,

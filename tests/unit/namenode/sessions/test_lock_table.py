@@ -33,6 +33,7 @@ def short_runs() -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(st.lists(steps, max_size=25))
 def test_every_byte_is_held_by_whom_it_should_be(history: list[tuple[str, Owner, int, int]]) -> None:
