@@ -82,6 +82,12 @@ def _count(value: str) -> int:
     return int(value)
 
 
+def _fuse_minor(value: str) -> int:
+    if not (value.isascii() and value.isdigit() and len(value) < 10 and int(value) >= 31):
+        raise ValueError("is not a minor version of the FUSE protocol: a whole number, at least 31")
+    return int(value)
+
+
 def _limit(value: str) -> int:
     if not value.isascii() or not value.isdigit():
         raise ValueError("must be a whole number, or 0 for no limit")
@@ -490,6 +496,10 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_TOKEN_FILE", _path, None, ("dfs.py",),
         "where there is no `DFS_TOKEN`: the file that holds it; read anew when the namenode refuses it",
+    ),
+    Setting(
+        "DFS_FUSE_MINOR", _fuse_minor, None, ("dfs.py",),
+        "for tests: a mount uses at most FUSE protocol 7.N and its flags, as on an older kernel; 31 is Linux 5.4",
     ),
 )  # fmt: skip
 

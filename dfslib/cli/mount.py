@@ -23,7 +23,7 @@ from dfslib.cli.mount_arguments import configure
 from dfslib.cli.parsers import Parser
 from dfslib.cli.root_key import shown_by_environment
 from dfslib.client.namenode import HttpNameNode
-from dfslib.config import ConfigError
+from dfslib.config import ConfigError, load
 from dfslib.errors import DfsError
 from dfslib.model import ID_MAX
 from dfslib.mount.mount_options import KERNEL_OPTIONS, MS_RDONLY, flags_of, is_ignored
@@ -105,6 +105,7 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
         subdir=args.subdir,
         local_folders=folders_of_mount(os.environ),
         token=None if args.data_dir is None else shown_by_environment(os.environ, args.data_dir.absolute()),
+        max_fuse_minor=_max_fuse_minor(),
     )
     kernel_options: list[str] = []
     for option in ",".join(args.options).split(","):
@@ -146,6 +147,15 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
     if settings.token is None:
         ShownToken()
     return settings._replace(kernel_options=tuple(kernel_options))
+
+
+def _max_fuse_minor() -> int | None:
+    """Return DFS_FUSE_MINOR. Raises ValueError if it is malformed."""
+    try:
+        minor: int | None = load(os.environ, "DFS_FUSE_MINOR")["DFS_FUSE_MINOR"]
+    except ConfigError as error:
+        raise ValueError(str(error)) from None
+    return minor
 
 
 def is_option(option: str) -> bool:

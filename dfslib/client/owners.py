@@ -28,11 +28,11 @@ def own_user() -> Owner:
 def own_umask() -> int:
     """Read, where it can be: to ask umask(2) is to change it for every thread."""
     try:
-        lines = Path("/proc/self/status").read_text().splitlines()
+        lines = Path("/proc/self/status").read_bytes().split(b"\n")  # the program's name there may be any bytes
     except OSError:
         lines = []
     for line in lines:
-        if line.startswith("Umask:"):
+        if line.startswith(b"Umask:"):
             return int(line.split()[1], 8)
     umask = os.umask(0o077)
     os.umask(umask)

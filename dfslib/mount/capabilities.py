@@ -1,9 +1,10 @@
-"""What a program may, where the kernel leaves that to a file system to find out: capabilities(7), inode(7)."""
+"""Facts about a calling thread that FUSE requests lack, read from /proc: capabilities, groups and a pending SIGKILL."""
 
 from __future__ import annotations
 
 import enum
 import os
+import signal
 from pathlib import Path
 
 from dfslib.model import Attr
@@ -43,6 +44,15 @@ def may_open(caller: Caller, attr: Attr, flags: int) -> bool:
     else:
         allowed = attr.mode >> 3 if attr.gid in groups else attr.mode
     return allowed & wanted == wanted or has_capability(caller, Capability.DAC_OVERRIDE)
+
+
+def is_killed(thread: int) -> bool:
+    """Return whether SIGKILL is pending for the thread. The kernel turns every fatal signal into one."""
+    try:
+        masks = [mask for label in (b"SigPnd:", b"ShdPnd:") for mask in _status(thread, label) or ()]
+    except OSError:  # the thread has exited, or is in another PID namespace
+        return False
+    return any(int(mask, 16) >> (signal.SIGKILL - 1) & 1 for mask in masks)
 
 
 def _groups(caller: Caller) -> list[int] | None:

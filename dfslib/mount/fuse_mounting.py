@@ -49,11 +49,12 @@ program takes others. It takes both: this setting, which FUSE can only lower, an
 
 class MountOptions(NamedTuple):
     """`source`: what mount(8) shows as the device. `kernel_options`: of KERNEL_OPTIONS. `allow_other`: users other than
-    who mounts may use it."""
+    who mounts may use it. `max_minor`: caps the FUSE protocol version and its flags."""
 
     source: str
     kernel_options: tuple[str, ...] = ()
     allow_other: bool = False
+    max_minor: int | None = None
 
 
 async def attach(mountpoint: Path, options: MountOptions) -> int:

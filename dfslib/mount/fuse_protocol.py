@@ -19,7 +19,7 @@ MINOR_LEAST: Final = 31
 MINOR_MOST: Final = 45
 ROOT_ID: Final = 1
 REQUEST_MAX: Final = 1 << 20
-"""Bytes of one READ or WRITE: 256 pages, the most that kernels take without being told otherwise."""
+"""Bytes of one READ or WRITE: 256 pages of 4 KiB, the kernel's default limit."""
 BUFFER_BYTES: Final = REQUEST_MAX + (64 << 10)
 """For one request; the kernel insists on room for its longest."""
 
@@ -117,6 +117,22 @@ WANTED: Final = (
 """Left out: WRITEBACK_CACHE, for the size of a file and the place of an append are the cluster's, not one kernel's;
 AUTO_INVAL_DATA, which drops pages when times change, ours included; EXPLICIT_INVAL_DATA, with which a file that has
 grown keeps the zeros behind its old end in its last page; EXPORT_SUPPORT, for NFS over it."""
+
+_INTRODUCED_IN: Final = {
+    Init.HANDLE_KILLPRIV_V2: 33,
+    Init.INIT_EXT: 36,
+    Init.HAS_EXPIRE_ONLY: 38,
+    Init.PASSTHROUGH: 40,
+    Init.NO_EXPORT_SUPPORT: 40,
+    Init.HAS_SYNCFS: 47,
+}
+"""The minor version that added each flag of `Init`, for those newer than MINOR_LEAST."""
+
+
+def flags_up_to(minor: int, offered: Init) -> Init:
+    """Return the offered flags without those that were introduced after the minor version."""
+    return Init(int(offered) & ~sum(flag for flag, since in _INTRODUCED_IN.items() if since > minor))
+
 
 IN_HEADER: Final = Struct("=IIQQIIIHH")
 """length, opcode, unique, node, uid, gid, pid, length of extensions, padding"""

@@ -37,8 +37,8 @@ for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
 ctypes.CDLL(None).prctl(1, signal.SIGUSR1)
 try:
-    with open(f"/proc/{parent}/stat") as stat:
-        lives = stat.read().rpartition(")")[2].split()[0] not in "ZX" and os.getppid() == parent
+    with open(f"/proc/{parent}/stat", "rb") as stat:
+        lives = stat.read().rpartition(b")")[2].split()[0] not in b"ZX" and os.getppid() == parent
 except OSError:
     lives = False
 if lives:

@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import mmap
 import os
-import signal
 import struct
 import threading
 from collections.abc import Callable, Sequence
@@ -21,6 +21,7 @@ from typing import Final
 from dfslib.errors import DfsError
 from dfslib.model import InodeId
 from dfslib.mount import fuse_protocol as fuse
+from dfslib.mount.capabilities import is_killed
 from dfslib.mount.filesystem import Buffer, Caller, FileSystem, Handle
 from dfslib.mount.fuse_mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
 from dfslib.mount.fuse_notify import KernelBackings, KernelNotifier
@@ -49,7 +50,6 @@ _TO_THE_END: Final = frozenset({Op.FLUSH, Op.RELEASE, Op.RELEASEDIR})
 """Not interrupted: they give up what a program held, its locks among it, above all when it is killed."""
 _SPECIAL: Final = frozenset({Op.INIT, Op.INTERRUPT, Op.DESTROY})
 """The file system has no part in these."""
-_SIGKILL_BIT: Final = 1 << (signal.SIGKILL - 1)
 _STOP_S: Final = 30.0
 _TAKEN_OFF_S: Final = 2.0
 """The kernel tells at once that a mount is gone, but not while a mount namespace that was made meanwhile has it."""
@@ -75,7 +75,6 @@ class LinuxBinding:
         self._device = -1
         self._own: str | None = None
         """`Mounted.device` of this mount."""
-        self._minor = 0
         self._references: dict[InodeId, int] = {}
         """How often the kernel was given each inode, less what it forgot."""
         self._running: dict[int, asyncio.Task[None]] = {}
@@ -317,7 +316,7 @@ class LinuxBinding:
         op, pid = self._waits[unique]
         if op in _TO_THE_END:
             return
-        if op == Op.SETLKW or _is_killed(pid):
+        if op == Op.SETLKW or is_killed(pid):
             if (task := self._running.get(unique)) is not None:
                 task.cancel()
             else:
@@ -362,9 +361,12 @@ class LinuxBinding:
     def _end(self, unique: int, task: asyncio.Task[None]) -> None:
         """Here, because a task that is cancelled before its first step runs none of its own lines."""
         self._running.pop(unique, None)
+        op, _ = self._waits.get(unique, (0, 0))
         self._is_over(unique)
         if task.cancelled():
-            self._reply_error(unique, errno.EINTR)
+            # Only a killed program's LOOKUP is interrupted. Linux 5.4 answers any error but ENOMEM by dropping the
+            # dentry that it was revalidating, and with it the mounts below it (fuse_dentry_revalidate).
+            self._reply_error(unique, errno.ENOMEM if op == Op.LOOKUP else errno.EINTR)
 
     def _is_over(self, unique: int) -> None:
         """Nothing waits for this request from here on."""
@@ -417,37 +419,29 @@ class LinuxBinding:
         if low & Init.INIT_EXT and len(data) >= fuse.INIT_IN_EXT.size:
             high = fuse.INIT_IN_EXT.unpack_from(data)[4]
         offered = Init(low | high << 32)
-        self._minor = min(minor, fuse.MINOR_MOST)
+        if (cap := self._options.max_minor) is not None:
+            minor, offered = min(minor, cap), fuse.flags_up_to(cap, offered)
+        minor = min(minor, fuse.MINOR_MOST)
         agreed = offered & fuse.WANTED
         if os.geteuid() != 0:  # it would be of no use, and counts as a file system upon another one
             agreed &= ~Init.PASSTHROUGH
-        self._reply(unique, [_init_out(self._minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])
+        self._reply(unique, [_init_out(minor, max(read_ahead, READ_AHEAD_KIB << 10), agreed)])
         backings = KernelBackings(self._device) if Init.PASSTHROUGH in agreed else None
         self._notifier = KernelNotifier(
             self._device,
-            self._minor,
+            minor,
             self._references,
             self._executor,
             backings,
             can_expire=Init.HAS_EXPIRE_ONLY in offered,
         )
         self._fs.attach(self._notifier)
-        log.info(event("mounted", mountpoint=self._mountpoint, protocol=f"{major}.{self._minor}", agreed=repr(agreed)))
+        log.info(event("mounted", mountpoint=self._mountpoint, protocol=f"{major}.{minor}", agreed=repr(agreed)))
         self._ready()
 
 
-def _is_killed(thread: int) -> bool:
-    """Whether SIGKILL waits for a thread; every signal that ends its program becomes one (proc(5), SigPnd)."""
-    try:
-        lines = Path(f"/proc/{thread}/status").read_text().splitlines()
-    except OSError:  # of another namespace, or gone
-        return False
-    masks = [line.split()[1] for line in lines if line.startswith(("SigPnd:", "ShdPnd:"))]
-    return any(int(mask, 16) & _SIGKILL_BIT for mask in masks)
-
-
 def _init_out(minor: int, read_ahead: int, agreed: Init) -> bytes:
-    pages = fuse.REQUEST_MAX // 4096
+    pages = fuse.REQUEST_MAX // mmap.PAGESIZE
     return fuse.INIT_OUT.pack(
         fuse.MAJOR, minor, read_ahead, agreed & 0xFFFFFFFF, _BACKGROUND, _BACKGROUND * 3 // 4, fuse.REQUEST_MAX, 1,
         pages, 0, agreed >> 32, int(Init.PASSTHROUGH in agreed), 0, 0, 0, 0, 0, 0,

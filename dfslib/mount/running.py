@@ -38,7 +38,7 @@ class MountSettings(NamedTuple):
     all files are shown to belong. `kernel_options`: of KERNEL_OPTIONS, the later one before the earlier. `source`: what
     mount(8) shows as the device, if not the URL. `subdir`: the directory that is mounted; another than the root needs
     root. `token`: see ShownToken. `ca`: what DFS_TLS_CA is to name.
-    `local_folders`, `unchanging`, `completes`: see options.py."""
+    `local_folders`, `unchanging`, `completes`: see options.py. `max_fuse_minor`: DFS_FUSE_MINOR."""
 
     url: str
     mountpoint: Path
@@ -57,6 +57,7 @@ class MountSettings(NamedTuple):
     local_folders: tuple[Path, ...] = ()
     unchanging: bool = False
     completes: bool = True
+    max_fuse_minor: int | None = None
 
 
 def default_binding() -> str:
@@ -114,7 +115,9 @@ async def _serve(filesystem: FileSystem, settings: MountSettings, ready: Callabl
             filesystem, settings.mountpoint, binding_name, _fusepy_options(settings), ready, SYSTEM.executor
         )
         return
-    options = MountOptions(settings.source or settings.url, settings.kernel_options, settings.allow_other)
+    options = MountOptions(
+        settings.source or settings.url, settings.kernel_options, settings.allow_other, settings.max_fuse_minor
+    )
     binding = LinuxBinding(
         filesystem, settings.mountpoint, options, Owners(settings.uid, settings.gid), SYSTEM.executor
     )

@@ -76,6 +76,7 @@ GOOD: dict[str, dict[str, Any]] = {
     "DFS_PROFILE": {"home": "home"},
     "DFS_TOKEN": {"dfs_0a1b2c3d_x-Y_z": "dfs_0a1b2c3d_x-Y_z"},
     "DFS_TOKEN_FILE": {"/run/secrets/dfs": Path("/run/secrets/dfs")},
+    "DFS_FUSE_MINOR": {"31": 31, "47": 47},
 }  # fmt: skip
 
 SECONDS = ["0", "-1", "nan", "inf", "soon", "1e9", "5s"]
@@ -147,6 +148,7 @@ BAD: dict[str, list[str]] = {
     "DFS_PROFILE": [" "],
     "DFS_TOKEN": ["a b", "a\n", "a\r\nX: y", "\u0661", "a" * 5000],
     "DFS_TOKEN_FILE": ["a\0b"],
+    "DFS_FUSE_MINOR": ["30", "7.31", "-31", "new"],
     "DFS_URL": [*URLS, "a:1,", ",a:1", "a:1 b:2", "a:1,ftp://b/"],
 }
 
