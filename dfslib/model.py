@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import enum
 import stat
+from collections.abc import Iterator
 from typing import Final, NewType
 
 import msgspec
@@ -200,3 +201,14 @@ def format_etag(attr: Attr) -> str:
 
 def is_exporter(node: str) -> bool:
     return node.endswith(EXPORTER)
+
+
+LOST_FOUND: Final = b"lost+found"
+"""The directory below the root in which the namenode and mounts store what has no other place."""
+_NUMBERED_MAX: Final = 10_000
+
+
+def numbered(name: bytes) -> Iterator[bytes]:
+    """The names to try in turn in LOST_FOUND: `name`, `name (2)`, `name (3)`."""
+    yield name
+    yield from (name[: NAME_MAX - 8] + b" (%d)" % number for number in range(2, _NUMBERED_MAX))

@@ -83,6 +83,7 @@ COMMANDS: Final = (
     Listed("profile", "keep names for namenodes, for --profile", "keep_profiles"),
     Listed("drain", "move a datanode's blocks elsewhere, so that it can be taken away"),
     Listed("forget", "strike a datanode that is gone for good"),
+    Listed("evict", "end the session of a mount that others are waiting for"),
     Listed("node", "show who is a datanode, let new ones in, and keep others out"),
     Listed("backup", "store the cluster's metadata as a file, to be kept elsewhere"),
     Listed("restore", "give an empty namenode the metadata that the datanodes keep, or that of a backup"),

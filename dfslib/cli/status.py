@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import errno
+import shlex
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -162,14 +163,24 @@ def describe_mounts(mounts: Sequence[MountInfo]) -> list[str]:
     """A table of the first ones, where there are any, and what some of them have lost."""
     rows = [["MOUNT", "STATE", "VERSION", "LOCKS", "DIRECTORIES", "RECALLS", "FENCES", "UNTOLD", "LOST"]]
     for mount in mounts[:_MOUNTS_SHOWN]:
-        state = "connected" if mount.connected else "away"
+        state = "connected" if mount.connected else "evicted" if mount.evicted else "away"
         figures = (mount.locks, mount.directories, mount.recalls, mount.fences, mount.untold, mount.lost)
         rows.append([on_one_line(mount.name), state, mount.version or "-", *map(str, figures)])
     found = align(rows, "lllrrrrrr") if mounts else []
     if len(mounts) > _MOUNTS_SHOWN:
         found.append(f"and {len(mounts) - _MOUNTS_SHOWN} more mounts: dfs status --json")
+    for mount in [one for one in mounts if one.blocking_s][:_MOUNTS_SHOWN]:
+        name = on_one_line(mount.name)
+        found.append(
+            f"others have been waiting for {name} for {duration(mount.blocking_s)}: "
+            f"if its host is down, run dfs evict {shlex.quote(name)}"
+        )
+    for mount in [one for one in mounts if one.evicted][:_MOUNTS_SHOWN]:
+        found.append(
+            f"{on_one_line(mount.name)} was evicted ({mount.evicted}){'' if mount.connected else ' and is away'}"
+        )
     if lost := sum(mount.lost > 0 for mount in mounts):
-        found.append(f"changes were lost on {lost} of the mounts, and programs do not know it yet: their logs tell why")
+        found.append(f"changes have conflicted or failed on {lost} of the mounts: see their logs and /lost+found")
     return found
 
 

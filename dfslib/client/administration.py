@@ -76,6 +76,13 @@ class Administration:
 
         return mounts.mounts(self.transport)
 
+    def evict(self, mount: str) -> None:
+        """End a mount's session, so that others stop waiting for its directories and locks. `mount`: its name in
+        `mounts`. Raises FileNotFoundError if no mount has that name."""
+        target = f"{routes.CLUSTER_EVICT}?{query(mount=mount)}"
+        done = frozenset({"ENOENT"})
+        self.transport.send(HttpRequest("POST", target, filename=mount, own_words=True, done_codes=done))
+
     def drain(self, node: str, cancel: bool = False) -> ClusterStatus:
         """Have a datanode's blocks copied elsewhere, so that it can be taken away; with `cancel` take that back.
 

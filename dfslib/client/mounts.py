@@ -13,10 +13,11 @@ from dfslib.wire.mounts import MountsBody
 class MountInfo(Result, frozen=True):
     """A mount. `connected`: else it may still come back. `locks`: how many its programs hold.
 
-    Unless `-o meta=sync` is set it has directories of its own, in which it completes changes itself and tells of them
-    later. `directories`: how many there are now. `recalls`: how many others had it give back, since it was mounted or
-    the namenode started; `fences`: how many of those it did not give back in time. `untold`: changes that it is still
-    to tell, as it said last. `lost`: files to which something was done in vain, and no program has been told yet.
+    Unless `-o meta=sync` is set it holds exclusive leases on directories, applies changes there locally and flushes
+    them later. `directories`: how many it holds now. `recalls`: how many others had it return, since it was mounted or
+    the namenode started; `fences`: how many were taken from it by eviction. `untold`: its unflushed changes, as it last
+    reported. `lost`: files with conflicts or errors that no program has been notified of. `blocking_s`: how long others
+    have been waiting for it, if that is unusually long. `evicted`: why it was evicted within the last day, or "".
     """
 
     name: str
@@ -28,6 +29,8 @@ class MountInfo(Result, frozen=True):
     fences: int
     untold: int
     lost: int
+    blocking_s: float = 0.0
+    evicted: str = ""
 
 
 def mounts(transport: Transport) -> list[MountInfo]:

@@ -52,18 +52,20 @@ class Completing:
         loose: LooseOpens,
         forget: Callable[[InodeId], object],
         path_to: Callable[[InodeId], str],
+        mount: str,
     ) -> None:
         self._session = session
         self._clock = clock
         self._loose = loose
         self._given = GivenKeys(UNTOLD_MAX)
         self._contents = OwnContents()
-        self._steps = UntoldSteps(session, tasks, path_to)
+        self._steps = UntoldSteps(session, tasks, path_to, mount)
         self._directories = OwnDirectories(session, clock, tasks, self._given, self._steps, forget)
         self.completed = 0
         """Changes that the namenode was told of afterwards."""
         self.give_back: Final = self._directories.give_back
         self.others_changed: Final = self._directories.others_changed
+        self.return_idle: Final = self._directories.return_idle
         self.connected: Final = self._directories.connected
         self._completers: dict[type, Callable[[Any], wire.Result]] = {
             wire.Lookup: self._look,
@@ -196,7 +198,7 @@ class Completing:
         return answer
 
     async def _note_access(self, operation: wire.NoteAccess, ask: Call, limit_s: float | None) -> wire.Result:
-        async with _within(limit_s):
+        async with self._within(limit_s):
             await self._steps.told([ino for ino, _ in operation.times])
         answer = await ask(operation)
         for ino, atime_ns in operation.times:
@@ -209,7 +211,7 @@ class Completing:
             with suppress(NotGiven):
                 return self._given.attr(attr.ino)
         self._given.forget(attr.ino)
-        async with _within(limit_s):
+        async with self._within(limit_s):
             await self._steps.told([attr.ino])
         with suppress(NotFound):
             answer = await ask(wire.GetAttr(attr.ino))
@@ -221,7 +223,7 @@ class Completing:
         """Return when the namenode knows what was done to what the request is about; before a change, all that was
         done. Raises Unavailable, and for names NoSpace."""
         named = wire.named_in(operation)
-        async with _within(limit_s):
+        async with self._within(limit_s):
             await self._until_given(named, None)
             needs_room = isinstance(operation, _Naming)  # what was written waits, since its program may have closed it
             await self._steps.told(None if isinstance(operation, _OF_MORE) else named, needs_room=needs_room)
@@ -233,7 +235,7 @@ class Completing:
         """Wait until those that are being asked for are given or refused. Whether there were any. Raises
         Unavailable."""
         if asking := [task for ino in directories if (task := self._directories.asking.get(ino)) is not None]:
-            async with _within(limit_s):
+            async with self._within(limit_s):
                 await asyncio.wait(asking)
         return bool(asking)
 
@@ -249,7 +251,7 @@ class Completing:
                 if self._steps:  # meanwhile more may have been done there
                     await self._until_heard(operation, limit_s)
                 if moves:
-                    async with _within(limit_s):
+                    async with self._within(limit_s):
                         await self._directories.free_below(directories)
                 answer = await ask(operation)
                 is_known = self._repeat(operation, answer)
@@ -294,7 +296,7 @@ class Completing:
         """Return when the namenode knows all that was done up to now, or it is lost. Of an inode that is to be synced
         raises why that is; what was only opened or closed matters then to nobody. Raises Unavailable after the time."""
         if self._steps:  # most fsyncs find none, and need no timer
-            async with _within(limit_s):
+            async with self._within(limit_s):
                 await (self._steps.told() if ino is None else self._steps.changes_told())
         if ino is not None:
             self._steps.raise_lost(ino)
@@ -407,7 +409,10 @@ class Completing:
         before, now_ns = self._given.attr(request.ino), self._clock.wall_ns()
         attr = self._given.write(request, now_ns)
         overwrites = not request.append and request.pieces[0].offset < before.size
-        self._note(replace(request, version=before.version), attr.ino, now_ns, attr.ino if overwrites else wire.NOTHING)
+        replaced = attr.ino if overwrites else wire.NOTHING
+        step = wire.Step(replace(request, version=before.version), now_ns, attr.ino, replaced, named=attr.nlink > 0)
+        self._steps.add_write(step, attr)
+        self.completed += 1
         offset = before.size if request.append else 0
         self._contents.written(before, offset, request.pieces, attr)
         return wire.Attributes(attr, offset=offset, synced=True)
@@ -463,6 +468,9 @@ class Completing:
         removed: InodeId | None = ino
         if isinstance(request, wire.Rename):
             removed = None if request.exchange or replaced == ino else replaced
+            self._given.require_movable(ino)
+            if request.exchange and replaced is not None:
+                self._given.require_movable(replaced)
         version = 0
         if removed is not None:
             self._directories.require_quiet([removed])  # a write on its way gives it a version that is not known yet
@@ -494,26 +502,26 @@ class Completing:
         return attr
 
     def _note(
-        self, request: _Naming | wire.SetAttr | wire.Open | wire.Write, ino: InodeId, now_ns: int,
+        self, request: _Naming | wire.SetAttr | wire.Open, ino: InodeId, now_ns: int,
         replaced: InodeId = wire.NOTHING, version: int = 0,
     ) -> None:  # fmt: skip
         self._steps.add(wire.Step(request, now_ns, ino, replaced, version))
         self.completed += 1
 
     def disconnected(self) -> None:
-        """From here on others may see all that was this mount's."""
+        """Nothing more is completed locally. The leases are returned after reconnecting, behind the steps."""
+        self._steps.note_paths()
         self._directories.disconnected()
         self._contents.clear()
 
-
-@asynccontextmanager
-async def _within(limit_s: float | None) -> AsyncIterator[None]:
-    """Raises Unavailable after the time."""
-    try:
-        async with asyncio.timeout(limit_s):
-            yield
-    except TimeoutError:
-        raise Unavailable(f"the namenode has not heard for {limit_s:g} s what was done before") from None
+    @asynccontextmanager
+    async def _within(self, limit_s: float | None) -> AsyncIterator[None]:
+        """Raises Unavailable after the time."""
+        try:
+            async with self._session.deadlines.within(limit_s):
+                yield
+        except TimeoutError:
+            raise Unavailable(f"the namenode has not heard for {limit_s:g} s what was done before") from None
 
 
 def _may_destroy(operation: wire.Operation) -> bool:

@@ -89,6 +89,11 @@ class GivenKeys:
         """The latest one that this mount knows of. Raises NotGiven."""
         return records.decode_attr(self._inode(ino)).version
 
+    def require_movable(self, ino: InodeId) -> None:
+        """Raises NotGiven for a directory that another mount may hold: a flush must not wait for another flush."""
+        if ino not in self._names and ino not in self._own and records.decode_attr(self._inode(ino)).is_dir:
+            raise NotGiven
+
     def is_unknown(self, directory: InodeId, name: bytes) -> bool:
         """Whether the directory is given, and only the namenode knows where the name leads."""
         missing = self._missing.get(directory)

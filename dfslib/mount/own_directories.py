@@ -31,6 +31,8 @@ _COUNTED_MAX: Final = 1024
 """Directories whose changes are counted."""
 _REFUSED_S: Final = 5.0
 """Before it asks again."""
+_IDLE_S: Final = 1.0
+"""A directory is returned after this long without a change, so a host that dies blocks only those it was changing."""
 _NUMBERS: Final = 4096
 _KNOWN_MAX: Final = 100_000
 """Inodes, some 500 bytes each; with more all is given back."""
@@ -64,6 +66,8 @@ class OwnDirectories:
         """Until the namenode has answered whether they are this mount's."""
         self._returning: Counter[InodeId] = Counter()
         """Directories that are being given back: asked for now, they would be taken for given back, too."""
+        self._idle_since_s: dict[InodeId, float] = {}
+        """When `return_idle` first saw each directory after its last change."""
         self._reserving = False
         self._is_emptying = False
         """Since this mount has removed a directory, it has made no name."""
@@ -122,9 +126,12 @@ class OwnDirectories:
         self._wanted[directory] = _CHANGES
         self.want(directory)
 
-    def expect(self, change: wire.Operation) -> None:
+    def expect(self, change: wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename) -> None:
         """Names are about to be changed. Behind a directory that was removed, as by `rm -r`, the next ones are asked
         for before their first name goes."""
+        self._idle_since_s.pop(change.parent, None)
+        if isinstance(change, wire.Rename):
+            self._idle_since_s.pop(change.new_parent, None)
         if not isinstance(change, wire.Unlink | wire.Rmdir):
             self._is_emptying = False
             return
@@ -166,6 +173,8 @@ class OwnDirectories:
                 self.keep_numbers()
         except DfsError as error:
             log.info(event("directory not given", inode=directory, reason=error))
+            if error.retryable:  # it may be granted all the same
+                self.let_go([directory])
         finally:
             del self.asking[directory]
 
@@ -196,6 +205,13 @@ class OwnDirectories:
             await asyncio.wait(asking)
         await self.let_go(directories)
 
+    def return_idle(self) -> None:
+        """Return the directories that have not been changed lately. To be called several times a second."""
+        now_s = self._clock.monotonic_s()
+        self._idle_since_s = {one: self._idle_since_s.get(one, now_s) for one in self._given.directories}
+        if idle := [one for one, since_s in self._idle_since_s.items() if now_s - since_s >= _IDLE_S]:
+            self.let_go(idle)
+
     def others_changed(self, inodes: Sequence[InodeId]) -> None:
         """No recall comes before a removed tree is reaped, nor before a change that this mount has abandoned. Nor
         before others write a file that they have open: then its version is not known here any more."""
@@ -218,8 +234,8 @@ class OwnDirectories:
     async def _tell_all(self, directories: Collection[InodeId]) -> None:
         await self._steps.told()
         try:
-            await self._session.ask(wire.GaveBack(0, list(directories)))
-        except DfsError as error:  # the namenode waits for no longer than this mount's lease
+            await self._session.ask(wire.GaveBack(0, list(directories)), patient=True)
+        except DfsError as error:  # the session has ended, and its leases with it
             log.info(event("directories not given back", reason=error))
         finally:
             self._returning.subtract(directories)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, SessionLost
-from dfslib.model import InodeId
+from dfslib.model import Attr, InodeId
+from dfslib.mount.replay import Replay, located, paths_of
 from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -35,7 +35,10 @@ _LAST_MAX: Final = 8 * UNTOLD_MAX
 
 
 class UntoldSteps:
-    def __init__(self, session: SessionClient, tasks: Tasks, path_to: Callable[[InodeId], str]) -> None:
+    """Implements `replay.Channel`. `mount`: its name."""
+
+    def __init__(self, session: SessionClient, tasks: Tasks, path_to: Callable[[InodeId], str], mount: str) -> None:
+        self._mount = mount
         self._session = session
         self._tasks = tasks
         self._path_to = path_to
@@ -62,20 +65,22 @@ class UntoldSteps:
         """Why the namenode does not take them at the moment."""
         self._refusals = 0
         """How often that was so."""
-        self._at_a_time = wire.STEPS_MAX
-        """Fewer while the namenode refuses one of them: what is alone is done without it."""
-        self._refuted = 0
-        """Steps up to this one were done in directories that are no longer taken for what they were."""
+        self._is_replaying = False
+        """The namenode has refused some of them. Nothing counts as flushed until the replay is over."""
+        self._paths: dict[InodeId, str] = {}
+        """Where the steps took place, noted when the connection ended: the mount forgets its names then."""
+        self._written: dict[InodeId, Attr] = {}
+        """The files that they write."""
         self._unmade: dict[InodeId, DfsError] = {}
-        """Why these are not what later ones of those steps take them for."""
+        """Why these are not what later steps of the replay take them for."""
         self._loss: DfsError | None = None
-        """The last one among those steps that the namenode has refused."""
+        """Why the last step was lost that the replay could not even store elsewhere."""
         self._made_behind: set[InodeId] = set()
         """By those behind that loss."""
         self._unforeseen = 0
         """Errors since all went well."""
         self.losses = 0
-        """Steps, of all time."""
+        """Steps that have conflicted or were lost, of all time."""
         self.may_write = False
         """Whether steps may have bytes with them."""
 
@@ -124,6 +129,17 @@ class UntoldSteps:
         """Whether something may have been done to it since, or the namenode did not know it then."""
         return self._floor > mark or self._last.get(ino, 0) > min(mark, self._count_told)
 
+    def note_paths(self) -> None:
+        """Remember where the steps took place, for a replay."""
+        for step in self._steps:
+            for ino in located(step):
+                if ino not in self._paths:
+                    self._paths[ino] = self._path_to(ino)
+
+    def add_write(self, step: wire.Step, file: Attr) -> None:
+        self._written[step.ino] = file
+        self.add(step)
+
     def add(self, step: wire.Step) -> None:
         self._steps.append(step)
         self._count_opens(step.ino, step.opens)
@@ -157,7 +173,7 @@ class UntoldSteps:
         if self._count_told < last:
             self._waited_for = max(self._waited_for, last)
             self._urged.set()
-        while self._count_told < last:
+        while self._count_told < last or self._is_replaying:
             if needs_room and self._refusals > refusals and isinstance(self._delay, NoSpace):
                 raise self._delay.again()
             await self._told.wait()
@@ -168,7 +184,7 @@ class UntoldSteps:
 
     @property
     def _is_urgent(self) -> bool:
-        return max(self._waited_for, self._refuted) > self._count_told or self._are_enough
+        return self._waited_for > self._count_told or self._are_enough
 
     @property
     def _are_enough(self) -> bool:
@@ -180,26 +196,45 @@ class UntoldSteps:
             while self._steps:
                 if not self._is_urgent:
                     await self._rest(_REST_S)
-                if (error := self._unmade_by(self._steps[0])) is not None:
-                    some = [self._steps[0]]
+                some = self._first()
+                try:
+                    await self.follow(some)
+                except DfsError as error:
+                    log.warning(event("replaying unflushed changes", changes=len(self._steps), reason=error))
+                    await self._replay()
                 else:
-                    some = self._first()
-                    error = await self._tell_some(some)
-                if error is not None and len(some) > 1:
-                    self._at_a_time = len(some) // 2
-                    continue
-                if error is None:
-                    self._at_a_time = min(wire.STEPS_MAX, 2 * self._at_a_time)
-                else:
-                    self._lose(some[0], error)
-                for _ in some:
-                    self._remove_first()
-                if self._count_told >= self._refuted:
-                    self._unmade.clear()
-                    self._loss, self._unforeseen = None, 0
+                    for _ in some:
+                        self._remove_first()
+                self._unforeseen = 0
                 self._look_again()
+            self._paths.clear()
         finally:
             self._telling = None
+
+    async def _replay(self) -> None:
+        """Apply all steps one by one. What the mount has cached is wrong before that, and again after it, since the
+        namenode does not notify a mount of its own changes."""
+        self._is_replaying = True
+        self.note_paths()
+        self._session.begin_anew()
+        replay = Replay(self, self._mount, self._paths, self._written, self._note_error)
+        try:
+            for left in reversed(range(len(self._steps))):
+                step = self._steps[0]
+                try:
+                    if (error := self._unmade_by(step)) is not None:
+                        raise error.again()
+                    await replay.apply(step)
+                except DfsError as error:
+                    self._lose(step, error)
+                if not left:  # callers wait only while there are steps
+                    await replay.finish()
+                    await self.tell_lost()
+                self._remove_first()
+        finally:
+            self._unmade.clear()
+            self._loss, self._is_replaying = None, False
+        self._session.begin_anew()
 
     async def _rest(self, most_s: float) -> None:
         """Until somebody else waits."""
@@ -226,30 +261,23 @@ class UntoldSteps:
         """The others are told without it, and without what builds on it."""
         operation = step.operation
         kind = type(operation).__name__
-        log.error(event("what was done is lost", step=kind, **self._paths(step), inode=step.ino, reason=error))
-        self.losses += 1
+        log.error(
+            event("what was done is lost", step=kind, **paths_of(step, self._paths), inode=step.ino, reason=error)
+        )
         if self._unmade_by(step) is None:  # it does not follow from another loss
             self._loss = error
             self._made_behind = self.made()
         if isinstance(operation, wire.Create | wire.Write | wire.SetAttr):
             self._unmade[step.ino] = error
+        self._note_error(step, error)
+
+    def _note_error(self, step: wire.Step, error: DfsError) -> None:
+        """The next fsync of what the step touches fails."""
+        self.losses += 1
         for ino in _touched(step):
             self._lost[ino] = error
         while len(self._lost) > _LAST_MAX:
             self._lost.popitem(last=False)
-
-    def _paths(self, step: wire.Step) -> dict[str, str]:
-        """For the log. A name that the step is about may lead to somebody else's file by now."""
-
-        def path(parent: InodeId, name: bytes) -> str:
-            return f"{self._path_to(parent).rstrip('/')}/{os.fsdecode(name)}"
-
-        done = step.operation
-        if isinstance(done, wire.Rename):
-            return {"path": path(done.parent, done.name), "to": path(done.new_parent, done.new_name)}
-        if isinstance(done, wire.Create | wire.Link | wire.Unlink | wire.Rmdir):
-            return {"path": path(done.parent, done.name)}
-        return {"path": self._path_to(step.ino)}
 
     def _first(self) -> list[wire.Step]:
         """As many as are told at a time."""
@@ -257,9 +285,7 @@ class UntoldSteps:
         size = 0
         for step in self._steps:
             size += _size_of(step)
-            if len(some) == min(self._at_a_time, wire.STEPS_MAX) or (
-                some and (size > _TOLD_BYTES_MAX or self._unmade_by(step))
-            ):
+            if len(some) == wire.STEPS_MAX or (some and size > _TOLD_BYTES_MAX):
                 break
             some.append(step)
         return some
@@ -268,6 +294,8 @@ class UntoldSteps:
         done = self._steps.popleft()
         self._bytes -= _size_of(done)
         self._count_opens(done.ino, -done.opens)
+        if done.ino in self._written and self._last.get(done.ino, 0) <= self._count_told:
+            del self._written[done.ino]
 
     def _count_opens(self, ino: InodeId, more: int) -> None:
         if more:
@@ -275,37 +303,42 @@ class UntoldSteps:
             if not self._opened[ino]:
                 del self._opened[ino]
 
-    async def _tell_some(self, steps: list[wire.Step]) -> DfsError | None:
-        """Why they cannot be done: then nothing is done of them."""
+    async def follow(self, steps: list[wire.Step]) -> None:
+        """Have the namenode apply all of these, once. Raises why it applies none."""
+        answer = await self._insist(
+            lambda repeats: wire.Follow(steps, repeats, len(self._steps) - len(steps), self.lost)
+        )
+        assert isinstance(answer, wire.Followed)
+        self.may_write = answer.has_room
+
+    async def request(self, operation: wire.Operation) -> wire.Result:
+        return await self._insist(lambda _: operation)
+
+    async def _insist(self, make: Callable[[list[str]], wire.Operation]) -> wire.Result:
+        """Send a request until it is answered or refused for good. `make` is given its attempts in lost sessions."""
         repeats: list[str] = []
         delay_s = _RETRY_FIRST_S
         while True:
             try:
-                answer = await self._session.ask(
-                    wire.Follow(steps, repeats, len(self._steps) - len(steps), self.lost), patient=True
-                )
-                assert isinstance(answer, wire.Followed)
-                self.may_write, self._delay = answer.has_room, None
-                return None
+                answer = await self._session.ask(make(repeats), patient=True)
             except SessionLost as error:
                 repeats.append(error.request)
             except DfsError as error:
                 self._unforeseen += isinstance(error, InputOutput)
                 may_pass = isinstance(error, InputOutput) and self._unforeseen <= _RETRIES_UNFORESEEN
                 # what programs have closed waits for a namenode whose disk is full
-                if error.retryable or isinstance(error, NoSpace) or may_pass:
-                    self._delay = error
-                    self._refusals += 1
-                    self._look_again()
-                    log.warning(event("steps are told later", steps=len(self._steps), reason=error, again_in_s=delay_s))
-                    await (asyncio.sleep if may_pass else self._rest)(delay_s)  # who waits uses up no attempts
-                    delay_s = min(_RETRY_MOST_S, delay_s * 2)
-                    continue
-                if self._refuted <= self._count_told:  # what is believed of these directories is wrong
-                    self._refuted = self._count
-                    self._session.begin_anew()
+                if not (error.retryable or isinstance(error, NoSpace) or may_pass):
+                    self._delay = None
+                    raise
+                self._delay = error
+                self._refusals += 1
+                self._look_again()
+                log.warning(event("steps are told later", steps=len(self._steps), reason=error, again_in_s=delay_s))
+                await (asyncio.sleep if may_pass else self._rest)(delay_s)  # who waits uses up no attempts
+                delay_s = min(_RETRY_MOST_S, delay_s * 2)
+            else:
                 self._delay = None
-                return error
+                return answer
 
 
 def _touched(step: wire.Step) -> tuple[InodeId, ...]:

@@ -168,7 +168,7 @@ class VFS:
         """Of anything, by anybody, as far as it is heard of."""
         self._completing = Completing(
             self._session, clock, self._tasks, self._files.loose, self._forgetting.remembers_no_more,
-            self._names.path_to,
+            self._names.path_to, name,
         )  # fmt: skip
         if options.completes:
             self._session.completing = self._files.completing = self._completing
@@ -217,6 +217,7 @@ class VFS:
     async def _write_back(self) -> None:
         """Separate from `_tick`, which can wait for the namenode."""
         self._files.seal(self._clock.monotonic_s() - _AGE_S)
+        self._completing.return_idle()
 
     async def _tick(self) -> None:
         self._retries.expire()

@@ -111,7 +111,7 @@ class NameNode:
         """Nobody is answered before."""
 
         def may_read() -> bool:
-            return not is_serving or came_within_lease(files.sessions.delegations.doubted_s) or given.may_answer()
+            return not is_serving or came_within_lease() or given.may_answer()
 
         store = Store(
             given,

@@ -75,6 +75,7 @@ PARAMETERS: Final = {
     "mtime": Parameter("seconds", "the time of the last change"),
     "name": Parameter("text", "the extended attribute's name; what a token is called"),
     "namenode": Parameter("text", "a namenode's number in its group; to add one, with its address: `3@host:8180`"),
+    "mount": Parameter("text", "a mount's name: host:/mount/point"),
     "node": Parameter("text", "a datanode's id, at least 8 letters of its beginning, or its URL"),
     "noreplace": Parameter("flag", "fail where the new name is taken"),
     "older": Parameter("flag", "also where datanodes were brought changes that it lacks"),
@@ -254,6 +255,7 @@ ENDPOINTS: Final = (
     Endpoint(
         Who.WHOLE, "GET", routes.CLUSTER_MOUNTS, "The mounts, and what each has to itself", MountsBody, ("limit",)
     ),
+    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_EVICT, "End the session of a mount", MountsBody, ("mount",)),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "Where an upgrade stands", messages.UpgradeBody),
     Endpoint(
         Who.ADMIN, "POST", routes.CLUSTER_UPGRADE, "Finalize an upgrade: there is no way back", messages.UpgradeBody

@@ -6,10 +6,11 @@ import msgspec
 
 
 class MountBody(msgspec.Struct, frozen=True):
-    """A mount, connected or with a session that it may resume. `locks`: how many its programs hold. `directories`: that
-    are its alone at the moment; `recalls`: times that others had it give one back; `fences`: how many of them it did
-    not give back in time. `untold`: changes that it has completed there and is still to tell, as it said last; `lost`:
-    files with errors of such changes that no program has been told of."""
+    """A mount that has a session, or was evicted within the last day. `locks`: how many its programs hold.
+    `directories`: its exclusive leases; `recalls`: how many others had it return; `fences`: how many were taken from it
+    by eviction. `untold`: its unflushed changes, as it last reported; `lost`: files with conflicts or errors of such
+    changes that no program has been notified of. `blocking_s`: how long others have been waiting for it, if that is
+    unusually long. `evicted`: why it was last evicted, or ""."""
 
     name: str
     connected: bool
@@ -20,6 +21,8 @@ class MountBody(msgspec.Struct, frozen=True):
     fences: int
     untold: int
     lost: int
+    blocking_s: float = 0.0
+    evicted: str = ""
 
 
 class MountsBody(msgspec.Struct, frozen=True):

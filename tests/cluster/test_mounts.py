@@ -48,7 +48,7 @@ def test_each_mount_is_listed_with_what_it_has_to_itself(cluster: Cluster) -> No
         return found["count"], [mount["name"] for mount in found["mounts"]]
 
     async def run() -> None:
-        async with mounted(cluster, "a:/mnt") as a, mounted(cluster, "b:/mnt") as b:
+        async with mounted(cluster, "a:/mnt"), mounted(cluster, "b:/mnt") as b:
             directory = await own_directory(b, b"listed")
             assert await asyncio.to_thread(first, 1) == (2, ["a:/mnt"])
             await b(wire.Follow([], lost=2))
@@ -58,11 +58,8 @@ def test_each_mount_is_listed_with_what_it_has_to_itself(cluster: Cluster) -> No
             metrics = (await asyncio.to_thread(call, cluster.url, "GET", "/metrics")).body
             assert b"\ndfs_delegation_lost 2.0\n" in metrics
             assert b"\ndfs_delegation_untold 0.0\n" in metrics
-            await a(wire.GetAttr(directory))  # which the other one does not give back
-            known = (await asyncio.to_thread(listed))["b:/mnt"]
-            assert (known.directories, known.recalls, known.fences) == (0, 1, 1)
-            await b.close()
-            await b.connect()
+            await b(wire.GaveBack(0, [directory]))
+            assert (await asyncio.to_thread(listed))["b:/mnt"].directories == 0
 
     asyncio.run(run())
 
@@ -82,15 +79,18 @@ def test_each_mount_has_metrics_whatever_it_calls_itself(cluster: Cluster) -> No
 
     async def run() -> None:
         async with mounted(cluster, name) as a, mounted(cluster, name) as b:
-            await a(wire.GetAttr(await own_directory(b, b"recalled")))  # which the other one does not give back
-            await b.close()
-            await b.connect()
+            directory = await own_directory(b, b"recalled")
+            asking = asyncio.create_task(a(wire.GetAttr(directory)))
+            while not any(one.get("recalls_total") for one in (await asyncio.to_thread(scraped, cluster)).values()):
+                assert not asking.done()
+            await b(wire.GaveBack(0, [directory]))
+            await asking
             await own_directory(a, b"kept")
             await a(wire.Follow([], lost=2))
             found = await asyncio.to_thread(scraped, cluster)
             assert [values for labels, values in found.items() if labels[:1] == ('é\\"} 1?dfs_mounts 7??',)] == [
                 {"connected": 1, "delegations": 1, "recalls_total": 0, "fences_total": 0, "untold": 0, "lost": 2},
-                {"connected": 1, "delegations": 0, "recalls_total": 1, "fences_total": 1, "untold": 0, "lost": 0},
+                {"connected": 1, "delegations": 0, "recalls_total": 1, "fences_total": 0, "untold": 0, "lost": 0},
             ]
 
     asyncio.run(run())
@@ -104,7 +104,7 @@ def test_the_page_shows_them_and_warns_of_what_is_lost(driver: webdriver.Chrome,
         page.open("#cluster")
         page.wait(lambda: "c:/mnt yes" in page.find("#mounts").text, "the mount is listed")
         assert page.find("#mounts").text.splitlines()[1].endswith(" 0 1 0 0 0 3")
-        assert "The mount c:/mnt has lost changes" in page.find("#warnings").text
+        assert "The mount c:/mnt has changes that conflicted or failed" in page.find("#warnings").text
         page.wait(lambda: page.find("#state").text == "1 to look at", "nothing else is wrong")
 
     async def run() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import suppress
@@ -60,8 +61,9 @@ def test_status_tells_what_a_mount_has_to_itself(
 
         (folder := local.path / "told").mkdir()
         make(folder, 20)
-        wait_until(lambda: known().directories > 0 and known().untold == 0, "it has a directory, and has told all")
         before = known().recalls
+        wait_until(lambda: make(folder, 1) or known().directories > 0, "it holds a directory")
+        make(folder, 1)
         assert len(list((mount.path / "told").iterdir())) == 20
         assert known().recalls > before
         assert (known().fences, known().lost) == (0, 0)
@@ -122,7 +124,7 @@ def test_http_takes_only_the_directories_that_it_is_about(make_cluster: MakeClus
         dfs.makedirs("/mine")
         (folder := mount.path / "mine" / "a" / "b").mkdir(parents=True)
         make(folder, 5)
-        wait_until(lambda: dfs.mounts()[0].directories == 2, "it has both")
+        wait_until(lambda: make(folder, 1) or dfs.mounts()[0].directories > 0, "it holds a directory")
         dfs.write_text("/theirs/file", "text")
         assert call(cluster.url, "POST", "/fs/theirs/link?op=symlink&to=../mine/a/b").status == 201
         assert len(call(cluster.url, "GET", "/fs/theirs").json()["entries"]) == 2
@@ -156,16 +158,34 @@ def test_umount_leaves_a_mount_of_which_the_cluster_lacks_something(
     assert read_file(cluster.url, "/fs/own/last").body == b"untold"
 
 
-def test_a_mount_that_hangs_is_gone_on_without(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
+def test_programs_wait_for_a_paused_mount_until_it_is_evicted(make_cluster: MakeCluster, make_mount: MakeMount) -> None:
     cluster = make_cluster(1)
-    mount, other = make_mount(cluster.url), make_mount(cluster.url, "-o", "names=1000")
+    mount, other = make_mount(cluster.url), make_mount(cluster.url, "-o", "timeout=1")
+
+    def dfs(*arguments: str) -> str:
+        done = attempt([sys.executable, str(ROOT / "dfs.py"), *arguments, "--url", cluster.url])
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
     (folder := mount.path / "own").mkdir()
     make(folder, 5)
+    (folder / "today").mkdir()
+    (folder / "today" / "scan").write_text("the only copy")
     mount.pause()
-    (other.path / "own" / "theirs").write_text("meanwhile")
-    mount.resume()
-    assert (folder / "theirs").read_text() == "meanwhile"
-    wait_until(lambda: len(list((other.path / "own").iterdir())) == 6, "all that it has done is there")
+    name = f"{socket.gethostname()}:{mount.path}"
+    try:
+        with subprocess.Popen(["ls", other.path / "own"]) as killed:
+            wait_until(lambda: f"others have been waiting for {name} " in dfs("status"), "status names the mount")
+            killed.terminate()
+            assert killed.wait(DEADLINE_S) == -signal.SIGTERM
+        with subprocess.Popen(["mkdir", "-p", other.path / "own" / "today" / "theirs"]) as waiting:
+            assert dfs("evict", name) == f"{name}: evicted\n"
+            assert waiting.wait(DEADLINE_S) == 0
+    finally:
+        mount.resume()
+    assert f"{name} was evicted (by an operator)" in dfs("status")
+    wait_until(lambda: read_file(cluster.url, "/fs/own/today/scan").body == b"the only copy", "it has replayed")
+    assert sorted(one.name for one in (other.path / "own" / "today").iterdir()) == ["scan", "theirs"]
 
 
 def test_nothing_is_lost_with_the_namenode_or_at_the_end(make_cluster: MakeCluster, make_mount: MakeMount) -> None:

@@ -10,21 +10,20 @@ import math
 import random
 import shutil
 import signal
-from collections.abc import Callable, Collection, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextvars import copy_context
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from dfslib.datanode.node import DataNode
 from dfslib.errors import DfsError, Fenced, InputOutput, NoSpace
-from dfslib.model import InodeId
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
+from dfslib.mount.watchdog import report_death
 from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.node import NameNode
-from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import WAITED_S, Session
+from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain, serve_in_loop
 from dfslib.wire.session import Step
@@ -86,7 +85,7 @@ class World:
         """How often all servers have lost their power together."""
         self.on_outage: Callable[[], object] = lambda: None
         self.on_loss: Callable[[str, float], object] = lambda mount, since_s: None
-        """Told of a mount, and since when what it has completed itself may be lost."""
+        """Told of a mount, and since when its operations may be lost (it has died) or late (it was evicted)."""
         self.users: list[object] = []
         """Who has connections that nobody closes; kept, since one that is collected complains."""
         self._context = copy_context()
@@ -94,6 +93,14 @@ class World:
     def later(self, delay_s: float, call: Callable[[], object]) -> None:
         """Whatever becomes of the process in whose step this is asked for."""
         self.loop.call_later(delay_s, call, context=self._context)
+
+    def fail(self, why: str) -> None:
+        """End the run, from a step in which DFS might catch an exception."""
+
+        def raising() -> None:
+            raise AssertionError(why)
+
+        self.later(0, raising)
 
     def start(self, process: Process, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """A task of that process."""
@@ -283,34 +290,51 @@ class Mount:
         await self.vfs.start()
 
     def _follow_steps(self) -> None:
-        """Note since when there are some that the namenode has not been told, and when it takes none of them."""
-        steps, session = self.vfs._completing._steps, self.vfs._session
-        add, begin_anew = steps.add, session.begin_anew
+        """Note since when it has unflushed operations. It may discard none of them."""
+        steps = self.vfs._completing._steps
+        add = steps.add
 
         def added(step: Step) -> None:
             if not steps:
                 self._untold_since_s = self._world.loop.time()
             add(step)
 
-        def lost() -> None:
-            self.tell_loss()
-            begin_anew()
+        def lost(step: Step, error: DfsError) -> None:
+            self._world.fail(f"{self.name} is alive and discards {step}: {error!r}")
 
-        steps.add, session.begin_anew = added, lost  # type: ignore[method-assign]
+        steps.add, steps._lose = added, lost  # type: ignore[method-assign]
 
-    def tell_loss(self) -> None:
-        """Whoever waited for what it has not told waits no longer."""
+    def evicted(self, grace_s: float) -> None:
+        """Others go on without its unflushed operations, which take effect later or go to /lost+found."""
         if self.vfs._completing._steps:
-            self._world.tell(f"{self.name} may lose what it has done since {self._untold_since_s:.4f}")
+            waited_s = self._world.loop.time() - self._untold_since_s
+            if waited_s < grace_s * (1 - _DRIFT_MAX) - WAITED_S:
+                self._world.fail(f"{self.name} is evicted with operations that are only {waited_s:.2f} s old")
+            self._doubt_unflushed("is evicted")
+
+    def _doubt_unflushed(self, why: str) -> None:
+        if self.vfs._completing._steps:
+            self._world.tell(f"{self.name} {why} with operations unflushed since {self._untold_since_s:.4f}")
             self._world.on_loss(self.name, self._untold_since_s)
 
+    def pause(self, seconds: float) -> None:
+        """As on a host that swaps, or in a VM that migrates."""
+        if self.is_there.is_set() and self.process.held is None:
+            self._world.tell(f"{self.name} is paused for {seconds:.1f} s")
+            self.process.pause()
+            self._world.later(seconds, self.process.resume)
+
     def kill(self, *, silently: bool, away_s: float) -> None:
+        """Unless its host goes with it, its watchdog reports that."""
         if self.is_there.is_set():
             self._world.tell(f"{self.name} is killed{' with its host' if silently else ''}")
             self.is_there.clear()
-            self.tell_loss()
+            self._doubt_unflushed("dies")
             self._world.network.lose(self.process, silently=silently)
             self.process.end()
+            if not silently:
+                report = report_death(",".join(self._world.namenodes), self.vfs._session._id, "")
+                self._world.start(Process(f"{self.name}-watchdog", self.process.ip), report)
             self._world.later(away_s, self._start_again)
 
     def _start_again(self) -> None:
@@ -339,30 +363,19 @@ class Cluster:
         self._world = world
         self.datanodes = [self.new_datanode(f"datanode{number}", f"10.0.2.{number + 1}") for number in range(datanodes)]
         self.mounts = [Mount(world, number, completes=completes) for number, completes in enumerate(mounts)]
-        self._follow_fences()
+        self.grace_s = float(settings.get("DFS_SESSION_GRACE", 60))
+        self._follow_evictions()
 
-    def _follow_fences(self) -> None:
-        """Others see what a mount that is silent has not told as if it had not been done: behind a recall, and once a
-        namenode that has just begun has waited for it."""
-        fence, load = Delegations._fence, Delegations.load
+    def _follow_evictions(self) -> None:
+        end = Sessions.end
 
-        def fenced(delegations: Delegations, session: Session, directories: list[InodeId]) -> None:
+        async def ended(sessions: Sessions, session: Session) -> None:
             for mount in self.mounts:
-                if mount.name == session.name:
-                    mount.tell_loss()
-            fence(delegations, session, directories)
+                if session.is_evicted and mount.is_there.is_set() and mount.vfs._session._id == session.id:
+                    mount.evicted(self.grace_s)
+            await end(sessions, session)
 
-        def loaded(delegations: Delegations, sessions: Collection[str]) -> None:
-            load(delegations, sessions)
-            self._world.later(WAITED_S, partial(has_waited, delegations, CURRENT.get()))
-
-        def has_waited(delegations: Delegations, namenode: Process) -> None:
-            for mount in self.mounts:
-                if namenode.is_alive and mount.is_there.is_set() and mount.vfs._session._id in delegations._unsure:
-                    mount.tell_loss()
-
-        Delegations._fence = fenced  # type: ignore[method-assign,assignment]
-        Delegations.load = loaded  # type: ignore[method-assign,assignment]
+        Sessions.end = ended  # type: ignore[method-assign,assignment]
 
     @property
     def is_group(self) -> bool:

@@ -26,6 +26,11 @@ _OUTAGE: Final = 0.4
 """In so many seeds, all lose their power together."""
 
 
+def pause_s(chance: random.Random) -> float:
+    """From 1 to 120 s, short ones more often."""
+    return 120.0 ** chance.random()
+
+
 class Faults:
     def __init__(self, world: World, cluster: Cluster, chance: random.Random) -> None:
         self._world = world
@@ -44,6 +49,8 @@ class Faults:
             self._world.later(self._chance.random() * _CUT_OFF_BY_S, lambda: self._cut_off(self._namenode()))
         kinds = [self._kill, self._kill, self._stop, self._cut, self._reset, self._kill_mount, self._jump, self._crawl]
         kinds += [
+            self._pause_mount,
+            self._pause_mount,
             self._rot,
             self._rot,
             self._lose_power,
@@ -63,6 +70,8 @@ class Faults:
         self._is_over = True
         self._world.network.mend()
         self._world.network.delay_s = 1e-3
+        for mount in self._cluster.mounts:
+            mount.process.resume()
         for server in self._cluster.servers:
             server.disk.is_failing = server.disk.is_full = False
             server.disk.slowness = 1.0
@@ -118,6 +127,9 @@ class Faults:
     def _kill_mount(self) -> None:
         mount = self._chance.choice(self._cluster.mounts)
         mount.kill(silently=self._chance.random() < 0.5, away_s=self._chance.choice((0.2, 2.0, 8.0)))
+
+    def _pause_mount(self) -> None:
+        self._chance.choice(self._cluster.mounts).pause(pause_s(self._chance))
 
     def _cut(self) -> None:
         """One way or both, for a while."""

@@ -14,6 +14,7 @@ import socket
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import Context, copy_context
+from functools import partial
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -146,7 +147,12 @@ class SimulatedLoop(asyncio.BaseEventLoop):
             for _ in range(len(ready)):
                 step = ready.popleft()
                 callback, context = step.callback, step.context
-                if callback is not None and context.get(CURRENT, OUTSIDE).step():
+                if callback is None:
+                    continue
+                process = context.get(CURRENT, OUTSIDE)
+                if process.held is not None:
+                    process.held.append(partial(ready.append, step))
+                elif process.step():
                     try:
                         context.run(callback, *step.args)
                     except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does

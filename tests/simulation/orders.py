@@ -1,23 +1,27 @@
 """Three mounts work in one tree, in turns, while the others and an HTTP client look. A turn may end badly.
 
-What the others find then is what the mount's calls have made of the tree up to some point: all of them where it lives
-and is heard, and at least those that it has synced. So no rename is half done, and no file lacks its earlier bytes.
-Where others work on while it is cut off, what it tells late harms nothing of theirs, and doubles or loses nothing.
+While the mount lives and has its session, the others wait for it and find all that its calls have made of the tree.
+After its death or eviction they find the tree as it was at some point since its last sync, so no rename is half done
+and no file lacks its earlier bytes. What an evicted mount replays harms nothing of theirs, and all of its files are in
+the tree or in /lost+found.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import random
 from collections import Counter
 from contextlib import suppress
 from typing import Any, Final
+from urllib.parse import quote
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, NotFound
 from tests.simulation.clients import Broken, HttpFiles, Unknown
 from tests.simulation.cluster import Cluster, Died, Mount, World
-from tests.simulation.tree_programs import TOP, Program, Reader, Tree
+from tests.simulation.faults import pause_s
+from tests.simulation.tree_programs import TOP, Node, Path, Program, Reader, Tree
 
 _CALLS: Final = 40
 """Of a turn, at most."""
@@ -30,7 +34,8 @@ _ARRIVED_S: Final = 1.5
 """By then the namenode has done what was on its way, and the lease of a mount that is silent is over."""
 _RESTED_S: Final = 2.1
 """By then directories that were looked at are given again."""
-_FIRST_OWNER: Final = 1000
+_FIRST_OWNER: Final = 100_000
+"""Above the user who runs this, to whom the directories in /lost+found belong."""
 
 
 class _DriftingMount(Mount):
@@ -51,7 +56,7 @@ class Orders:
         self._cluster = cluster
         self._chance = chance
         self._mounts = [_DriftingMount(world, number, completes=True) for number in (10, 11, 12)]
-        self._http = HttpFiles(world, 10)
+        self._http = HttpFiles(world, 10, tries_s=cluster.grace_s + 60)
         self._owners = itertools.count(_FIRST_OWNER)
         self._tree: Tree = {}
         self.untold = 0
@@ -64,7 +69,8 @@ class Orders:
             await mount.start()
         for _ in range(turns):
             mount = self._chance.choice(self._mounts)
-            turn = self._chance.choice((self._plain, self._interrupted, self._killed, self._cut_off, self._overtaken))
+            bad = self._interrupted, self._killed, self._silent, self._paused, self._evicted, self._overtaken
+            turn = self._chance.choice((self._plain, *bad))
             self._world.tell(f"the turn of {mount.name}: {turn.__name__[1:]}")
             await turn(mount, Program(self._world, mount, self._tree, self._owners, self._chance))
             await asyncio.sleep(self._chance.choice((0, _RESTED_S, _RESTED_S)))
@@ -100,10 +106,45 @@ class Orders:
         await self._find(mount, program, program.synced)
         await mount.is_there.wait()
 
-    async def _cut_off(self, mount: Mount, program: Program) -> None:
-        """What it has not told is there when it is back."""
+    async def _silent(self, mount: Mount, program: Program) -> None:
+        """It is cut off for less than the grace time, and the namenode may restart meanwhile."""
+        working = await self._begin(mount, program)
+        self._world.tell(f"{mount.name} is cut off")
+        self._cluster.cut_off(mount)
+        self._world.later(self._chance.uniform(_ARRIVED_S, self._cluster.grace_s / 2), self._world.network.mend)
+        if self._chance.random() < 0.5:
+            (namenode := self._chance.choice(self._cluster.namenodes)).kill()
+            namenode.process.end()
+        await asyncio.sleep(_ARRIVED_S)
+        await self._look_meanwhile(mount, program, working)
+
+    async def _paused(self, mount: Mount, program: Program) -> None:
+        working = await self._begin(mount, program)
+        mount.pause(seconds := pause_s(self._chance))
+        if seconds < self._cluster.grace_s:
+            await self._look_meanwhile(mount, program, working)
+        else:
+            program.is_stopped = True
+            await asyncio.sleep(seconds)
+            await self._mend(mount, [working])
+            await self._find(mount, program, program.done)
+
+    async def _look_meanwhile(self, mount: Mount, program: Program, working: asyncio.Task[None]) -> None:
+        """Somebody else lists where the program has worked last, and sees all that it saw succeed."""
+        program.is_stopped = True
+        reader, done, last = self._reader(mount), program.done, program.changed[-1][:-1] if program.changed else ()
+        try:
+            found: set[tuple[str, int]] | None = {(name, one.owner) for name, one in (await reader.list(last)).items()}
+        except NotFound:
+            found = None
+        if found not in [_listing(tree, last) for tree in program.trees[done:]]:
+            raise Broken(f"{reader.name} lists {found} in {'/'.join(last)}, without what {mount.name} has done there")
+        await self._mend(mount, [working])
+        await self._find(mount, program, program.done)
+
+    async def _evicted(self, mount: Mount, program: Program) -> None:
+        """What it has not flushed is there when it is back."""
         waiting = await self._fence(mount, program)
-        await asyncio.sleep(self._chance.choice((0, 0, 7)))  # its session may end
         await self._mend(mount, waiting)
         await self._find(mount, program, program.done)
 
@@ -113,12 +154,14 @@ class Orders:
         other = self._chance.choice([one for one in self._mounts if one is not mount])
         second = Program(self._world, other, self._tree, self._owners, self._chance)
         second.preferred = program.changed[max(0, program.trees.index(self._tree) - 1) :]
+        stored = await self._stored()
         await second.run(_CALLS)
         at_stake = program.target
         await self._mend(mount, waiting)
         await self._settle(other)
         self._tree = await self._reader(mount).tree()
-        _check_both(program, second, at_stake, self._tree)
+        stored = [node for node in await self._stored() if node not in stored]
+        _check_both(program, second, at_stake, self._tree, stored)
 
     # Their parts.
 
@@ -133,7 +176,7 @@ class Orders:
         return working
 
     async def _fence(self, mount: Mount, program: Program) -> list[asyncio.Task[Any]]:
-        """Its program goes on as long as it can, and others go on without it. What waits for it."""
+        """Its program goes on as long as it can, and others wait until it is evicted. Returns what waits for it."""
         working = await self._begin(mount, program)
         self._world.tell(f"{mount.name} is cut off")
         self._cluster.cut_off(mount)
@@ -159,6 +202,20 @@ class Orders:
         with suppress(DfsError):
             await self._world.run(mount.process, mount.vfs.syncfs())
 
+    async def _stored(self, path: str = "lost%2Bfound") -> list[Node]:
+        """The files and directories below /lost+found that programs have made."""
+        try:
+            entries = json.loads(await self._http.get(path))["entries"]
+        except NotFound:
+            return []
+        found = []
+        for one in entries:
+            if one["uid"] >= _FIRST_OWNER:
+                found.append(Node(one["uid"], one["size"] if one["type"] == "file" else None))
+            if one["type"] != "file":
+                found += await self._stored(f"{path}/{quote(one['name'])}")
+        return found
+
     def _reader(self, but: Mount) -> Reader:
         others: list[Mount | HttpFiles] = [one for one in self._mounts if one is not but]
         return Reader(self._world, self._chance.choice([*others, self._http]))
@@ -178,14 +235,27 @@ class Orders:
         self.untold += found[-1] < program.done
 
 
-def _check_both(late: Program, second: Program, at_stake: str, tree: Tree) -> None:
-    """`at_stake`: the name that a call of the late one was about, which has waited until it was back."""
+def _listing(tree: Tree, directory: Path) -> set[tuple[str, int]] | None:
+    """None if there is no such directory."""
+    if directory and directory not in tree:
+        return None
+    return {(path[-1], node.owner) for path, node in tree.items() if path[:-1] == directory}
+
+
+def _check_both(late: Program, second: Program, at_stake: str, tree: Tree, stored: list[Node]) -> None:
+    """`at_stake`: the name that a call of the late one was about, which has waited until it was back. `stored`: what
+    its replay has put into /lost+found."""
     counts = Counter(node.owner for node in tree.values())
     if doubled := [owner for owner, count in counts.items() if count > 1]:
         raise Broken(f"these have two names, and were only renamed: {doubled}")
+    kept = {*counts, *(node.owner for node in stored)}
     known = {node.owner for one in late.trees for node in one.values()}
     removed = known - {node.owner for one in late.trees[late.done :] for node in one.values()}
     removed |= {node.owner for path, node in late.trees[late.done].items() if path[-1] == at_stake}
     for path, node in second.trees[-1].items():
-        if node.owner not in counts and node.owner not in removed and path[-1] != at_stake:
+        if node.owner not in kept and node.owner not in removed and path[-1] != at_stake:
             raise Broken(f"{node.owner}, last seen as {'/'.join(path)}, is gone, and nobody has removed it")
+    seen = {node for one in second.trees for node in one.values()}
+    for path, node in late.trees[late.done].items():
+        if node.size is not None and node not in seen and node.owner not in kept and node.owner not in removed:
+            raise Broken(f"{'/'.join(path)}, which only the evicted mount has seen like this, is nowhere: {node}")

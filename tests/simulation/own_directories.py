@@ -1,4 +1,4 @@
-"""A mount that has a directory to itself is not heard of any more, while another one works there."""
+"""A mount that has a directory to itself is not heard of any more, and another one works there after its eviction."""
 
 from __future__ import annotations
 

@@ -17,6 +17,7 @@ from dfslib.mount.file_states import FileStates
 from dfslib.mount.layout import Layouts
 from dfslib.mount.locks import Locks
 from dfslib.mount.own_directories import OwnDirectories
+from dfslib.mount.replay import Replay
 from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import Writer
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
@@ -36,7 +37,7 @@ from dfslib.namenode.metadata.local_log import LocalLog
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
 from dfslib.namenode.sessions.delegations import Delegations
-from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.session import WAITED_S, Session
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest
@@ -146,6 +147,29 @@ def early_return() -> None:
     OwnDirectories._tell_all = tell_late  # type: ignore[method-assign,assignment]
 
 
+def early_fence() -> None:
+    """Others go on without a mount that has not returned a directory within a read lease's time."""
+
+    async def free(delegations: Delegations, directories: Any, by: object = None, until_s: object = None) -> None:
+        directories = list(directories)
+        for holder, returned in delegations._recall(directories):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(returned.wait(), WAITED_S)
+            delegations.gave_back(holder, directories)
+
+    Delegations.free = free  # type: ignore[method-assign,assignment]
+
+
+def forgotten_grants() -> None:
+    """A namenode that starts does not know which directories mounts hold."""
+    Delegations.load = lambda *_: None  # type: ignore[method-assign]
+
+
+def discarded_conflicts() -> None:
+    """An evicted mount drops the operations that conflict."""
+    Replay._resolve = lambda *_: asyncio.sleep(0)  # type: ignore[method-assign]
+
+
 def late_steps() -> None:
     """What a mount has done is done again, wherever the names lead by then."""
 
@@ -226,13 +250,16 @@ def untold_commits() -> None:
 
 PLANTS: Final[dict[str, Callable[[], None]]] = {
     "cached-record": cached_record,
+    "discarded-conflicts": discarded_conflicts,
     "dropped-push": dropped_push,
     "early-answer": early_answer,
+    "early-fence": early_fence,
     "early-grant": early_grant,
     "early-opening": early_opening,
     "early-return": early_return,
     "endless-lease": endless_lease,
     "false-sync": false_sync,
+    "forgotten-grants": forgotten_grants,
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
     "misplaced-append": misplaced_append,

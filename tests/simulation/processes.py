@@ -27,6 +27,8 @@ class Process:
         self.has_failed_sync = False
         self.dies_after = -1
         """So many steps; negative: it is let live."""
+        self.held: list[Callable[[], object]] | None = None
+        """While it is paused: what makes each of its steps ready again, in their order."""
         self.on_death: list[Callable[[], object]] = []
 
     def step(self) -> bool:
@@ -35,6 +37,16 @@ class Process:
             self.end()
         self.dies_after -= 1
         return self.is_alive
+
+    def pause(self) -> None:
+        """SIGSTOP: its host still takes connections and bytes, and its clocks go on."""
+        if self.held is None:
+            self.held = []
+
+    def resume(self) -> None:
+        held, self.held = self.held or [], None
+        for make_ready in held:
+            make_ready()
 
     def end(self) -> None:
         """Nothing of it goes on. Does nothing the second time."""

@@ -67,7 +67,7 @@ async def test_a_leader_that_cannot_commit_the_end_of_a_session_does_not_answer_
     assert (await asking).status == 503
 
 
-@scenario(namenodes=3, DFS_LIMIT_REQUESTS="2")
+@scenario(namenodes=3, DFS_LIMIT_REQUESTS="2", DFS_SESSION_GRACE="5")
 async def test_a_mount_that_was_given_up_long_ago_costs_no_request_its_answer(scene: Scene) -> None:
     """The limit has a request wait for half a second, so that it reads while the lease is out."""
     first, *_ = await members(scene)

@@ -6,6 +6,9 @@ from asyncio import Event, sleep
 from typing import Any
 from unittest.mock import patch
 
+import pytest
+
+from dfslib.errors import Unavailable
 from dfslib.model import ROOT
 from dfslib.namenode.sessions.table import Sessions
 from tests.simulation.cluster import Mount
@@ -41,5 +44,7 @@ async def test_the_commit_is_slow(scene: Scene) -> None:
 
 
 @scenario(1, DFS_SESSION_GRACE="5")
-async def test_the_commit_does_not_come(scene: Scene) -> None:
-    assert await waited_s(scene, 1000) < 20
+async def test_nobody_goes_on_before_the_commit(scene: Scene) -> None:
+    """Until then the mount could resume its session with the next namenode."""
+    with pytest.raises(Unavailable):
+        await waited_s(scene, 1000)

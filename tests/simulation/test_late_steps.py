@@ -1,4 +1,4 @@
-"""A mount has removed or replaced a file, and a namenode hears of that late: behind a fence, a restart or a stop."""
+"""A mount has removed or replaced a file, and a namenode hears of that late: after an eviction, a restart or a stop."""
 
 from __future__ import annotations
 
@@ -73,14 +73,14 @@ async def require_removed_across_a_restart(scene: Scene, own: Mount, directory: 
     assert (await scene.call("GET", "/fs/own/3")).status == 404
 
 
-@scenario(1)
+@scenario(1, DFS_SESSION_GRACE="5")
 async def test_a_late_removal_spares_a_file_that_was_put_meanwhile(scene: Scene) -> None:
     own, directory = await remove_untold(scene)
     await scene.write("/own/3", b"new")
     await require_kept(scene, own, directory)
 
 
-@scenario(1)
+@scenario(1, DFS_SESSION_GRACE="5")
 async def test_a_late_rename_replaces_no_file_that_another_mount_has_written_meanwhile(scene: Scene) -> None:
     own, other, directory, file = await old_file(scene)
     scene.cluster.cut_off(own)
@@ -90,7 +90,7 @@ async def test_a_late_rename_replaces_no_file_that_another_mount_has_written_mea
     await require_kept(scene, own, directory)
 
 
-@scenario(1)
+@scenario(1, DFS_SESSION_GRACE="5")
 async def test_the_next_namenode_spares_it_too(scene: Scene) -> None:
     own, _, directory, _ = await old_file(scene)
     scene.cluster.cut_off(own)
@@ -100,11 +100,15 @@ async def test_the_next_namenode_spares_it_too(scene: Scene) -> None:
     await require_kept(scene, own, directory)
 
 
-@scenario(1)
+@scenario(1, DFS_SESSION_GRACE="5")
 async def test_it_is_spared_where_it_was_moved_to_a_directory_that_nobody_has_asked_for(scene: Scene) -> None:
     own, _, directory = await own_directory(scene)
     trash = (await scene.world.run(own.process, own.vfs.mkdir(caller(), ROOT, b"trash", 0o777))).ino
-    await take(scene, own, trash)
+    await sleep(6)
+    for name in (b"a", b"b", b"c"):
+        for one in (directory, trash):
+            await Program(scene.world, own, one).make(name, 1)
+        await sleep(0.2)
     scene.cluster.cut_off(own)
     await scene.world.run(own.process, own.vfs.rename(caller(), directory, b"3", trash, b"3", 0))
     await Program(scene.world, own, trash).remove(b"3")
@@ -112,7 +116,7 @@ async def test_it_is_spared_where_it_was_moved_to_a_directory_that_nobody_has_as
     await require_kept(scene, own, trash, "/trash/3")
 
 
-@scenario(1)
+@scenario(1, DFS_SESSION_GRACE="5")
 async def test_a_file_that_others_write_loses_one_of_two_names(scene: Scene) -> None:
     own, other, directory = await own_directory(scene)
     file = (await scene.world.run(other.process, other.vfs.lookup(caller(), directory, b"3"))).ino
@@ -231,7 +235,10 @@ async def test_a_leader_that_stops_takes_the_removal_first_from_a_mount_that_ret
 
 
 @scenario(1, namenodes=3)
-async def test_a_put_that_a_leader_answers_as_it_stops_is_spared_by_a_mount_that_returns_late(scene: Scene) -> None:
-    own, directory, putting = await put_as_the_leader_leaves(scene)
-    assert (await putting).status == 200
-    await require_kept(scene, own, directory)
+async def test_a_leader_that_stops_does_not_answer_without_a_mount_that_returns_late(scene: Scene) -> None:
+    own, _, putting = await put_as_the_leader_leaves(scene)
+    assert (await putting).status in (502, 503)
+    scene.world.network.mend()
+    await sleep(15)
+    assert (await scene.call("GET", "/fs/own/3")).status == 404
+    assert not own.vfs._completing.losses

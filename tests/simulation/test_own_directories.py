@@ -74,8 +74,8 @@ async def test_no_number_of_an_inode_is_given_twice(scene: Scene) -> None:
     assert len(set(numbers)) == len(numbers)
 
 
-@scenario(1)
-async def test_a_mount_that_says_nothing_holds_up_nobody_for_three_seconds(scene: Scene) -> None:
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_a_silent_mount_is_waited_for_once(scene: Scene) -> None:
     """Whatever the number of its directories."""
     world = scene.world
     own, other = (Mount(world, number, completes=True) for number in (4, 5))
@@ -84,13 +84,13 @@ async def test_a_mount_that_says_nothing_holds_up_nobody_for_three_seconds(scene
     directories = [ROOT]
     for _ in range(5):
         directories.append((await world.run(own.process, own.vfs.mkdir(caller(), directories[-1], b"d", 0o777))).ino)
-        await sleep(0.2)
+        await sleep(0.1)
     assert len(own.vfs._completing._given.directories) == 5
     scene.cluster.cut_off(own)
     began_s = world.loop.time()
     for directory in directories[1:]:
         await Program(world, other, directory).make(b"theirs", 2)
-    assert world.loop.time() - began_s < 3
+    assert 5 < world.loop.time() - began_s < 7
 
 
 @scenario(1)

@@ -46,7 +46,6 @@ _SETTINGS: Final = {
     "DFS_SUSPECT_AFTER": "2",
     "DFS_DEAD_AFTER": "5",
     "DFS_GARBAGE_DELAY": "8",
-    "DFS_SESSION_GRACE": "5",
     "DFS_CHECKPOINT_EVERY": "3",
 }
 
@@ -61,7 +60,7 @@ class Trial:
         """Raises Broken, and what nobody expects."""
         chance, loop, world = self._simulation.chance("choices"), self._simulation.loop, self._simulation.world
         replication = chance.choice(("all", "2"))
-        settings = {**_SETTINGS, "DFS_REPLICATION": replication}
+        settings = {**_SETTINGS, "DFS_REPLICATION": replication, "DFS_SESSION_GRACE": _grace(self._simulation)}
         mounts = self._simulation.chance("mounts").choices((True, False), k=2)
         cluster = Cluster(world, chance.choice(self._namenodes), chance.choice((3, 4)), mounts, settings)
         miscounts = watch_ledger(world)
@@ -134,8 +133,13 @@ class Trial:
         fresh.process.end()
 
 
+def _grace(simulation: Simulation) -> str:
+    """With the short one sessions end often. With the default, most pauses and cuts must go unnoticed."""
+    return simulation.chance("grace").choice(("5", "60"))
+
+
 async def _orders_alone(simulation: Simulation) -> None:
-    scene = await Scene.begin(simulation.world, 1, 1, _SETTINGS)
+    scene = await Scene.begin(simulation.world, 1, 1, {**_SETTINGS, "DFS_SESSION_GRACE": _grace(simulation)})
     await Orders(simulation.world, scene.cluster, simulation.chance("orders")).run(_TURNS)
     if not await scene.is_healthy():
         raise Broken(f"{await scene.check()}")

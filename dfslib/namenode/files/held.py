@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -21,10 +21,6 @@ from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.wire import routes
 from dfslib.wire.paths import encode_path, parse_query
 
-_OF_FILES: Final = (routes.FS, routes.BROWSE, routes.BATCH, routes.CLUSTER_ENTRIES, routes.CLUSTER_COPIES)
-"""Where files, and names of files, are looked at or changed."""
-_ROUNDS: Final = 4
-"""What a mount tells may lead a path elsewhere. Where that goes on, all directories are given back."""
 _LOOKED_AT_MAX: Final = 2000
 """Where each of so many directories lies is found out within some 20 ms."""
 
@@ -47,32 +43,44 @@ class _Noting:
 
 
 async def free_for(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
-    """Return when the metadata has all that mounts have done to what the request is about."""
-    if not request.path.startswith(_OF_FILES):
-        return
-    await delegations.free(())  # mounts from before a restart may have done anything
+    """`free_paths` for the paths of a request to /fs or /browse."""
+    if delegations and request.path.startswith((routes.FS, routes.BROWSE)):
+        is_deep = request.method not in ("GET", "HEAD") or "archive" in request.query
+        await free_paths(engine, delegations, _paths(request), is_deep=is_deep)
+
+
+async def free_paths(
+    engine: MetadataEngine, delegations: Delegations, paths: Iterable[TreePath], *, is_deep: bool = False
+) -> None:
+    """Return when the metadata has all that mounts have done on these paths. `is_deep`: and anywhere below them.
+
+    Raises Unavailable, with the mount's name, if that takes longer than HTTP_WAIT_S."""
     if not delegations:
         return
-    if paths := _paths(request):
-        is_deep = request.method not in ("GET", "HEAD") or "archive" in request.query
-        for _ in range(_ROUNDS):
-            if not (held := engine.read(partial(_held, delegations, paths, is_deep))):
-                return
-            await delegations.free(held)
-    await delegations.free()
+    paths, until_s = list(paths), delegations.http_deadline_s()
+    paths += [_collapsed(path) for path in paths if b".." in path.names]
+    while held := engine.read(partial(_held, delegations, paths, is_deep)):  # a flush may lead a path elsewhere
+        await delegations.free(held, until_s=until_s)
 
 
 def _paths(request: web.Request) -> list[TreePath]:
-    """Empty where the request may be about anything."""
-    if not request.path.startswith((routes.FS, routes.BROWSE)):
-        return []
     try:
         target, query = split_url(request)
         to = parse_query(query).get("to", b"")
-        paths = [target.path, parse_target(encode_path(to)).path] if to.startswith(b"/") else [target.path]
-    except DfsError:  # its handler tells of that
+        return [target.path, parse_target(encode_path(to)).path] if to.startswith(b"/") else [target.path]
+    except DfsError:  # its handler reports that
         return []
-    return [] if any(b".." in path.names for path in paths) else paths  # it may lead out of what is still to be made
+
+
+def _collapsed(path: TreePath) -> TreePath:
+    """Where `..` leads out of a directory that the request is still to create."""
+    names: list[bytes] = []
+    for name in path.names:
+        if name == b"..":
+            del names[-1:]
+        else:
+            names.append(name)
+    return TreePath(names)
 
 
 def _held(delegations: Delegations, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
@@ -89,7 +97,7 @@ def _below(txn: ReadTxn, top: InodeId, delegations: Delegations, is_deep: bool) 
     """As in `_held`; where finding out would take long, more."""
     if not is_deep and len(entries := list(islice(records.scan_dentries(txn, top), _LOOKED_AT_MAX))) < _LOOKED_AT_MAX:
         return [dentry.ino for _, dentry in entries]
-    directories = delegations.of_others(None)
+    directories = delegations.directories()
     if len(directories) > _LOOKED_AT_MAX:
         return directories
     known = {ROOT: False} | {top: True}

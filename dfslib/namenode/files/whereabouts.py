@@ -19,6 +19,7 @@ from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.files.entries import Entries
+from dfslib.namenode.files.held import free_paths
 from dfslib.namenode.membership.hearing import Said, hear
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
@@ -35,6 +36,7 @@ from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import naming, parse_target
 from dfslib.namenode.params import Params
+from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import LIMITS, Steps
 from dfslib.namenode.upgrade.level import Level
@@ -84,7 +86,9 @@ class WhereaboutsRoutes:
         deferral: Deferral,
         entries: Entries,
         monotonic: Callable[[], float],
+        delegations: Delegations,
     ) -> None:
+        self._delegations = delegations
         self._engine = engine
         self._service = service
         self._steps = Steps(engine)
@@ -120,6 +124,7 @@ class WhereaboutsRoutes:
         params = Params(said.request.rel_url.raw_query_string, {"path", "after", "limit", "within"})
         who, target = _bound(params), parse_target(encode_path(params.required("path")))
         limit = params.number("limit", 1, _ENTRIES_MAX) or _ENTRIES_MAX
+        await free_paths(self._engine, self._delegations, [target.path])
         found: list[Entry] = []
         with naming(target.text):
             directory = self._service.look(GetAttr(ByPath(target, followed)), Context(who=who))
@@ -157,6 +162,7 @@ class WhereaboutsRoutes:
         """Of the files of a batch."""
         asked = messages.decode(said.body, LayoutsRequest)
         who = _bound(Params(said.request.rel_url.raw_query_string, {"within"}))
+        await free_paths(self._engine, self._delegations, (parse_target(part.path).path for part in asked.files))
         found: list[bytes] = []
         room = _LONG_BYTES if asked.is_bounded else math.inf
         while some := asked.files[len(found) : len(found) + _BATCH_STEP]:

@@ -4,8 +4,8 @@ The store had all that was acknowledged when such a request came, and gets nothi
 each later state of it is one that the tree had while the request lasted (Ongaro, 2014, 6.4: reads by ReadIndex). A busy
 leader is without its lease for a moment now and then, and would else refuse what it has begun.
 
-What mounts have not told yet is not in the store. A namenode that stops waiting for that while it has no lease takes
-this right from all requests that have come before (`Delegations.doubted_s`).
+What mounts have not flushed is not in the store. A request waits for it, and goes on without it only after the end of
+the mount's session is committed, which takes a leader.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from typing import Final
 
 @dataclass(slots=True)
 class _Arrival:
-    came_s: float
     is_under_way: bool
     """A task that the request has begun has its context, and may outlive it."""
 
@@ -28,9 +27,9 @@ _ARRIVAL: Final[ContextVar[_Arrival | None]] = ContextVar("arrival", default=Non
 
 
 @contextmanager
-def within_lease(now_s: float) -> Iterator[None]:
-    """Around a request that asks one question, once it has come and the lease was found to hold. `now_s`: monotonic."""
-    arrival = _Arrival(now_s, is_under_way=True)
+def within_lease() -> Iterator[None]:
+    """Around a request that asks one question, once it has come and the lease was found to hold."""
+    arrival = _Arrival(is_under_way=True)
     token = _ARRIVAL.set(arrival)
     try:
         yield
@@ -39,7 +38,7 @@ def within_lease(now_s: float) -> Iterator[None]:
         _ARRIVAL.reset(token)
 
 
-def came_within_lease(after_s: float) -> bool:
-    """Whether the caller works for such a request, which has come later than that."""
+def came_within_lease() -> bool:
+    """Whether the caller works for such a request."""
     arrival = _ARRIVAL.get()
-    return arrival is not None and arrival.is_under_way and arrival.came_s > after_s
+    return arrival is not None and arrival.is_under_way

@@ -342,11 +342,10 @@ class GroupMember:
             if self._handover.is_leaving and request.path == routes.HEALTHZ and routes.READY in request.query:
                 return error_response(Unavailable("this namenode has another one lead, and begins anew"))
             await self._handover.admit(request)
-            now_s = self._ports.clock.monotonic_s()
             if (self._handover.is_leaving or not self._log.result().may_answer) and request.path != routes.HEALTHZ:
                 return await errors_as_json(request, self._relay.handle)
             # Sessions and streams of events go on asking, and so need the lease each time.
-            with within_lease(now_s) if request.path.startswith(routes.FS) else contextlib.nullcontext():
+            with within_lease() if request.path.startswith(routes.FS) else contextlib.nullcontext():
                 if request.method in routes.SAFE_METHODS or request.path in _HELD:
                     return await handler(request)
                 with self._handover.change():

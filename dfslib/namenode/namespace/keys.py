@@ -26,6 +26,7 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 | `q` id                  | Done        | what a request with this id came to |
 | `sq` stamp id           | 0           | when that was (runtime.stamps): there for each `q` |
 | `ss` id                 | name        | a mount's session that has not ended |
+| `sl` ino                | session id  | that session holds the directory's exclusive lease, or has just returned it |
 | `o` ino                 | ExportRecord | a directory without entries, whose files another machine has (exports.py) |
 | `t` id                  | TokenRecord | a client's token |
 | `t`                     | (empty), `admin` | there once a token was made: clients have to show one |
@@ -91,6 +92,7 @@ IMMUTABLES: Final = b"si"
 REQUESTS: Final = b"q"
 REQUEST_TIMES: Final = b"sq"
 SESSIONS: Final = b"ss"
+LEASES: Final = b"sl"
 TOKENS: Final = b"t"
 EXPORTS: Final = b"o"
 
@@ -213,6 +215,10 @@ def session_of(session_key: bytes) -> str:
     return session_key[len(SESSIONS) :].decode()
 
 
+def lease(directory: InodeId) -> bytes:
+    return _STATE.pack(LEASES, directory)
+
+
 def token(token_id: str) -> bytes:
     return TOKENS + token_id.encode()
 
@@ -255,7 +261,7 @@ def immutable(ino: InodeId) -> bytes:
 
 
 def state_id(state_key: bytes) -> int:
-    """The block or inode of a `sg`, `sc`, `st`, `so`, `sr` or `si` key."""
+    """The block or inode of a `sg`, `sc`, `st`, `so`, `sr`, `si` or `sl` key."""
     return int(_STATE.unpack(state_key)[1])
 
 

@@ -7,21 +7,30 @@ that was written twice), to the next of `name`, `name (2)`, `name (3)`. Inodes t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.model import NAME_MAX, ROOT, BlockId, BlockRef, Extent, FileType, InodeId, Origin, format_block
+from dfslib.model import (
+    LOST_FOUND,
+    NAME_MAX,
+    ROOT,
+    BlockId,
+    BlockRef,
+    Extent,
+    FileType,
+    InodeId,
+    Origin,
+    format_block,
+    numbered,
+)
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import content, extents, holders, records
 from dfslib.namenode.namespace.create import NewInode, create
 
-LOST_FOUND: Final = b"lost+found"
 _FOLDER: Final = NewInode(type=FileType.DIRECTORY, mode=0o700)
 _FILE: Final = NewInode(type=FileType.FILE, mode=0o600)
-_NAMES_MAX: Final = 10_000
-"""Files of one path; a block that fits into none of them gets one of its own."""
 
 
 class FoundBlock(NamedTuple):
@@ -53,18 +62,13 @@ def adopt(txn: Txn, found: FoundBlock, now_ns: int) -> bool:
 def give_name(txn: Txn, ino: InodeId, now_ns: int) -> None:
     """Enter an inode as `inode-NUMBER`, in the place of an entry that was written over."""
     folder, attr = _folder(txn, [LOST_FOUND], now_ns), records.get_attr(txn, ino)
-    name = next(one for one in _numbered(b"inode-%d" % ino) if records.get_dentry(txn, folder, one) is None)
+    name = next(one for one in numbered(b"inode-%d" % ino) if records.get_dentry(txn, folder, one) is None)
     records.put_dentry(txn, folder, name, ino, attr.type)
     if attr.is_dir:
         records.put_attr(txn, replace(attr, parent=folder))
         for parent, links in ((attr.parent, -1), (folder, 1)):
             if (directory := records.find_attr(txn, parent)) is not None:  # it may have been removed since
                 records.put_attr(txn, replace(directory, nlink=directory.nlink + links))
-
-
-def _numbered(name: bytes) -> Iterator[bytes]:
-    yield name
-    yield from (name[: NAME_MAX - 8] + b" (%d)" % number for number in range(2, _NAMES_MAX))
 
 
 def _sound(found: FoundBlock) -> list[Origin]:
@@ -79,7 +83,7 @@ def _place(txn: Txn, ref: BlockRef, origin: Origin, now_ns: int) -> None:
     last = names.pop() if names else b"inode-%d" % origin.ino
     directory = _folder(txn, [LOST_FOUND, *names], now_ns)
     piece = Extent(0, origin.length, ref.block, origin.block_offset)
-    for name in _numbered(last):
+    for name in numbered(last):
         dentry = records.get_dentry(txn, directory, name)
         if dentry is None:
             ino = create(txn, directory, name, _FILE, _time_of(ref.block)).ino
@@ -103,7 +107,7 @@ def _folder(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
     """The directory these names lead to, made where it is missing; past a file that is in the way, `name (2)`."""
     here = ROOT
     for name in names:
-        for tried in _numbered(name):
+        for tried in numbered(name):
             dentry = records.get_dentry(txn, here, tried)
             if dentry is None:
                 here = create(txn, here, tried, _FOLDER, now_ns).ino

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from dfslib.errors import InvalidArgument, Stale
 from dfslib.model import Attr, BlockId, BlockRef, Extent, FileType, InodeId, clamped_time
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
+from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.attributes import SetAttributes
 from dfslib.namenode.operations.contents import Deferred, Write
 from dfslib.namenode.operations.names import Create, Link, Remove, Rename, What
@@ -33,13 +34,15 @@ def operation_of(request: wire.Operation, ino: InodeId = wire.NOTHING) -> Operat
 class Step(NamedTuple):
     """`found`: where names have to lead, so that nothing is removed, moved or replaced that somebody else has put
     there; NOTHING where there must be none. `file`: what is changed of one; nobody can tell whether it is where
-    the file is gone. `version`: of the file that loses the last of those names, as the mount knew it, or 0."""
+    the file is gone. `version`: of the file that loses the last of those names, as the mount knew it, or 0.
+    `named`: see wire.Step."""
 
     operation: Operation
     time_ns: int
     found: Sequence[tuple[Named, InodeId]] = ()
     file: InodeId = wire.NOTHING
     version: int = 0
+    named: bool = False
 
 
 class Follow(Operation, frozen=True):
@@ -50,14 +53,22 @@ class Follow(Operation, frozen=True):
     new: Sequence[tuple[Named, InodeId]]
     """Names of what is made by these steps."""
     is_in_time: Callable[[InodeId], bool]
-    """Whether steps in a directory come before anybody else has gone on without them."""
+    """Whether the mount still holds a directory's lease, so that nobody has gone on there without these steps."""
+    inherited: Sequence[InodeId] = ()
+    """New directories, whose leases go to the session `holder`."""
+    holder: str = ""
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if any(_leads_to(txn, name) == ino != wire.NOTHING for name, ino in self.new):
             return Done(None)  # all of it was done, so long ago that the request is not remembered
+        for directory in self.inherited:
+            txn.put(keys.lease(directory), self.holder.encode())
+        has_removed_trees = next(records.scan_state(txn, keys.DETACHED), None) is not None
         for step in self.steps:
-            if step.file != wire.NOTHING and records.find_attr(txn, step.file) is None:
+            if step.file != wire.NOTHING and not _is_there(txn, step):
                 continue
+            if has_removed_trees:
+                self._require_in_tree(txn, step.operation)
             self._require_as_found(txn, step)
             if step.found:  # it takes a name away: events tell of that alone, between the others
                 txn.end_step()
@@ -65,6 +76,12 @@ class Follow(Operation, frozen=True):
             if step.found:
                 txn.end_step()
         return Done(None)
+
+    def _require_in_tree(self, txn: Txn, operation: Operation) -> None:
+        """A late name must not go into a tree that others have removed: it would be reaped with that."""
+        place = operation.place if isinstance(operation, Create | Link) else None
+        if isinstance(place, Named) and not self.is_in_time(place.parent) and not is_in_tree(txn, place.parent):
+            raise Stale("somebody else has removed this directory meanwhile")
 
     def _require_as_found(self, txn: Txn, step: Step) -> None:
         for name, ino in step.found:
@@ -76,6 +93,14 @@ class Follow(Operation, frozen=True):
             # written by a name that the mount had taken from the file before.
             if not self.is_in_time(name.parent) and _loses_other_bytes(records.get_attr(txn, ino), step.version):
                 raise Stale("somebody else has written this file meanwhile")
+
+
+def _is_there(txn: Txn, step: Step) -> bool:
+    """Whether the file that a step changes exists. Raises Stale if others have removed a file that it writes."""
+    file = records.find_attr(txn, step.file)
+    if step.named and (file is None or not file.nlink):
+        raise Stale("somebody else has removed this file meanwhile")
+    return file is not None
 
 
 def _loses_other_bytes(file: Attr, version: int) -> bool:
@@ -116,7 +141,7 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
         require_pieces(request.pieces)
         deferred = Deferred(new_block(), b"".join(piece.data for piece in request.pieces))
         write = write_of(request, placed(request.pieces, deferred.block, 0), deferred=deferred)
-        return Step(write, step.time_ns, file=step.ino)
+        return Step(write, step.time_ns, file=step.ino, named=step.named)
     if isinstance(request, wire.SetAttr):
         return Step(operation_of(request), step.time_ns, file=step.ino)
     if isinstance(request, wire.Create):

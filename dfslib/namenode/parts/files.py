@@ -60,7 +60,6 @@ class Files:
             clients.is_good,
             clients.heard_by,
             lambda: writer.room(2 * deferral.size_bytes),  # in blocks, and before that in copies of the metadata
-            given.may_answer,
         )
         readers = Readers(self.sessions, settings["DFS_GARBAGE_DELAY"], monotonic_s)
         collector = GarbageCollector(
@@ -120,7 +119,16 @@ class Files:
             wall_ns,
         )
         whereabouts = WhereaboutsRoutes(
-            engine, service, trust, cluster.level, registry, status, deferral, entries, monotonic_s
+            engine,
+            service,
+            trust,
+            cluster.level,
+            registry,
+            status,
+            deferral,
+            entries,
+            monotonic_s,
+            self.sessions.delegations,
         )
         self.routes: Final = [
             *file_routes.routes(),
@@ -130,5 +138,5 @@ class Files:
         ]
         self.chores: Final = (
             Chore(collector.run_once, _COLLECT_EVERY_S, "garbage"),
-            Chore(self.sessions.run_once, _SESSIONS_EVERY_S, "sessions"),
+            Chore(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
         )

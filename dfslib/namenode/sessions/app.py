@@ -93,7 +93,16 @@ class SessionRoutes:
         self._limits = limits
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(routes.SESSION, self.session), web.get(routes.CLUSTER_MOUNTS, self.mounts)]
+        return [
+            web.get(routes.SESSION, self.session),
+            web.get(routes.CLUSTER_MOUNTS, self.mounts),
+            web.post(routes.CLUSTER_EVICT, self.evict),
+        ]
+
+    async def evict(self, request: web.Request) -> web.Response:
+        params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_EVICT))
+        await self._sessions.evict_named(params.required("mount").decode("utf-8", "replace"))
+        return answer_json(mounts_of(self._sessions, None))
 
     async def mounts(self, request: web.Request) -> web.Response:
         params = Params(request.rel_url.raw_query_string, allowed("GET", routes.CLUSTER_MOUNTS))
@@ -140,7 +149,7 @@ class SessionRoutes:
             raise InvalidArgument("a session begins with a binary frame")
         hello = _decode_hello(message.data)
         for dead in hello.dead:
-            with suppress(Stale):
+            with suppress(Stale, Unavailable):  # it has ended, or is about to
                 await self._sessions.end(self._sessions.resume(dead))
         if hello.session:
             session = self._sessions.resume(hello.session)
@@ -203,10 +212,8 @@ class SessionRoutes:
         if self._leaves_to_others(session):
             return
         session.forget_answers(request.done_below)
-        if session.recovering:
-            self._sessions.delegations.heard_telling(session)
-            if not _recovers(request):
-                self._sessions.came_back(session)
+        if session.recovering and not _recovers(request):
+            self._sessions.came_back(session)
         seq = request.seq
         if session.answer_again(seq) or seq in session.running:
             return
@@ -250,7 +257,7 @@ class SessionRoutes:
     async def _take_later(self, session: Session, request: Request, directories: list[InodeId]) -> None:
         try:
             with session.changing(), suppress(Unavailable):  # then `_take` leaves it to the next namenode
-                await self._sessions.delegations.free(directories)
+                await self._sessions.delegations.free(directories, session)
         finally:
             session.running.pop(request.seq, None)
         self._take(session, request)

@@ -13,7 +13,7 @@ from dfslib.errors import AccessDenied, DfsError, InvalidArgument
 from dfslib.model import FileType, InodeId
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import Deferral
-from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.lookup import is_in_tree
 from dfslib.namenode.operations.requested import followed
@@ -40,6 +40,13 @@ def _names_of(txn: ReadTxn, ino: InodeId) -> wire.Delegation:
     return wire.Delegation(attr, found)
 
 
+def _grant(session_id: str, ino: InodeId, txn: Txn) -> wire.Delegation:
+    given = _names_of(txn, ino)
+    if given.attr is not None:
+        txn.put(keys.lease(ino), session_id.encode())
+    return given
+
+
 class Delegated:
     def __init__(
         self, engine: MetadataEngine, service: Service, sessions: Sessions, asking: Asking, deferral: Deferral
@@ -58,7 +65,7 @@ class Delegated:
             return wire.Delegation(None)
         given = wire.Delegation(None)
         try:
-            given = await self._engine.transact(lambda txn: _names_of(txn, request.ino), session)
+            given = await self._engine.transact(partial(_grant, session.id, request.ino), session)
         finally:
             if given.attr is None:
                 delegations.gave_back(session, [request.ino])
@@ -85,9 +92,9 @@ class Delegated:
             return wire.Followed(self._deferral.has_room)
         session.untold = len(request.steps) + request.untold
         size = _size_of_bytes(request.steps)
-        is_in_time = partial(self._sessions.delegations.is_in_time, session)
-        operation = followed(request.steps, self._deferral.new_id, is_in_time)
+        operation = followed(request.steps, self._deferral.new_id, partial(self._sessions.delegations.has, session))
         made = self._claim(session, request.steps)
+        operation = replace(operation, inherited=made, holder=session.id)
         opened = [step.ino for step in request.steps if step.opens > 0]
         for ino in opened:
             self._sessions.opened(session, ino)

@@ -30,7 +30,7 @@ class DelegationsCollector(Collector):
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
         known = self._delegations
         recalls = "Times that others had a mount give a directory back"
-        fences = "Directories that were taken from mounts which did not answer"
+        fences = "Directories that were taken from evicted mounts"
         untold = "Changes that mounts have completed themselves and are still to tell"
         lost = "Files with errors of such changes that no program has been told of"
         return [
@@ -56,14 +56,16 @@ class MountsCollector(Collector):
             GaugeMetricFamily("dfs_mount_connected", "1 while the mount has a connection", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_delegations", "Directories that are the mount's alone", labels=_LABELS),
             CounterMetricFamily("dfs_mount_recalls", "Times that it was to give one back", labels=_LABELS),
-            CounterMetricFamily("dfs_mount_fences", "Those that it did not give back in time", labels=_LABELS),
+            CounterMetricFamily("dfs_mount_fences", "Those that were taken when it was evicted", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_untold", "Changes that it is still to tell", labels=_LABELS),
             GaugeMetricFamily("dfs_mount_lost", "Its files with errors that no program was told of", labels=_LABELS),
         ]
         mounts, directories = in_order(self._sessions), self._sessions.delegations.counts()
+        fences = {name: one.directories for name, one in self._sessions.evictions.recent().items()}
         for one in mounts[:MOUNTS_MAX]:
             labels = _labels(one)
-            values = one.connection is not None, directories[one.id], one.recalls, one.fences, one.untold, one.lost
+            is_connected = one.connection is not None
+            values = is_connected, directories[one.id], one.recalls, fences.get(one.name, 0), one.untold, one.lost
             for family, value in zip(families, values, strict=True):
                 family.add_metric(labels, value)
         return [GaugeMetricFamily("dfs_mounts", "Mounts that have a session", value=len(mounts)), *families]

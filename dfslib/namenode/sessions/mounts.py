@@ -8,17 +8,19 @@ from dfslib.wire.mounts import MountBody, MountsBody
 
 
 def in_order(sessions: Sessions) -> list[Session]:
-    """Those that have lost something come first, then those that are connected."""
-    return sorted(sessions.all(), key=lambda one: (not one.lost, one.connection is None, one.name))
+    """Those that others wait for come first, then those with conflicts, then those that are connected."""
+    is_overdue = sessions.delegations.is_overdue
+    return sorted(sessions.all(), key=lambda one: (not is_overdue(one), not one.lost, one.connection is None, one.name))
 
 
 def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
-    """`in_order`; no more than `limit`, if there is one. Raises as `Sessions.load`."""
+    """`in_order`, followed by evicted mounts that have not returned; at most `limit`. Raises as `Sessions.load`."""
     sessions.load()  # those of before a restart of the namenode count, too
-    found = in_order(sessions)
-    directories = sessions.delegations.counts()
+    delegations, evictions = sessions.delegations, sessions.evictions.recent()
+    found, directories = in_order(sessions), delegations.counts()
 
     def body(session: Session) -> MountBody:
+        eviction = evictions.get(session.name)
         return MountBody(
             name=session.name,
             connected=session.connection is not None,
@@ -26,9 +28,17 @@ def mounts_of(sessions: Sessions, limit: int | None) -> MountsBody:
             locks=sessions.locks.count(session.id),
             directories=directories[session.id],
             recalls=session.recalls,
-            fences=session.fences,
+            fences=0 if eviction is None else eviction.directories,
             untold=session.untold,
             lost=session.lost,
+            blocking_s=round(delegations.stalled_s(session), 1) if delegations.is_overdue(session) else 0.0,
+            evicted="" if eviction is None else eviction.reason,
         )
 
-    return MountsBody(len(found), [body(one) for one in found[:limit]])
+    present = {one.name for one in found}
+    gone = [
+        MountBody(name, False, one.version, 0, 0, 0, one.directories, 0, 0, evicted=one.reason)
+        for name, one in evictions.items()
+        if name not in present
+    ]
+    return MountsBody(len(found) + len(gone), [*map(body, found[:limit]), *gone][:limit])

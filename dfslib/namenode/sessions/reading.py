@@ -103,6 +103,12 @@ class Reading:
             return False
         return True
 
+    def leads_to(self, session: Session, name: Named) -> list[InodeId]:
+        """The inode that has this name, if there is one."""
+        with suppress(NotFound):
+            return [self._look(session, GetAttr(name)).ino]
+        return []
+
     def learn_names(self, session: Session, *names: tuple[InodeId, bytes]) -> None:
         """The session has made them lead elsewhere, and does not ask where."""
         for parent, name in names if session.who.is_bound else ():

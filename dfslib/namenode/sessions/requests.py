@@ -13,7 +13,7 @@ from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.operations import attributes
 from dfslib.namenode.operations.contents import Punch
 from dfslib.namenode.operations.operation import Operation
-from dfslib.namenode.operations.places import ByNumber
+from dfslib.namenode.operations.places import ByNumber, Named
 from dfslib.namenode.operations.requested import operation_of
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.asking import Asking, Fence
@@ -105,8 +105,9 @@ class Requests:
 
     def in_the_way(self, session: Session, operation: wire.Operation) -> list[InodeId]:
         """Directories that others have to give back first. None for what the session may not use."""
-        delegations = self._sessions.delegations
-        others = delegations.in_the_way(session, wire.named_in(operation))
+        if isinstance(operation, wire.Delegate):  # it is refused: the mount's own returns may be waiting for the answer
+            return []
+        others = self._sessions.delegations.held_by_others(session, wire.named_in(operation))
         return others if not session.who.is_bound else [one for one in others if self._reading.has(session, one)]
 
     async def change(self, session: Session, seq: int, operation: wire.Operation) -> wire.Result:
@@ -266,21 +267,29 @@ class Requests:
         return answer
 
     async def _remove(self, session: Session, seq: int, request: wire.Unlink | wire.Rmdir) -> wire.Done:
-        return await self._unless_held(session, lambda: self._done(session, seq, operation_of(request), request.parent))
+        removed = Named(request.parent, request.name)
+        return await self._unless_held(
+            session, removed, lambda: self._done(session, seq, operation_of(request), request.parent)
+        )
 
-    async def _unless_held(self, session: Session, change: Callable[[], Awaitable[wire.Done]]) -> wire.Done:
-        """What keeps a directory from being removed or replaced may be gone, and only its mount know that."""
+    async def _unless_held(
+        self, session: Session, removed: Named, change: Callable[[], Awaitable[wire.Done]]
+    ) -> wire.Done:
+        """The mount that holds the directory which is removed or replaced may have emptied it and not flushed that."""
         try:
             return await change()
         except NotEmpty:
-            if not (held := self._sessions.delegations.of_others(session)):
+            delegations = self._sessions.delegations
+            if not (held := delegations.held_by_others(session, self._reading.leads_to(session, removed))):
                 raise
-            await self._sessions.delegations.free(held)
+            await delegations.free(held, session)
             return await change()
 
     async def _rename(self, session: Session, seq: int, request: wire.Rename) -> wire.Done:
         done = await self._unless_held(
-            session, lambda: self._done(session, seq, operation_of(request), request.parent, request.new_parent)
+            session,
+            Named(request.new_parent, request.new_name),
+            lambda: self._done(session, seq, operation_of(request), request.parent, request.new_parent),
         )
         self._reading.learn_names(session, (request.parent, request.name), (request.new_parent, request.new_name))
         return done

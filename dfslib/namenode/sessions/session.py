@@ -22,8 +22,8 @@ from dfslib.namenode.sessions.connection import Connection
 from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, Waiting, encode
 
 LEAVE_S: Final = 1.0
-"""For so long behind a question that was answered a mount may rely on what it knows, and complete what programs do in
-directories of its own. One that hangs keeps others for as long from changing that."""
+"""For this long after a request that was answered, a mount may rely on its read leases and apply changes under its
+exclusive ones. A mount that hangs delays a change to what it has read for as long."""
 WAITED_S: Final = LEAVE_S * 1.25
 """Its clock may be slower than this one."""
 _ANSWERS_BYTES: Final = 32 << 20
@@ -92,14 +92,14 @@ class Session:
         """Directories of which it was told names one behind the other, and so also which are not there."""
         self.reserved: Final[deque[range]] = deque(maxlen=_RESERVED_MAX)
         """Numbers for what it makes itself, the last ones."""
-        self.recalls = self.fences = 0
-        """Directories of its own that others had it give back, and those that it did not give back in time."""
-        self.is_fenced = False
-        """Others have gone on without it, and it has not told all since."""
+        self.recalls = 0
+        """Exclusive leases that others had it return."""
+        self.is_evicted = False
+        """It is about to end, and cannot be resumed."""
         self.untold = self.lost = 0
         """Steps that it is still to tell, and files with errors that nobody there knows of, as it said last."""
-        self.following: set[asyncio.Future[object]] = set()
-        """What is being done of the steps that it has told."""
+        self.following = 0
+        """Its flushes that are being applied."""
         self._recalls: dict[int, asyncio.Future[None]] = {}
         self._recalled = 0
         self.inodes: set[InodeId] = set()

@@ -15,7 +15,7 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from dfslib.errors import Stale
+from dfslib.errors import NotFound, Stale, Unavailable
 from dfslib.model import BlockId, InodeId
 from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.blocks.write import BlockWriter
@@ -24,7 +24,8 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, Writes
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
-from dfslib.namenode.sessions.delegations import Delegations
+from dfslib.namenode.sessions.delegations import Delegations, read_grants
+from dfslib.namenode.sessions.evictions import Evictions
 from dfslib.namenode.sessions.leaves import Leaves
 from dfslib.namenode.sessions.lock_generations import new_session_id
 from dfslib.namenode.sessions.lock_waits import LockWaits
@@ -41,6 +42,8 @@ log = logging.getLogger("dfs.sessions")
 
 RECOVERY_S: Final = 120.0
 """For a mount that is back to say what it has open and locked. Nobody gets a lock until all have."""
+_ROUND_MAX_S: Final = 2.0
+"""Rounds come twice a second. In a longer gap this namenode was stopped, or could not serve."""
 _NAME_MAX: Final = 256
 
 
@@ -53,10 +56,9 @@ class Sessions:
         reading: Callable[[], str] = str,
         is_good: Callable[[Principal], bool] = lambda _: True,
         heard_by: HeardBy = lambda who, names, asked: names, room: Callable[[], int | None] = lambda: None,
-        may_answer: Callable[[], bool] = lambda: True,
     ) -> None:  # fmt: skip
         """`reading` gives the pass with which mounts read blocks. `is_good`: whether who mounts may still do so.
-        `heard_by`: see there. `room`: bytes, see reserves.py. `may_answer`: see Delegations."""
+        `heard_by`: see there. `room`: bytes, see reserves.py."""
         self._room = room
         self._heard_by = heard_by
         self._is_good = is_good
@@ -81,7 +83,9 @@ class Sessions:
         self.probes = Probes(self._sessions, stamp)
         self.sharing = Sharing(self.probes, monotonic)
         self.unsure_opens = UnsureOpens(monotonic)
-        self.delegations = Delegations(self._sessions, monotonic, may_answer)
+        self.delegations = Delegations(engine, self._sessions, monotonic)
+        self.evictions = Evictions(monotonic)
+        self._ticked_s = 0.0
         self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight, executor)
 
     def load(self) -> None:
@@ -90,11 +94,12 @@ class Sessions:
         if self._loop is not None:
             return
         found = self._engine.read(_read_sessions)  # refused while another namenode may lead: then it is asked again
+        grants = self._engine.read(read_grants)
         self._loop = asyncio.get_running_loop()
-        now = self._monotonic()
+        self._ticked_s = now = self._monotonic()
         for session_id, name in found:
             self._sessions[session_id] = Session(session_id, name, now, known_before=True)
-        self.delegations.load(self._sessions)
+        self.delegations.load(grants)
         self._waiting_for_old = bool(self._sessions)
         self.sharing.expect_reclaims()
         if not self._waiting_for_old:
@@ -120,11 +125,13 @@ class Sessions:
         return session
 
     def resume(self, session_id: str) -> Session:
-        """Raises Stale where there is no such session any more."""
+        """Raises Stale if there is no such session any more, and Unavailable while it is being evicted."""
         self.load()
         session = self._sessions.get(session_id)
         if session is None:
             raise Stale("the session has ended")
+        if session.is_evicted:
+            raise Unavailable("the session is being evicted")
         return session
 
     def connected(self, session: Session, connection: Connection) -> None:
@@ -161,6 +168,43 @@ class Sessions:
         await self._finish(session)
         log.info(event("session ended", mount=session.name))
 
+    async def evict_named(self, name: str) -> None:
+        """Evict the mounts with this name that are away, or else all of them. Raises NotFound."""
+        self.load()
+        if not (named := [one for one in self.all() if one.name == name]):
+            raise NotFound("no mount has this name: dfs status lists them")
+        away = [one for one in named if one.connection is None]
+        await asyncio.gather(*(self._evict(one, "by an operator", is_reported=True) for one in away or named))
+
+    async def _evict(self, session: Session, reason: str, *, is_reported: bool = False) -> None:
+        """End a session whose mount may be alive, once its read leases have run out. `is_reported`: even if it holds
+        no directory."""
+        if not session.is_evicted:
+            session.is_evicted = True
+            held = self.delegations.counts()[session.id]
+            self.delegations.fences += held
+            log.warning(event("mount evicted", mount=session.name, reason=reason, directories=held))
+            if held or is_reported:
+                self.evictions.add(session.name, reason, session.version, held)
+        if (connection := session.connection) is not None:
+            self.disconnected(session, connection)
+            connection.cut_off(b"evicted")
+        if (left_s := session.relies_until_s - self._monotonic()) > 0:
+            await asyncio.sleep(left_s)
+        await self.end(session)
+
+    def _why_evict(self, session: Session, now_s: float) -> str:
+        """Empty if the session may stay."""
+        if session.is_evicted:  # the request that began it was cancelled, or is still waiting
+            return "by an operator"
+        if session.gone_s is not None and now_s - session.gone_s > self.grace_s:
+            return f"no connection for {self.grace_s:g} s"
+        if self.delegations.stalled_s(session) > self.grace_s:
+            return f"no answer to a recall for {self.grace_s:g} s"
+        if session.known_before and now_s - session.since_s > self.grace_s + RECOVERY_S:
+            return "open files and locks not reclaimed in time"
+        return ""
+
     async def _finish(self, session: Session) -> None:
         """What it held goes to others once the session cannot be taken up any more, not even after a restart. Where
         that fails, it is tried again."""
@@ -181,6 +225,21 @@ class Sessions:
         self.locks.drop_session(session.id)
         self._settle()
 
+    async def tick(self) -> None:
+        """To be called twice a second while this namenode serves. Time in which it did not, as in an outage of its
+        database, counts against no mount's grace."""
+        self.load()
+        now_s = self._monotonic()
+        lost_s, self._ticked_s = now_s - self._ticked_s - _ROUND_MAX_S, now_s
+        if lost_s > 0:
+            self.delegations.discount(lost_s)
+            for session in self._sessions.values():
+                session.since_s = min(now_s, session.since_s + lost_s)
+                if session.gone_s is not None:
+                    session.gone_s = min(now_s, session.gone_s + lost_s)
+        self.delegations.report_waits()
+        await self.run_once()
+
     async def run_once(self) -> None:
         """End those that have not come back in time; tell all of datanodes that came or went, and of their room."""
         self.load()
@@ -188,14 +247,14 @@ class Sessions:
         for session in self.all():
             if session.connection is not None and not self._is_good(session.who):
                 session.connection.cut_off(b"the token is not good any more")
-            is_gone = session.gone_s is not None and now - session.gone_s > self.grace_s
-            if is_gone or (session.known_before and now - session.since_s > self.grace_s + RECOVERY_S):
-                await self.end(session)
+            if reason := self._why_evict(session, now):
+                await self._evict(session, reason)
         for session in list(self._ending):
             await self._finish(session)
         self.unsure_opens.forget_told()
         self._settle()
         self.tell_nodes()
+        await self.delegations.clear_returned()
 
     def tell_nodes(self) -> Nodes:
         """Tell all mounts if the datanodes or the reserve have changed. Returns both, for a mount that comes now."""
@@ -215,7 +274,7 @@ class Sessions:
 
     async def close_connections(self) -> None:
         """The namenode stops: mounts look for the next one."""
-        self.delegations.is_stopping = True
+        self.delegations.stop()
         connections = [session.connection for session in self.all() if session.connection is not None]
         await asyncio.gather(*(connection.close() for connection in connections), return_exceptions=True)
 

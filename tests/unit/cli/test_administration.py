@@ -276,7 +276,7 @@ def test_status_has_the_first_mounts_and_as_json_all(run: Run, script: Script) -
     ]  # fmt: skip
     assert shown[1].split() == ["'a'$'\\n''b:/mnt'", "connected", "2.0", "1", "2", "3", "4", "5", "6"]
     assert shown[21] == "and 5 more mounts: dfs status --json"
-    assert shown[22].startswith("changes were lost on 1 of the mounts")
+    assert shown[22].startswith("changes have conflicted or failed on 1 of the mounts")
     found = run("status", "--json").json["mounts"]
     assert (len(found), found[0]["lost"], found[24]["name"]) == (25, 6, "h23:/mnt")
 

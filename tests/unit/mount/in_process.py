@@ -181,6 +181,11 @@ class InProcess:
                 await self.sessions.end(session)
         await self.sessions.run_once()
 
+    async def evict(self, number: int) -> None:
+        """The mount is cut off, and its session ends."""
+        await self.cut(number)
+        await self.give_up(number)
+
     def content(self, ino: InodeId) -> bytes:
         """What the metadata has of the file."""
 

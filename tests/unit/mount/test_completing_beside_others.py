@@ -335,8 +335,8 @@ def test_the_end_of_a_mount_tells_what_was_lost() -> None:
         directory = await own_directory(one)
         await one._completing.told()
         await one.mkdir(PROGRAM, directory, b"new", 0o755)
-        await namenode.cut(0)
-        await other.mkdir(PROGRAM, directory, b"new", 0o755)  # the mount is not waited for any longer
+        await namenode.evict(0)
+        await make(other, directory, b"new", b"theirs")
         namenode.doors[0].is_open = True
         assert await one._completing.close(DEADLINE_S) == 2  # what it has made, and where
 

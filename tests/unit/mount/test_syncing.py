@@ -71,8 +71,8 @@ def test_a_loss_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
         await syncfs(one)
         monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
         await one.mkdir(PROGRAM, directory, b"new", 0o755)
-        await namenode.cut(0)
-        await other.mkdir(PROGRAM, directory, b"new", 0o755)  # the mount is not waited for any longer
+        await namenode.evict(0)
+        await other.mknod(PROGRAM, directory, b"new", 0o644, 0)
         namenode.doors[0].is_open = True
         with pytest.raises(InputOutput):
             await syncfs(one)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 from typing import Any, TypeVar
 
 import pytest
@@ -16,11 +15,10 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.sessions.session import Session
 from dfslib.wire import session as wire
-from tests.cluster.vfs_and_directory import OWNER
 from tests.deadline import DEADLINE_S, until
 from tests.unit.mount.in_process import InProcess
 from tests.unit.mount.test_completing import make, own_directory
-from tests.unit.mount.test_leaves import PROGRAM, read, with_mounts
+from tests.unit.mount.test_leaves import PROGRAM, with_mounts
 
 T = TypeVar("T")
 
@@ -43,18 +41,18 @@ def session_of(namenode: InProcess, name: str) -> Session:
     return next(one for one in namenode.sessions.all() if one.name == name)
 
 
-def test_what_is_lost_is_known_until_programs_have_been_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_conflicts_are_counted_until_programs_have_been_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
         await one._completing.told()
         monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
-        mine = (await one.mkdir(PROGRAM, directory, b"new", 0o755)).ino
-        await namenode.cut(0)
-        await other.mkdir(PROGRAM, directory, b"new", 0o755)  # the mount is not waited for any longer
-        session = session_of(namenode, "m0")
-        assert (session.fences, namenode.sessions.delegations.counts()[session.id]) == (1, 0)
+        mine = await make(one, directory, b"new", b"mine")
+        await namenode.evict(0)
+        await other.mkdir(PROGRAM, directory, b"new", 0o755)
         namenode.doors[0].is_open = True
-        await until(lambda: session.lost == 2 and session.untold == 0)  # what it has made, and where
+        with pytest.raises(InputOutput):
+            await one.syncfs()
+        await until(lambda: namenode.sessions.delegations.lost == 2)  # the file, and its directory
         await namenode.restart()
         await until(lambda: session_of(namenode, "m0").lost == 2)
         for ino in (mine, directory):
@@ -65,111 +63,29 @@ def test_what_is_lost_is_known_until_programs_have_been_told(monkeypatch: pytest
     with_mounts(2, run, completes=True)
 
 
-def test_the_log_names_what_is_lost_and_no_sync_of_all_hides_it(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    """sync(2) tells nobody of its error."""
+def test_a_file_stays_if_its_copy_cannot_be_stored_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(untold_steps, "_RETRIES_UNFORESEEN", 0)
 
-    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
-        top = await own_directory(one)
-        directory = (await one.mkdir(PROGRAM, top, b"reports", 0o755)).ino
-        await one._completing.told()
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
-        await make(one, directory, b"new", b"x")
-        await one.rename(PROGRAM, directory, b"new", directory, b"final", 0)
-        await namenode.cut(0)
-        await other.mkdir(PROGRAM, directory, b"new", 0o755)
-        namenode.doors[0].is_open = True
-        with pytest.raises(InputOutput):
-            await one.syncfs()
-        assert re.search(r"is lost step=Create path=/\w+/reports/new ", caplog.text)
-        assert re.search(r"is lost step=Rename path=/\w+/reports/new to=/\w+/reports/final ", caplog.text)
-        assert one._completing.lost == 2
-
-    with_mounts(2, run, completes=True)
-
-
-def test_what_others_are_in_the_way_of_is_lost_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And what builds on it: a file without its bytes takes no other one's name."""
-
-    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+    async def run(namenode: InProcess, one: VFS) -> None:
         directory = await own_directory(one)
-        kept = await make(one, directory, b"kept", b"old")
-        new = await make(one, directory, b"new", b"old")
+        await make(one, directory, b"old", b"only")
         await one._completing.told()
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
-        first = await make(one, directory, b"first", b"1")
-        await one.mkdir(PROGRAM, directory, b"theirs", 0o755)
-        written = await one.open(PROGRAM, new, os.O_WRONLY)
-        await one.write(PROGRAM, written.handle, 0, b"new", append=False)
-        await one.flush(written.handle, OWNER)
-        await one.release(written.handle)
-        await one.rename(PROGRAM, directory, b"new", directory, b"kept", 0)
-        last = await make(one, directory, b"last", b"2")
-        assert len(one._completing._steps) > 8
-        await namenode.cut(0)
-        await other.mkdir(PROGRAM, directory, b"theirs", 0o755)  # the mount is not waited for any longer
-        found = (await other.lookup(PROGRAM, directory, b"new")).ino
-        assert found == new
-        opened = await other.open(PROGRAM, new, os.O_WRONLY)
-        await other.write(PROGRAM, opened.handle, 0, b"others", append=False)
-        await other.flush(opened.handle, OWNER)
-        await other.release(opened.handle)
-        namenode.doors[0].is_open = True
-        await until(lambda: not one._completing._steps)
-        left = {b"first": (first, b"1"), b"new": (new, b"others"), b"kept": (kept, b"old"), b"last": (last, b"2")}
-        for name, (ino, data) in left.items():
-            assert (await other.lookup(PROGRAM, directory, name)).ino == ino
-            assert await read(other, ino) == data
-        with pytest.raises(DfsError):
-            await one._completing.told(new)
-        await one._completing.told(last)
+        ask = one._session.ask
 
-    with_mounts(2, run, completes=True)
+        async def fail_writes(operation: wire.Operation, *, patient: bool = False) -> wire.Result:
+            if isinstance(operation, wire.Follow) and any(type(s.operation) is wire.Write for s in operation.steps):
+                raise InputOutput("this does not pass")
+            return await ask(operation, patient=patient)
 
-
-@pytest.mark.parametrize("links", [True, False])
-@pytest.mark.parametrize("removes", [True, False])
-def test_a_file_stays_where_its_copy_is_lost(links: bool, removes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
-        directory = await own_directory(one)
-        ino = await make(one, directory, b"old", b"only")
-        await one._completing.told()
-        monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
-        await (one.link(PROGRAM, ino, directory, b"copy") if links else make(one, directory, b"copy", b"only"))
-        if removes:
-            await one.unlink(PROGRAM, directory, b"old")
-        else:
-            await make(one, directory, b"new", b"new")
-            await one.rename(PROGRAM, directory, b"new", directory, b"old", 0)
-        await namenode.cut(0)
-        await make(other, directory, b"copy", b"theirs")
-        namenode.doors[0].is_open = True
-        await one._completing.told()
-        assert await read(other, (await other.lookup(PROGRAM, directory, b"old")).ino) == b"only"
-
-    with_mounts(2, run, completes=True)
-
-
-def test_behind_a_loss_files_grow_and_who_waited_removes_none(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
-        directory = await own_directory(one)
-        ino = await make(one, directory, b"old", b"only")
-        opened = await one.open(PROGRAM, ino, os.O_WRONLY)
-        await one._completing.told()
+        monkeypatch.setattr(one._session, "ask", fail_writes)
         monkeypatch.setattr(untold_steps, "_REST_S", DEADLINE_S)
         await make(one, directory, b"copy", b"only")
-        await one.write(PROGRAM, opened.handle, 4, b" one", append=False)
-        await one.flush(opened.handle, OWNER)
-        await namenode.cut(0)
-        await make(other, directory, b"copy", b"theirs")
-        namenode.doors[0].is_open = True
+        await one.unlink(PROGRAM, directory, b"old")
         with pytest.raises(InputOutput):
-            await one.unlink(PROGRAM, directory, b"old")
-        await one._completing.told()
-        assert await read(other, (await other.lookup(PROGRAM, directory, b"old")).ino) == b"only one"
+            await one.syncfs()
+        assert namenode.content((await one.lookup(PROGRAM, directory, b"old")).ino) == b"only"
 
-    with_mounts(2, run, completes=True)
+    with_mounts(1, run, completes=True)
 
 
 def test_those_who_wait_do_not_use_up_the_patience_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

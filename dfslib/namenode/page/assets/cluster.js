@@ -33,7 +33,10 @@ function warningsOf(cluster, mounts) {
     found.push([`The datanode ${node.url} takes no writes`, `${size(node.free)} are free there`, "dfs df -h"]);
   }
   for (const mount of mounts.filter((one) => one.lost)) {
-    found.push([`The mount ${mount.name} has lost changes`, "programs do not know it yet; its log tells why", "dfs status"]);
+    found.push([`The mount ${mount.name} has changes that conflicted or failed`, "see its log and /lost+found", "dfs status"]);
+  }
+  for (const mount of mounts.filter((one) => one.blocking_s)) {
+    found.push([`Others are waiting for the mount ${mount.name}`, "evict it if its host is down", "dfs status"]);
   }
   return found;
 }
