@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 FACES = ["server.py", "dfs.py", "name_node.py", "data_node.py", "export_node.py", "http_client.py"]
 PACKAGE = sorted((ROOT / "dfslib").rglob("*.py"))
@@ -51,6 +53,7 @@ def test_imports_run_one_way() -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
+@pytest.mark.slow
 def test_each_module_can_be_imported_first() -> None:
     modules = [module_of(path) for path in SOURCES]
     ours = {name.partition(".")[0] for name in modules}

@@ -217,6 +217,7 @@ DATANODE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "named"),
     [

@@ -33,6 +33,7 @@ def test_colours_are_those_of_ls(
         cluster.mkdir(f"/d/{name}", mode=mode)
     monkeypatch.setenv("LS_COLORS", colours)
     monkeypatch.setenv("LC_ALL", "C")
+    monkeypatch.setenv("TERM", "xterm")  # without LS_COLORS, ls uses colours only on terminals that it knows
     shown = subprocess.run(["ls", "-1", "--color=always", tmp_path], capture_output=True, text=True, check=True).stdout
     assert run("ls", "--color", "/d").out.splitlines() == shown.replace("\033[0m\033[", "\033[").splitlines()
 

@@ -124,6 +124,7 @@ def test_an_empty_path_is_bad_usage_in_every_command(run: Run, cluster: FakeClus
     assert cluster.attrs == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["ls", "cat /f", "stat /", "tree", "du --json", "find", "help --man"])
 def test_output_that_cannot_be_written(cluster: FakeCluster, command: str) -> None:
     cluster.put("/f", b"x" * 100_000)

@@ -158,7 +158,7 @@ class FakeCluster:
                 if name not in self.attrs:
                     self.put(name, b"")
             case b"setattr":
-                self._find(name)
+                self._find(name, query.get("follow") != b"false")
         return Reply(201, encode(attr_body(self.attrs[name])))
 
     def _datanode(self, seen: Seen) -> Reply:
