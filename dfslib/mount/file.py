@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
 from dfslib.model import Attr, InodeId
 from dfslib.mount.layout import Layouts
+from dfslib.wire.open_modes import OpenMode
 
 _RETRIED_S: Final = 10.0
 """Buffered writers, as Python's and C's, write once more at their close what was refused: well within this."""
+_FMODE_EXEC: Final = 0x20
+"""Linux sets this among the open flags of execve(2) (`do_open_execat` in fs/exec.c), and FUSE passes it on."""
+
+
+def open_mode(flags: int) -> OpenMode:
+    """Return the mode that open(2) with these flags asks for."""
+    access = flags & os.O_ACCMODE
+    if access == os.O_RDWR:
+        return OpenMode.MAP
+    if access != os.O_RDONLY or flags & os.O_TRUNC:
+        return OpenMode.WRITE
+    return OpenMode.EXECUTE if flags & _FMODE_EXEC and sys.platform == "linux" else OpenMode.READ
 
 
 class Loss(NamedTuple):
@@ -22,14 +37,16 @@ class Loss(NamedTuple):
 
 
 class OpenFile:
-    """What one open(2) made. `may_map`: it can be mapped into memory and written there. `is_told`: it is one of those
+    """What one open(2) made. `mode`: as it was granted. `is_told`: it is one of those
     that the namenode counts. `error`: what became of writes
     that had been taken, told once. `wrote`: whether some of them came through this. `fenced`: why nothing goes through
     it any more, told each time."""
 
-    def __init__(self, file: File, *, may_map: bool = False, is_told: bool = True) -> None:
+    def __init__(self, file: File, *, mode: OpenMode = OpenMode.READ, is_told: bool = True) -> None:
         self.file = file
-        self.may_map = may_map
+        self.mode = mode
+        self.is_descriptor = True
+        """False if the mount opened it for itself, to keep the file for a path lookup."""
         self.is_told = is_told
         self.error: DfsError | None = None
         self.fenced: DfsError | None = None
@@ -108,6 +125,8 @@ class File:
         """How often something that had been taken was lost."""
         self.last_loss: DfsError | None = None
         self.was_fenced = False
+        self.has_closed_writer = False
+        """A handle that could write was released. What it wrote may not be committed yet."""
 
     def is_overtaken(self, version: int, mark: int) -> bool:
         """Whether a later content was learned while an answer with this version, asked for at the mark, was on its way.
@@ -139,7 +158,12 @@ class File:
     @property
     def may_be_mapped(self) -> bool:
         """Whether programs may write it in memory; a mapping keeps its open file open."""
-        return any(handle.may_map for handle in self.handles)
+        return any(handle.mode is OpenMode.MAP for handle in self.handles)
+
+    @property
+    def modes(self) -> list[OpenMode]:
+        """The modes of its usable handles, other than READ."""
+        return sorted({handle.mode for handle in self.handles if handle.fenced is None} - {OpenMode.READ})
 
     def pass_on(self) -> bool:
         """Have one of the namenode's opens stand for a handle of which it has not been told; False without one."""

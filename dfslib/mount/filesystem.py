@@ -180,6 +180,11 @@ class FileSystem(Protocol):
         """`tell` is called when that begins: whoever waits has no reason to wait on."""
         ...
 
+    def when_probed(self, receive_closes: Callable[[InodeId], Awaitable[None]]) -> None:
+        """`receive_closes` is called before another host is refused because a file is open here. It returns when
+        `release` has been called for the closes that programs have already made: the kernel sends those later."""
+        ...
+
     def cache_s(self, ino: InodeId) -> float:
         """For how long the kernel may keep the attributes of an inode and the name that led to it, which it is given
         now, in seconds. To be asked, and the answer to be written, in the step of the event loop in which a call has
@@ -258,9 +263,11 @@ class FileSystem(Protocol):
         *,
         append: bool,
         kill_privileges: bool = False,
+        sync: bool = False,
     ) -> int:
         """The count of bytes taken, all of them. `data` belongs to the callee from now on. `append`: O_APPEND is set at
-        the moment (fcntl(2) may have changed it since the open), and the offset is the kernel's guess."""
+        the moment (fcntl(2) may have changed it since the open), and the offset is the kernel's guess. `sync`: it has
+        O_DSYNC or RWF_DSYNC. The kernel follows such a write with an fsync, except on a `direct` handle."""
         ...
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:

@@ -311,6 +311,7 @@ class Requests:
             request.payload,
             append=bool(open_flags & os.O_APPEND),
             kill_privileges=bool(flags & fuse.WRITE_KILL_SUIDGID),
+            sync=bool(open_flags & os.O_DSYNC),
         )
         return KernelAnswer([fuse.WRITE_OUT.pack(written, 0)])
 

@@ -310,9 +310,11 @@ class _Operations:
 
     def write(self, _: str | None, data: bytes, offset: int, fi: Any) -> int:
         caller = self._caller()
-        append = bool(fi.flags & os.O_APPEND)
+        append, sync = bool(fi.flags & os.O_APPEND), bool(fi.flags & os.O_DSYNC)
         return self._wait(
-            self._fs.write(caller, Handle(fi.fh), offset, data, append=append, kill_privileges=caller.uid != 0)
+            self._fs.write(
+                caller, Handle(fi.fh), offset, data, append=append, kill_privileges=caller.uid != 0, sync=sync
+            )
         )
 
     def flush(self, _: str | None, fi: Any) -> None:

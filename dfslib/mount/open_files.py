@@ -15,7 +15,7 @@ from dfslib.errors import BadHandle, DfsError, InputOutput, InvalidArgument, Loc
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.mount.capabilities import may_open
 from dfslib.mount.completing import Completing
-from dfslib.mount.file import File, OpenFile
+from dfslib.mount.file import File, OpenFile, open_mode
 from dfslib.mount.file_states import FileStates
 from dfslib.mount.filesystem import KERNEL_PID, Buffer, Caller, Handle, ReadDone
 from dfslib.mount.invalidations import Invalidations
@@ -33,6 +33,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
+from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.open_files")
 
@@ -70,6 +71,8 @@ class OpenFiles:
         self.completing: Completing | None = None
         self._on_disk: dict[InodeId, int] = {}
         """Versions of files that are not open any more, of which nothing is in the datanodes' memory only."""
+        self._taken_over: set[InodeId] = set()
+        """During a recovery: files open for reading and writing that another host has changed or may have mapped."""
 
     def use(self, outlets: Outlets) -> None:
         self._outlets = outlets
@@ -99,7 +102,8 @@ class OpenFiles:
     ) -> tuple[OpenFile, Handle]:
         """`refuse` is asked when all is heard of that others did before. Raises NotFound where the inode is gone, Stale
         where it is refused."""
-        answer, mark = await self._ask_for_open(wire.Open(ino), lambda answer: refuse(answer.attr))
+        operation = wire.Open(ino, open_mode=open_mode(flags))
+        answer, mark = await self._ask_for_open(operation, lambda answer: refuse(answer.attr))
         file, handle, number = self._opened(answer, mark, flags)
         if flags & os.O_TRUNC:
             await self._cut_to_nothing(file, number, kill_privileges)
@@ -177,7 +181,8 @@ class OpenFiles:
         if answer.extents is not None and not changed:
             file.layouts.learn_whole(self._parts.layout(answer))
         file.opens += is_told
-        handle = OpenFile(file, may_map=(flags & os.O_ACCMODE) == os.O_RDWR, is_told=is_told)
+        handle = OpenFile(file, mode=OpenMode.DIRECT if answer.direct else open_mode(flags), is_told=is_told)
+        handle.is_descriptor = flags != os.O_PATH
         handle.notes_access = self.accesses.are_noted_for(flags)
         file.handles.add(handle)
         number = Handle(self._next_handle)
@@ -191,6 +196,19 @@ class OpenFiles:
     def may_be_mapped(self, ino: InodeId) -> bool:
         file = self._files.get(ino)
         return file is not None and file.may_be_mapped
+
+    def has_descriptor(self, ino: InodeId) -> bool:
+        file = self._files.get(ino)
+        return file is not None and any(handle.is_descriptor for handle in file.handles)
+
+    def has_closed_writer(self, ino: InodeId) -> bool:
+        """Return whether data written through a released handle may still be uncommitted."""
+        file, writer = self._files.get(ino), self._writers.get(ino)
+        return file is not None and file.has_closed_writer and writer is not None and not writer.idle
+
+    def modes(self, ino: InodeId) -> list[OpenMode]:
+        file = self._files.get(ino)
+        return [] if file is None else file.modes
 
     def get(self, number: Handle) -> OpenFile:
         handle = self._handles.get(number)
@@ -213,6 +231,7 @@ class OpenFiles:
         del self._handles[number]
         file = handle.file
         file.handles.discard(handle)
+        file.has_closed_writer |= handle.wrote or handle.mode is OpenMode.MAP
         if (writer := self._writers.get(file.ino)) is not None and writer.idle and not file.handles:
             del self._writers[file.ino]
         if file.ino in self._writers or (handle.is_told and not file.pass_on() and not self._closed_at_once(file)):
@@ -418,8 +437,16 @@ class OpenFiles:
     def fence(self, ino: InodeId) -> None:
         """A lock under which programs used it is lost. What they wrote and is not committed goes, and nothing more goes
         through what they have open: whoever has the lock now must not find their bytes among his. Who opens the file
-        from here on is not concerned."""
-        error = LockLost("a lock on this file was lost: it has to be opened again")
+        from here on is not concerned.
+
+        A lock often guards other files too, as SQLite's guards its WAL. So if it is lost during a recovery, the files
+        that another host has taken over in the meantime are fenced with it."""
+        taken_over, self._taken_over = self._taken_over, set()
+        for one in (ino, *sorted(taken_over - {ino})):
+            self._fence(one)
+
+    def _fence(self, ino: InodeId) -> None:
+        error = LockLost("a lock that guarded this file was lost; open the file again")
         if (writer := self._writers.get(ino)) is not None:
             writer.lose(error)
         if (file := self._files.get(ino)) is None:
@@ -471,13 +498,21 @@ class OpenFiles:
         for ino, count in counts.items():
             await self._open_again(call, ino, count, files.get(ino))
 
+    def recovered(self) -> None:
+        """Note that the locks are reclaimed, too."""
+        self._taken_over.clear()
+
     async def _open_again(self, call: Call, ino: InodeId, count: int, file: File | None) -> None:
+        held = self.modes(ino) or ([OpenMode.WRITE] if self.has_closed_writer(ino) else [])
+        reads_and_writes = OpenMode.MAP in held or OpenMode.DIRECT in held
         try:
             for _ in range(count):
-                answer = await call(wire.Open(ino) if file is None else wire.Open(ino, file.receipt))
+                answer = await call(wire.Open(ino) if file is None else wire.Open(ino, file.receipt, held=held))
                 assert isinstance(answer, wire.Attributes)
                 if file is not None:
                     file.keep_receipt(answer.receipt, self._clock.monotonic_s())
+                    if reads_and_writes and (answer.direct or answer.attr.version != file.attr.version):
+                        self._taken_over.add(ino)
         except DfsError as error:
             if error.retryable:
                 raise

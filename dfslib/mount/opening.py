@@ -11,6 +11,7 @@ from functools import partial
 from dfslib.errors import DfsError, NotFound, Stale
 from dfslib.model import Attr, InodeId
 from dfslib.mount.ahead import Ahead
+from dfslib.mount.file import open_mode
 from dfslib.mount.filesystem import Caller, Handle, Opened
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
@@ -24,6 +25,7 @@ from dfslib.mount.session import SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
+from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.opening")
 
@@ -47,7 +49,7 @@ class Opening:
     def find(self, caller: Caller, ino: InodeId, flags: int) -> Opened | None:
         """As `FileSystem.find_open`. Not for who comes the second time, and for nobody before the kernel has heard
         of what has changed, or where it may read the file itself."""
-        if flags & (os.O_ACCMODE | os.O_TRUNC) or self._passthrough.unchanging:
+        if open_mode(flags) is not OpenMode.READ or self._passthrough.unchanging:
             return None
         if self._retries.is_expected(caller) or self._passthrough.has_open(ino):
             return None

@@ -35,6 +35,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
 from dfslib.wire.local import BLOCKS_MAX, WholeBlock
+from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.passthrough")
 
@@ -137,7 +138,7 @@ class Passthrough:
             self._files.release(number)
             raise
         if copy is None:
-            return Opened(number, keep_cache=self._kernel.opened(handle))
+            return Opened(number, keep_cache=self._kernel.opened(handle), direct=handle.mode is OpenMode.DIRECT)
         self._files.accesses.note(handle)  # nobody tells when it is read
         # The disk may have its own rules for O_DIRECT: such reads come here.
         return Opened(number, direct=bool(flags & os.O_DIRECT) or copy.source.is_withdrawn, backing=copy.number)

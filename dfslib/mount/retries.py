@@ -127,6 +127,12 @@ class Retries:
             return True
         return ino == retry.refused and is_open
 
+    def is_retry(self, caller: Caller, ino: InodeId) -> bool:
+        """Return whether a call that changes this inode may be the kernel's retry. Unlike an open, it may have looked
+        up other paths since, as link(2) does, or none that ends at the inode."""
+        retry = self._find(caller)
+        return retry is not None and (ino == retry.refused or ino in retry.found)
+
     def is_expected(self, caller: Caller) -> bool:
         """Whether a lookup may be on the second way of a call."""
         retry = self._find(caller)

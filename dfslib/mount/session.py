@@ -43,6 +43,7 @@ from dfslib.runtime.shown_token import ShownToken, TokenSource
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
 from dfslib.version import PROTOCOL_VERSION, VERSION
+from dfslib.wire.open_modes import Probe
 from dfslib.wire.session import (
     Answer,
     Failure,
@@ -100,6 +101,7 @@ class Listener(Protocol):
 
     def invalidated(self, push: Invalidate) -> None: ...
     def recalled(self, recall: Recall) -> None: ...
+    def probed(self, probe: Probe) -> None: ...
     def nodes_changed(self, nodes: list[Node]) -> None: ...
     def may_have_changed(self, named: Invalidate) -> None:
         """By a request of this mount for which nobody waits. The inodes behind the names are not told."""
@@ -523,6 +525,8 @@ class SessionClient:
                 self._listener.nodes_changed(nodes)
             case Recall():
                 self._listener.recalled(message)
+            case Probe():
+                self._listener.probed(message)
             case Waiting(holder):
                 self.deadlines.restart()
                 if (now_s := self._since_boot_s()) - self._waiting_logged_s > _WAITING_LOG_S:

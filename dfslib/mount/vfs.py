@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import os
 import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -25,7 +25,7 @@ from dfslib.mount.changing_names import ChangingNames, check_name
 from dfslib.mount.completing import Completing
 from dfslib.mount.datanodes import Datanodes
 from dfslib.mount.directories import OpenDirectories
-from dfslib.mount.file import File
+from dfslib.mount.file import File, open_mode
 from dfslib.mount.filesystem import (
     AttrUpdate,
     Buffer,
@@ -55,12 +55,14 @@ from dfslib.mount.opening import Opening
 from dfslib.mount.options import Options
 from dfslib.mount.parts import Parts
 from dfslib.mount.passthrough import Passthrough, writes
+from dfslib.mount.path_calls import PathCalls
 from dfslib.mount.predecessors import Predecessors
 from dfslib.mount.reader import Reader
 from dfslib.mount.reading_directories import ReadingDirectories
 from dfslib.mount.reserve import Reserve
 from dfslib.mount.retries import OPEN_S, Retries
 from dfslib.mount.session import Call, SessionClient
+from dfslib.mount.sharing import Sharing
 from dfslib.mount.strange_directories import StrangeDirectories
 from dfslib.mount.syncing import Syncing
 from dfslib.mount.writer import Outlets
@@ -71,6 +73,7 @@ from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
 from dfslib.wire import session as wire
+from dfslib.wire.open_modes import OpenMode, Probe
 
 log = logging.getLogger("dfs.vfs")
 
@@ -159,6 +162,10 @@ class VFS:
             self._invalidations,
         )  # fmt: skip
         self._strange = StrangeDirectories(self._session, self._tree, self._files, self._invalidations, self._kernel)
+        self._sharing = Sharing(self._session, self._files, self._locks, self._kernel)
+        self._path_calls = PathCalls(
+            self._session, self._files, self._open_directories, self._tree, self._leaves, self._names, self._retries
+        )
         self._xattrs = Xattrs(self._lookups.attribute)
         self._attributes = ChangingAttributes(
             clock, self._files, self._kernel, self._invalidations, self._lookups, self._opening, self._has_changed
@@ -262,6 +269,9 @@ class VFS:
         else:
             self._tasks.spawn(self._completing.give_back(recall.directories), "give back")
 
+    def probed(self, probe: Probe) -> None:
+        self._tasks.spawn(self._sharing.answer(probe), "answer probe")
+
     def nodes_changed(self, nodes: list[wire.Node]) -> None:
         self._kernel.connected()
         self._tasks.spawn(self._completing.connected(), "give all back")
@@ -287,6 +297,7 @@ class VFS:
             self._locks.doubt()
         await self._files.recover(call)
         await self._locks.reclaim(call, lost=lost)
+        self._files.recovered()
         await call(wire.Forget([]))  # the first request of another kind says that this was all
 
     # -------------------------------------------------------------------------------------- names, attributes
@@ -305,6 +316,9 @@ class VFS:
 
     def when_refused(self, tell: Callable[[DfsError], None]) -> None:
         self._tell_refused = tell
+
+    def when_probed(self, receive_closes: Callable[[InodeId], Awaitable[None]]) -> None:
+        self._sharing.receive_closes = receive_closes
 
     def cache_s(self, ino: InodeId) -> float:
         return CACHE_S if self._session.connected and not self._retries.resumed.include(ino) else 0.0
@@ -338,7 +352,10 @@ class VFS:
 
     async def setattr(self, caller: Caller, ino: InodeId, update: AttrUpdate, handle: Handle | None) -> Attr:
         self._passthrough.check(ino, writes=update.size is not None)
-        return await self._attributes.set(caller, ino, update, handle)
+        if handle is not None or update.size is not None:  # truncate(2) checks its path when it opens the file
+            return await self._attributes.set(caller, ino, update, handle)
+        async with self._path_calls.checked_unless_open(caller, ino):
+            return await self._attributes.set(caller, ino, update, None)
 
     async def readlink(self, caller: Caller, ino: InodeId) -> bytes:
         with self._retries.waiting(caller):
@@ -360,7 +377,8 @@ class VFS:
         return await self._naming.make(new)
 
     async def link(self, caller: Caller, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
-        return await self._naming.link(ino, parent, name)
+        async with self._path_calls.checked(caller, ino):
+            return await self._naming.link(ino, parent, name)
 
     async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None:
         await self._naming.unlink(parent, name)
@@ -386,7 +404,7 @@ class VFS:
             raise Stale
         operation = wire.Create(
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
-            exclusive=bool(flags & os.O_EXCL), open=True,
+            exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags),
         )  # fmt: skip
         mark = self._naming.making(parent, name)
         try:
@@ -429,9 +447,16 @@ class VFS:
         *,
         append: bool,
         kill_privileges: bool = False,
+        sync: bool = False,
     ) -> int:
         self._changes += 1
-        return await self._reserve.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        opened = self._files.get(handle)
+        count = await self._reserve.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        if opened.mode is OpenMode.DIRECT:
+            await self._sharing.wrote_directly(opened)
+            if sync:
+                await self.fsync(handle, data_only=False)
+        return count
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
         holder = self._closing(handle, owner)
@@ -532,7 +557,8 @@ class VFS:
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         try:
-            await self._xattrs.set(caller, ino, name, value, flags)
+            async with self._path_calls.checked_unless_open(caller, ino):
+                await self._xattrs.set(caller, ino, name, value, flags)
         finally:
             self._attributes_changed(ino)
 
@@ -547,7 +573,8 @@ class VFS:
 
     async def removexattr(self, caller: Caller, ino: InodeId, name: bytes) -> None:
         try:
-            await self._xattrs.remove(caller, ino, name)
+            async with self._path_calls.checked_unless_open(caller, ino):
+                await self._xattrs.remove(caller, ino, name)
         finally:
             self._attributes_changed(ino)
 

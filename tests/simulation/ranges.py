@@ -103,7 +103,8 @@ class _File:
         elif act == "seal":
             mount.vfs._files.seal()
         elif act == "chmod":
-            await mount.vfs.setattr(caller(), self._ino, AttrUpdate(mode=self._chance.choice((0o644, 0o664))), None)
+            update = AttrUpdate(mode=self._chance.choice((0o644, 0o664)))
+            await again_where_stale(lambda: mount.vfs.setattr(caller(), self._ino, update, None))
         else:
             await self._close(mount)
             self._handle = await self._open(mount, os.O_RDWR)

@@ -77,7 +77,7 @@ async def refused_behind(scene: Scene, method: str, path: str, *, loses_connecti
 
 @scenario(1)
 async def test_the_file_was_renamed(scene: Scene) -> None:
-    assert await refused_behind(scene, "POST", "/fs/d/f?op=rename&to=/d/g") == {"open", "truncate"}
+    assert await refused_behind(scene, "POST", "/fs/d/f?op=rename&to=/d/g") == {"open", "truncate", "chmod"}
     assert await scene.read("/d/g") == b"f"
 
 
@@ -94,7 +94,7 @@ async def test_the_file_is_gone(scene: Scene) -> None:
 
 @scenario(1)
 async def test_the_directory_was_renamed(scene: Scene) -> None:
-    assert await refused_behind(scene, "POST", "/fs/d?op=rename&to=/e") == {"open", "truncate", "opendir"}
+    assert await refused_behind(scene, "POST", "/fs/d?op=rename&to=/e") == {"open", "truncate", "chmod", "opendir"}
 
 
 @scenario(1)

@@ -149,6 +149,7 @@ async def test_the_kernel_keeps_no_attributes_from_an_answer_that_is_repeated(sc
     """Behind a new connection the namenode takes nothing for cached, and would tell of no change."""
     world, (mount, directory) = scene.world, await mount_with_files(scene, "a")
     vfs = mount.vfs
+    await world.run(mount.process, vfs.opendir(caller(), directory))  # fchmod(2) needs no check of its path
     for call in (
         partial(vfs.mkdir, caller(), directory, b"new", 0o777),
         partial(vfs.setattr, caller(), directory, AttrUpdate(mode=0o700), None),

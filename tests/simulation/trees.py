@@ -201,7 +201,8 @@ class Trees:
         else:
             attr = await again_where_stale(lambda: vfs.lookup(caller(), ino, name.encode()))
             arguments = str(attr.uid), directory, other
-            await self._do(files, kind, arguments, vfs.link(caller(), attr.ino, ino, other.encode()))
+            link = again_where_stale(lambda: vfs.link(caller(), attr.ino, ino, other.encode()))
+            await self._do(files, kind, arguments, link)
 
     async def _read(self, vfs: VFS, files: MountFiles, name: str) -> None:
         top = (await vfs.lookup(caller(), ROOT, FOLDER.encode())).ino

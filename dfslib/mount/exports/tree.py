@@ -6,7 +6,7 @@ it: then the namenode says so.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from random import Random
 
@@ -77,6 +77,9 @@ class TreeWithExports:
 
     def when_refused(self, tell: Callable[[DfsError], None]) -> None:
         self._vfs.when_refused(tell)
+
+    def when_probed(self, receive_closes: Callable[[InodeId], Awaitable[None]]) -> None:
+        self._vfs.when_probed(receive_closes)
 
     def cache_s(self, ino: InodeId) -> float:
         return (self._exports if is_exported(ino) else self._vfs).cache_s(ino)
@@ -212,10 +215,13 @@ class TreeWithExports:
         *,
         append: bool,
         kill_privileges: bool = False,
+        sync: bool = False,
     ) -> int:
         if is_exported(handle):
             return await self._exports.write(handle, offset, data, append=append)
-        return await self._vfs.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        return await self._vfs.write(
+            caller, handle, offset, data, append=append, kill_privileges=kill_privileges, sync=sync
+        )
 
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
         await (self._exports.flush(handle, owner) if is_exported(handle) else self._vfs.flush(handle, owner))

@@ -96,8 +96,10 @@ class Delegated:
         made = self._claim(session, request.steps)
         operation = replace(operation, inherited=made, holder=session.id)
         opened = [step.ino for step in request.steps if step.opens > 0]
-        for ino in opened:
-            self._sessions.opened(session, ino)
+        for step in request.steps:
+            if step.opens > 0 and isinstance(step.operation, wire.Create | wire.Open):
+                self._sessions.opened(session, step.ino)
+                self._sessions.sharing.record(session, step.ino, step.operation.open_mode)
         try:
             context = self._asking.context(session, seq, repeats=request.repeats)
             with self._deferral.owe(size), self._sessions.delegations.following(session):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import BadHandle, NotEmpty, NotFound
+from dfslib.errors import BadHandle, NotEmpty, NotFound, WouldBlock
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.operations import attributes
@@ -228,7 +229,10 @@ class Requests:
 
     async def _get_lock(self, session: Session, seq: int, request: wire.GetLock) -> wire.LockAnswer:
         self._reading.require(session, request.ino)
-        return await self._sessions.locks.get(session.id, request)
+        answer = await self._sessions.locks.get(session.id, request)
+        if answer.held and await self._probe_blockers(session, request):
+            return await self._sessions.locks.get(session.id, request)
+        return answer
 
     async def _set_lock(self, session: Session, seq: int, request: wire.SetLock) -> wire.Result:
         if request.kind != UNLOCK:  # the file may be closed by then, and without a name
@@ -237,10 +241,22 @@ class Requests:
             raise BadHandle("who only reads keeps nobody from writing")  # as flock(2) has it for NFS
         locks = self._sessions.locks
         proven = self._receipts.lock_grant(request) if request.reclaim else None
-        generation = await locks.acquire(session.id, seq, request, recovering=session.recovering, proven=proven)
+        try:
+            generation = await locks.acquire(session.id, seq, request, recovering=session.recovering, proven=proven)
+        except WouldBlock:
+            if request.wait or not await self._probe_blockers(session, request):
+                raise
+            generation = await locks.acquire(session.id, seq, request)
         grant = None if request.reclaim or request.kind == UNLOCK else locks.grant_of(session.id, request)
         receipt = b"" if grant is None else self._receipts.lock_receipt(request, grant)
         return wire.Done(generation=generation, receipt=receipt)
+
+    async def _probe_blockers(self, session: Session, request: wire.SetLock | wire.GetLock) -> bool:
+        """Have the holders of conflicting locks release those whose descriptors are closed. Return whether the request
+        is worth another attempt."""
+        blockers = self._sessions.locks.blockers(session.id, request)
+        await asyncio.gather(*(self._sessions.probes.ask(one, request.ino) for one in blockers))
+        return bool(blockers)
 
     # ------------------------------------------------------------------------------------------------------- names
 

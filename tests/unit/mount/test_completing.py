@@ -338,7 +338,7 @@ class Programs:
             found = await vfs.getattr(PROGRAM, attr.ino, None)
             assert found.size == len(file.data), self.done[-8:]
             assert found.nlink == sum(one is file for one in self.tree.values()), self.done[-8:]
-            await vfs.setattr(PROGRAM, attr.ino, AttrUpdate(mode=0o600), None)
+            await again_where_stale(lambda: vfs.setattr(PROGRAM, attr.ino, AttrUpdate(mode=0o600), None))
         else:
             opened = await vfs.opendir(PROGRAM, attr.ino)
             names = {entry.name for entry in await vfs.readdir(PROGRAM, opened.handle, 0)} - {b".", b".."}

@@ -29,7 +29,7 @@ def with_two_mounts(test: Callable[[InodeId, Opened, Opened], Awaitable[None]]) 
         await namenode.start(2)
         here, there = namenode.mounts
         try:
-            attr, opened = await there.create(PROGRAM, ROOT, b"f", 0o644, os.O_RDWR | os.O_CREAT)
+            attr, opened = await there.create(PROGRAM, ROOT, b"f", 0o644, os.O_WRONLY | os.O_CREAT)
             await write(there, opened.handle, 0, b"........")
             await here.lookup(PROGRAM, ROOT, b"f")
             mine = (await here.open(PROGRAM, attr.ino, os.O_RDWR)).handle

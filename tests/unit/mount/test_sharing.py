@@ -1,0 +1,149 @@
+"""Open modes and lock claims when sessions end, the namenode restarts, or a client lies."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import struct
+
+import pytest
+
+from dfslib.errors import InUse, LockLost, WouldBlock
+from dfslib.model import ROOT
+from dfslib.mount.filesystem import Caller, Lock, LockKind, LockOwner
+from dfslib.wire import session as wire
+from tests.stale import again_where_stale
+from tests.unit.mount.test_leaves import with_two_mounts
+
+PROGRAM, OWNER = Caller(0, 0, 7), LockOwner(1)
+EXECUTE = 0x20
+WRITE_LOCK = Lock(LockKind.WRITE, 0, 9, 7)
+
+
+async def create(vfs, name, flags=os.O_RDWR):
+    return (await vfs.create(PROGRAM, ROOT, name, 0o755, flags | os.O_CREAT))[1]
+
+
+async def open_file(vfs, name, flags=os.O_RDWR):
+    async def attempt():
+        return await vfs.open(PROGRAM, (await vfs.lookup(PROGRAM, ROOT, name)).ino, flags)
+
+    return await again_where_stale(attempt)
+
+
+async def lock(vfs, opened, wanted=WRITE_LOCK):
+    await vfs.set_lock(opened.handle, OWNER, wanted, flock=False, wait=False)
+
+
+async def write(vfs, opened, data):
+    await vfs.write(PROGRAM, opened.handle, 0, data, append=False)
+    await vfs.fsync(opened.handle, data_only=False)
+
+
+async def come_back(namenode, number):
+    namenode.doors[number].is_open = True
+    await namenode.mounts[number].getattr(PROGRAM, ROOT, None)
+
+
+def test_modes_end_with_their_handles_while_the_file_stays_open():
+    async def run(namenode, here, there):
+        writer = await create(here, b"f")
+        await open_file(here, b"f", os.O_RDONLY)
+        with pytest.raises(InUse):
+            await open_file(there, b"f", EXECUTE)
+        await here.write(PROGRAM, writer.handle, 0, b"last", append=False)
+        await here.release(writer.handle)
+        program = await open_file(there, b"f", EXECUTE)
+        assert b"".join(await there.read(program.handle, 0, 9)) == b"last"
+        await open_file(there, b"f", os.O_RDONLY)
+        with pytest.raises(InUse):
+            await create(here, b"f", os.O_WRONLY | os.O_TRUNC)
+        await there.release(program.handle)
+        assert not (await open_file(here, b"f")).direct
+
+    with_two_mounts(run)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", [0, 1])
+def test_a_restart_keeps_the_right_to_map_where_it_was(first):
+    async def run(namenode, here, there):
+        mapped = await create(here, b"f")
+        assert (await open_file(there, b"f")).direct
+        for number in (0, 1):
+            await namenode.cut(number)
+        await namenode.restart()
+        await come_back(namenode, first)
+        await come_back(namenode, 1 - first)
+        assert (await open_file(there, b"f")).direct
+        await here.release(mapped.handle)
+        assert not (await open_file(there, b"f")).direct
+
+    with_two_mounts(run)
+
+
+def test_a_mount_that_lost_a_lock_cannot_write_the_files_that_another_host_took_over():
+    async def run(namenode, here, there):
+        index, log, unrelated = [await create(here, name) for name in (b"index", b"log", b"unrelated")]
+        await lock(here, index)
+        await namenode.cut(0)
+        await namenode.give_up(0)
+        await here.write(PROGRAM, log.handle, 0, b"zombie", append=False)
+        await lock(there, await open_file(there, b"index"))
+        theirs = await open_file(there, b"log")
+        await write(there, theirs, b"commit")
+        await there.release(theirs.handle)
+        await come_back(namenode, 0)
+        with pytest.raises(LockLost):
+            await here.fsync(log.handle, data_only=False)
+        await write(here, unrelated, b"fine")
+        assert namenode.content((await there.lookup(PROGRAM, ROOT, b"log")).ino) == b"commit"
+
+    with_two_mounts(run)
+
+
+def test_an_evicted_mount_that_lost_no_lock_keeps_its_writes():
+    async def run(namenode, here, there):
+        mine = await create(here, b"f")
+        await namenode.cut(0)
+        await namenode.give_up(0)
+        await here.write(PROGRAM, mine.handle, 6, b" and mine", append=False)
+        await write(there, await open_file(there, b"f"), b"theirs")
+        await come_back(namenode, 0)
+        await here.fsync(mine.handle, data_only=False)
+        assert namenode.content((await there.lookup(PROGRAM, ROOT, b"f")).ino) == b"theirs and mine"
+
+    with_two_mounts(run)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("liar_is_first", [False, True])
+@pytest.mark.parametrize("receipt", ["none", "released", "other bytes", "forged"])
+@pytest.mark.parametrize("kind", [LockKind.WRITE, LockKind.READ], ids=["held", "downgraded"])
+def test_a_false_claim_after_a_restart_takes_no_lock_away(liar_is_first, receipt, kind):
+    async def run(namenode, honest, liar):
+        mine = await create(honest, b"f")
+        theirs = await open_file(liar, b"f")
+        ino = (await liar.lookup(PROGRAM, ROOT, b"f")).ino
+        released = await liar._session.call(wire.SetLock(ino, OWNER, LockKind.WRITE, 0, 9))
+        await liar._session.call(wire.SetLock(ino, OWNER, LockKind.UNLOCK, 0, 9))
+        await lock(honest, mine)
+        later = await liar._session.call(wire.SetLock(ino, OWNER, LockKind.WRITE, 10, 19))
+        forged = struct.pack(">Q?QQ", 1 << 62, True, 0, 9) + later.receipt[-16:]
+        shown = {"none": b"", "released": released.receipt, "other bytes": later.receipt, "forged": forged}[receipt]
+        liar._locks._held.set(
+            next(iter(honest._locks._held.of(ino)))[0], WRITE_LOCK._replace(receipt=shown), generation=1 << 62
+        )
+
+        for number in (0, 1):
+            await namenode.cut(number)
+        downgrade = asyncio.create_task(lock(honest, mine, WRITE_LOCK._replace(kind=kind)))
+        await namenode.restart()
+        for number in (1, 0) if liar_is_first else (0, 1):
+            await come_back(namenode, number)
+        await downgrade
+        await write(honest, mine, b"still mine")
+        with pytest.raises((WouldBlock, LockLost)):
+            await lock(liar, theirs)
+
+    with_two_mounts(run)
