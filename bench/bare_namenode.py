@@ -37,7 +37,6 @@ from dfslib.namenode.operations.places import ByPath, file_or_new, name_itself
 from dfslib.runtime import serving
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import SYSTEM
-from dfslib.wire.features import NEWEST_LEVEL
 from tests.cluster.real_cluster import free_ports
 
 _HOST: Final = "127.0.0.1"
@@ -98,7 +97,7 @@ class _LoggedDict(dict[bytes, bytes | None]):
 
 
 def _begin(txn: Txn) -> None:
-    records.put_cluster(txn, records.ClusterRecord("bare", 0, NEWEST_LEVEL))
+    records.begin_cluster(txn, "bare", 0)
     make_root(txn, 0)
 
 

@@ -259,6 +259,12 @@ class VersionMismatch(Unavailable):
     code = "EVERSION"
 
 
+class NotOpen(Unavailable):
+    """A datanode cannot join yet because the namenode has not opened its metadata."""
+
+    code = "ENOTOPEN"
+
+
 class SessionLost(Unavailable):
     """A mount's session ended while a request was under way: whether that was done is not known. `request`: how it may
     be asked after (wire.session.Commit.repeats), or ""."""

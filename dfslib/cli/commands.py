@@ -92,7 +92,7 @@ COMMANDS: Final = (
     Listed("release", "end the time after a restore in which nothing is deleted"),
     Listed("token", "make, list and revoke the tokens that clients show", "tokens"),
     Listed("ca", "make a CA of your own, and certificates for servers", extra="ca"),
-    Listed("upgrade", "show where an upgrade to this version stands, or finalize it"),
+    Listed("upgrade", "show which version the namenode, each datanode and each mount runs"),
     Listed(
         "volume-plugin", "serve Docker volumes that are directories of the tree, until Ctrl-C", "volume_plugin", "mount"
     ),

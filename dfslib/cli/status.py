@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import errno
 import shlex
 import time
 from typing import TYPE_CHECKING, Final
@@ -21,7 +20,6 @@ if TYPE_CHECKING:
     from dfslib.client.mounts import MountInfo
     from dfslib.client.results import ClusterStatus, DatanodeInfo, ExportInfo, MetadataState, RepairProgress
 
-FINALIZE: Final = "dfs upgrade finalize"
 _MOUNTS_SHOWN: Final = 20
 
 
@@ -103,13 +101,6 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
     return found
 
 
-def describe_level(status: ClusterStatus) -> list[str]:
-    """That an upgrade is to be finalized, where it is. Before it is open, a namenode does not know the level."""
-    if status.metadata.state != "open" or status.level >= status.newest_level:
-        return []
-    return [f"upgrade: to be finalized: level {status.level} of {status.newest_level}; when all is well: {FINALIZE}"]
-
-
 def describe_access(status: ClusterStatus) -> list[str]:
     """That nobody is kept out, where it is so."""
     if status.auth != "open":
@@ -144,7 +135,7 @@ def lines(status: ClusterStatus, now_s: float, mounts: Sequence[MountInfo] = ())
         f"(at least {status.min_replicas}), {status.garbage_blocks} blocks to be deleted"
     )
     metadata = describe_metadata(status.metadata, now_s)
-    about = [describe_repair(status.repair), *metadata, *describe_level(status), *describe_access(status)]
+    about = [describe_repair(status.repair), *metadata, *describe_access(status)]
     tables = [*align(rows, "lllrrrrrl"), *describe_exports(status.exports), *describe_mounts(mounts)]
     return [head, *about, *group.describe(status.group), *tables]
 
@@ -185,15 +176,13 @@ def describe_mounts(mounts: Sequence[MountInfo]) -> list[str]:
 
 
 def _mounts(status: ClusterStatus, invocation: Invocation) -> list[MountInfo] | None:
-    """None where they are not for this user, or the namenode cannot tell."""
+    """None if this user may not list them, or the namenode is not open."""
     if status.metadata.state != "open":
         return None
     try:
         return invocation.namenode.mounts()
-    except OSError as error:
-        if isinstance(error, PermissionError) or error.errno == errno.EOPNOTSUPP:
-            return None
-        raise
+    except PermissionError:
+        return None
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:

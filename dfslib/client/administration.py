@@ -7,7 +7,6 @@ where the namenode does not answer in time.
 from __future__ import annotations
 
 import contextlib
-import errno
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -69,8 +68,7 @@ class Administration:
     def mounts(self) -> list[MountInfo]:
         """Who has the tree mounted or may come back: first mounts that have lost something, then those that are there.
 
-        Raises PermissionError where the token is not for all of the tree, OSError(EOPNOTSUPP) where the namenode is of
-        a version before.
+        Raises PermissionError where the token is not for all of the tree.
         """
         from dfslib.client import mounts  # few programs need it, as `backup`
 
@@ -211,16 +209,9 @@ class Administration:
         return self._cluster(HttpRequest("POST", target, own_words=True))
 
     def upgrade_status(self) -> UpgradeStatus:
-        """Which level the cluster has, what its datanodes and mounts are able to do, and who keeps it from rising."""
-        return self._upgrade(HttpRequest("GET", routes.CLUSTER_UPGRADE))
-
-    def finalize_upgrade(self) -> UpgradeStatus:
-        """Raise the cluster's level to the newest one that its namenode knows: the version before cannot be used again.
-
-        Does nothing where it has that level. Raises OSError(EINVAL), and changes nothing, where a datanode or a mount
-        is of a version before, or is away; the message names them.
-        """
-        return self._upgrade(HttpRequest("POST", routes.CLUSTER_UPGRADE, own_words=True))
+        """Which version the namenode, each datanode and each mount runs."""
+        answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_UPGRADE))
+        return upgrade_of_body(self.transport.decode(answer, messages.UpgradeBody))
 
     def tokens(self) -> list[TokenInfo]:
         """The tokens of the cluster's clients, without what they open."""
@@ -249,14 +240,6 @@ class Administration:
         if (token_id is None) == (path is None):
             raise ValueError("a token is revoked by its id, or all of a path are")
         return tokens.revoke(self.transport, token_id, path)
-
-    def _upgrade(self, request: HttpRequest) -> UpgradeStatus:
-        try:
-            answer = self.transport.send(request)
-        except FileNotFoundError as error:  # by the address itself: nothing is named in it that could be missing
-            text = f"the namenode at {self.transport.url} is of a version without levels: update it first"
-            raise OSError(errno.EOPNOTSUPP, text) from error
-        return upgrade_of_body(self.transport.decode(answer, messages.UpgradeBody))
 
     def _cluster(self, request: HttpRequest) -> ClusterStatus:
         return status_of_body(self.transport.decode(self.transport.send(request), messages.ClusterBody))

@@ -18,7 +18,7 @@ from dfslib.client.transport import NoAnswer, Transport, WrongServer
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.runtime.tls import why_no_tls
 from dfslib.transfer.peer_session import tls_error_of, why_no_answer
-from dfslib.wire.features import Role
+from dfslib.wire.versions import Role
 
 _KEPT_S: Final = 2.0
 """An idle connection leads to the machine that it led to, and behind a balancer others may answer by now."""

@@ -18,7 +18,6 @@ import urllib3.exceptions
 from dfslib.client import special_files
 from dfslib.client.bodies import Body, LocalFile
 from dfslib.client.connections import Response
-from dfslib.client.older_namenodes import explained
 from dfslib.client.parallel import Progress
 from dfslib.client.part_files import create_part, naming, own_part
 from dfslib.client.results import BackupInfo, backup_of_body
@@ -36,7 +35,7 @@ from dfslib.client.transport import (
     os_error,
     read_all,
 )
-from dfslib.errors import DfsError, NoSuchAddress
+from dfslib.errors import DfsError
 from dfslib.runtime.system import DISK
 from dfslib.wire import messages, routes
 
@@ -90,12 +89,7 @@ def send(transport: Transport, target: str, source: LocalFile, repeat: Repeat) -
         request = HttpRequest(
             "POST", target, Body(source), repeat=repeat, own_words=True, answer_timeout_s=LONG_ANSWER_S
         )
-        try:
-            return transport.send(request)
-        except OSError as error:
-            if isinstance(error.__cause__, (NoSuchAddress, WrongServer)):
-                raise explained(transport, error, "backups") from error.__cause__
-            raise
+        return transport.send(request)
 
 
 def _require_free(place: str, force: bool) -> None:
@@ -112,13 +106,11 @@ def _fetch(transport: Transport, file: BinaryIO, name: str | None, progress: Pro
         try:
             return _fetch_once(transport, file, name or "-", progress)
         except WrongServer as failure:
-            raise explained(transport, failure.as_os_error(), "backups") from failure
+            raise failure.as_os_error() from failure
         except NoAnswer as failure:
             reason, again = str(failure), True
             error: OSError = failure.as_os_error()
             transport.leave(transport.url)
-        except NoSuchAddress as refusal:
-            raise explained(transport, os_error(refusal, None, own_words=True), "backups") from refusal
         except DfsError as refusal:
             reason, error, again = refusal.message, os_error(refusal, None, own_words=True), refusal.retryable
         if not again or not retries.pause(reason):

@@ -16,7 +16,7 @@ from dfslib.model import BlockId
 from dfslib.security.key_file import NAME, decode_keys
 from dfslib.security.passes import EVERYTHING, make_pass
 from dfslib.wire import messages, routes
-from dfslib.wire.features import Role
+from dfslib.wire.versions import Role
 
 
 class HttpDataNode:

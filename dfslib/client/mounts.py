@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from dfslib.client.older_namenodes import explained
 from dfslib.client.results import Result, fields_of
-from dfslib.client.transport import HttpRequest, Transport, WrongServer
-from dfslib.errors import NoSuchAddress, NotFound
+from dfslib.client.transport import HttpRequest, Transport
 from dfslib.wire import routes
 from dfslib.wire.mounts import MountsBody
 
@@ -35,11 +33,6 @@ class MountInfo(Result, frozen=True):
 
 def mounts(transport: Transport) -> list[MountInfo]:
     """See `Administration.mounts`."""
-    try:
-        answer = transport.send(HttpRequest("GET", routes.CLUSTER_MOUNTS))
-    except OSError as error:
-        if isinstance(error.__cause__, (NoSuchAddress, NotFound, WrongServer)):
-            raise explained(transport, error, "a list of mounts") from error.__cause__
-        raise
+    answer = transport.send(HttpRequest("GET", routes.CLUSTER_MOUNTS))
     body = transport.decode(answer, MountsBody)
     return [MountInfo(**fields_of(one, MountInfo)) for one in body.mounts]

@@ -266,9 +266,9 @@ class ExportInfo(Result, frozen=True):
 
 
 class ClusterStatus(Result, frozen=True):
-    """The cluster and its datanodes. `replication` is `all` or a number. Where `level` is below `newest_level`, an
-    upgrade is to be finalized. `auth`: `required` where clients need a token, `open` where everybody may do everything,
-    empty where that is not known."""
+    """The cluster and its datanodes. `replication` is `all` or a number. `level` and `newest_level` are both the
+    format that the namenode writes. `auth`: `required` where clients need a token, `open` where everybody may do
+    everything, empty where that is not known."""
 
     cluster_id: str
     version: str
@@ -288,36 +288,30 @@ class ClusterStatus(Result, frozen=True):
 
 
 class DatanodeUpgrade(Result, frozen=True):
-    """What a datanode is able to do. `version` and `features` are empty where it has not joined since the namenode
-    started, or is of a build that tells nothing. `obstacle`: why it keeps the level from being raised, or ""."""
+    """A datanode's release. `version` is empty if it has not connected since the namenode started. `obstacle` says why
+    it is refused, or is empty."""
 
     id: str
     url: str
     state: str
     version: str
-    features: tuple[str, ...]
     obstacle: str
 
 
 class MountUpgrade(Result, frozen=True):
-    """What a mount is able to do, one that is connected or may come back; the rest as in `DatanodeUpgrade`."""
+    """The release of a mount that is connected or may resume its session."""
 
     name: str
     connected: bool
     version: str
-    features: tuple[str, ...]
-    obstacle: str
 
 
 class UpgradeStatus(Result, frozen=True):
-    """Where an upgrade stands. `version`, `features` and `newest_level` are the namenode's. `possible`: the cluster's
-    `level` can be raised to `newest_level` now."""
+    """Who runs which release. `version` is the namenode's; `level` and `newest_level` are both its format."""
 
     level: int
     newest_level: int
     version: str
-    features: tuple[str, ...]
-    possible: bool
     nodes: tuple[DatanodeUpgrade, ...]
     mounts: tuple[MountUpgrade, ...]
 
@@ -415,15 +409,10 @@ def backup_of_body(body: messages.BackupBody) -> BackupInfo:
 
 def upgrade_of_body(body: messages.UpgradeBody) -> UpgradeStatus:
     composed = {
-        "features": tuple(body.features),
-        "nodes": tuple(_peer(node, DatanodeUpgrade) for node in body.nodes),
-        "mounts": tuple(_peer(mount, MountUpgrade) for mount in body.mounts),
+        "nodes": tuple(DatanodeUpgrade(**fields_of(node, DatanodeUpgrade)) for node in body.nodes),
+        "mounts": tuple(MountUpgrade(**fields_of(mount, MountUpgrade)) for mount in body.mounts),
     }
     return UpgradeStatus(**(fields_of(body, UpgradeStatus) | composed))
-
-
-def _peer(body: messages.UpgradeNodeBody | messages.UpgradeMountBody, kind: type[T]) -> T:
-    return kind(**(fields_of(body, kind) | {"features": tuple(body.features)}))
 
 
 def fields_of(body: msgspec.Struct, kind: type[Any]) -> dict[str, Any]:

@@ -38,8 +38,8 @@ from dfslib.server_urls import full_urls
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.error_headers import message_in
-from dfslib.wire.features import Role
 from dfslib.wire.servers import SPEAKS_HTTPS, another_server, wrong_server
+from dfslib.wire.versions import Role
 
 T = TypeVar("T")
 

@@ -48,9 +48,11 @@ def make_app(
             yield
 
     async def healthz(request: web.Request) -> web.Response:
+        if routes.READY in request.query and is_ready():
+            return answer_json(messages.HealthBody("ok"))
         if not is_registered():
             raise Unavailable("not registered with the namenode yet")
-        if routes.READY in request.query and not is_ready():
+        if routes.READY in request.query:
             raise Unavailable("the cluster has not been whole since this datanode started")
         return answer_json(messages.HealthBody("ok"))
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from yarl import URL
 
 from dfslib.datanode.trust import Signed, Trust
-from dfslib.errors import InvalidArgument, NoSuchAddress, Unavailable, UnknownNode, Unproven
+from dfslib.errors import InvalidArgument, Unavailable, UnknownNode, Unproven
 from dfslib.model import BlockId, InodeId
 from dfslib.runtime.logs import event
 from dfslib.security.signatures import Message
@@ -27,7 +27,6 @@ from dfslib.wire import messages, routes
 from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.entries import EntriesBody
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
-from dfslib.wire.features import Role
 from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import (
     BatchPart,
@@ -44,6 +43,7 @@ from dfslib.wire.messages import (
 )
 from dfslib.wire.paths import encode_name
 from dfslib.wire.servers import wrong_server
+from dfslib.wire.versions import Role
 
 log = logging.getLogger("dfs.registration")
 T = TypeVar("T", bound=msgspec.Struct)
@@ -122,25 +122,20 @@ class NamenodeClient:
                 raise
             if self._trust.is_stranger:
                 raise Unproven(f"the namenode {self.url} lacks the secret of this server (DFS_SECRET_FILE)") from None
-            refusal = await self._enrol(request.node_id)
-            try:
-                return await self._ask("POST", path, kind, request)
-            except Unproven as error:
-                raise refusal or error from None
+            await self._enrol(request.node_id)
+            return await self._ask("POST", path, kind, request)
 
-    async def _enrol(self, node_id: str) -> Unproven | None:
-        """Ask for a key; why there is none to be had. Then it may do without, as long as the cluster's level is not
-        that high."""
+    async def _enrol(self, node_id: str) -> None:
+        """Ask for a key and store it. Raises Unproven if the namenode gives none."""
         try:
             answer, _ = await self._ask("POST", routes.CLUSTER_ENROL, EnrolAnswer, EnrolRequest(node_id))
         except Unproven as error:
             if str(error) != self._refusal:
                 self._refusal = str(error)
                 log.warning(event("the namenode gives this datanode no key", namenode=self.url, reason=error))
-            return error
+            raise
         self._refusal = ""
         await asyncio.to_thread(self._trust.enrolled, answer)
-        return None
 
     async def report(self, request: ReportRequest) -> ReportAnswer:
         return await self._call("POST", routes.CLUSTER_REPORT, ReportAnswer, request, _REPORT_TIMEOUT)
@@ -173,11 +168,8 @@ class NamenodeClient:
     async def list_directory(self, path: bytes, after: bytes, within: bytes) -> EntriesBody:
         """Some entries behind the name `after`, for who is bound to the directory `within`, if that is given. Raises
         NotFound, NotADirectory, AccessDenied."""
-        query = f"?limit={_LISTED}" + (f"&after={encode_name(after)}" if after else "")
-        try:
-            return await self._read("GET", f"{routes.entries(path, within)}&{query[1:]}", EntriesBody)
-        except NoSuchAddress:  # a namenode of before, which binds nobody
-            return await self._read("GET", routes.fs(path) + "/" + query, EntriesBody)
+        query = f"limit={_LISTED}" + (f"&after={encode_name(after)}" if after else "")
+        return await self._read("GET", f"{routes.entries(path, within)}&{query}", EntriesBody)
 
     async def layouts(self, parts: list[BatchPart], within: bytes) -> list[LayoutBody | None]:
         """Of files, by their paths, as in LayoutsBody; `within` as above. Raises what keeps one of them from being

@@ -51,7 +51,7 @@ from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.peer_session import open_peer_session
-from dfslib.wire.features import Role
+from dfslib.wire.versions import Role
 
 log = logging.getLogger("dfs.datanode")
 

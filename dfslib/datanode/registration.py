@@ -24,13 +24,12 @@ from dfslib.datanode.store import incarnation
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.listing import Listing
 from dfslib.datanode.store.volume import Volume
-from dfslib.errors import DfsError, Fenced, ForeignVolume, UnknownNode
+from dfslib.errors import DfsError, Fenced, ForeignVolume, NotOpen, UnknownNode, VersionMismatch
 from dfslib.model import BlockId
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.tasks import HeldRequest
-from dfslib.version import VERSION
-from dfslib.wire.features import Role, named
+from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.messages import CopyOrder, HeartbeatRequest, JoinRequest, ReportRequest
 
 log = logging.getLogger("dfs.registration")
@@ -45,6 +44,8 @@ _BACKOFF_MAX_S: Final = 0.5
 half of its datanodes."""
 _LATE_S: Final = 30.0
 """Datanodes may start before the namenode, and it may be restarted: by then it is back, or somebody has to look."""
+_STALLED_S: Final = 5.0
+"""Longer than a restarted namenode waits when all its datanodes are running."""
 _DELETE_S: Final = 1.0
 _LOSSES_MAX: Final = 1000
 """More blocks lost at once than this are not told one by one, but by reporting those that are left."""
@@ -94,6 +95,7 @@ class Registration:
         self._told_of: dict[str, tuple[str, bool]] = {}
         """Why the namenode is waited for, by its URL: as the log has it, and whether it takes long."""
         self._waits_since_s: float | None = None
+        self._stalled_since_s: float | None = None
         self._held = HeldRequest()
         self._report_wanted = False
         self._to_delete: list[int] = []
@@ -101,8 +103,9 @@ class Registration:
         self.registered = False
         """True from the first complete report on; blocks are served also while the namenode is away."""
         self.ready = False
-        """True from when the cluster is whole with this datanode in it, and for good: what another one lacks later is
-        no reason to end this one."""
+        """Whether a rolling update may go on to the next datanode: the cluster is whole with this one, or cannot
+        become whole without the update. It stays true: what another datanode lacks later is no reason to end this
+        one."""
 
     async def run(self) -> None:
         """Never returns. Raises ForeignVolume where the volume is another cluster's, Fenced where another process is
@@ -123,6 +126,7 @@ class Registration:
                 log.info(event("the namenode does not know this datanode", action="joining again"))
                 await self._wait("unknown")
             except DfsError as error:
+                self._note_stall(isinstance(error, NotOpen | VersionMismatch))
                 await self._wait(str(error))
 
     async def leave(self) -> None:
@@ -149,7 +153,7 @@ class Registration:
             JoinRequest(
                 node_id=self._volume.node_id,
                 cluster_id=self._volume.cluster_id,
-                protocol=self._volume.level,
+                protocol=PROTOCOL_VERSION,
                 port=self._addresses.port,
                 url=await self._addresses.url_towards(self._namenode.url),
                 public_url=self._addresses.public_url,
@@ -158,7 +162,6 @@ class Registration:
                 free=usage.free,
                 blocks=usage.blocks,
                 epoch=self._volume.epoch,
-                features=named(Role.DATANODE),
                 version=VERSION,
                 position=self._position(),
                 incarnation=self._incarnation.name,
@@ -166,7 +169,7 @@ class Registration:
                 ancestors=self._incarnation.ancestors,
             )
         )
-        await self._in_thread(self._volume.bind, answer.cluster_id, answer.epoch, answer.level)
+        await self._in_thread(self._volume.bind, answer.cluster_id, answer.epoch)
         log.info(
             event("joined", namenode=self._namenode.url, cluster=answer.cluster_id, url=answer.url, blocks=usage.blocks)
         )
@@ -203,9 +206,6 @@ class Registration:
             await self._report()
             losses = self._losses.untold()
         answer = await self._held.answer(self._namenode.heartbeat(self._heartbeat(outcomes, losses)))
-        if answer.level > self._volume.level:
-            await self._in_thread(self._volume.bind, self._volume.cluster_id, self._volume.epoch, answer.level)
-            log.info(event("the cluster's level has risen", level=answer.level))
         self.ready = self.ready or answer.whole
         self._replication.told(outcomes)
         self._losses.told(losses)
@@ -260,7 +260,19 @@ class Registration:
             count += self._store.delete(BlockId(self._to_delete.pop()))
         return count
 
+    def _note_stall(self, is_stalled: bool) -> None:
+        """Become ready if the namenode keeps waiting for other datanodes, or speaks another protocol version. Those
+        datanodes, or the namenode, may be updated only after this one is ready."""
+        now_s = self._monotonic()
+        if not is_stalled:
+            self._stalled_since_s = None
+        elif self._stalled_since_s is None:
+            self._stalled_since_s = now_s
+        elif now_s - self._stalled_since_s >= _STALLED_S:
+            self.ready = True
+
     def _connected(self) -> None:
+        self._stalled_since_s = None
         self._backoff_s = 0.0
         self._told_of.clear()
         self._waits_since_s = None

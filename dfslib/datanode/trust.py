@@ -1,7 +1,6 @@
 """Whom a datanode believes: its namenode, by their key, and whoever shows a pass of that one.
 
-Until the cluster's level asks for it, it serves everybody, as builds of before do. `keys.json` (store/key_ring.py) has
-its keys.
+`keys.json` (store/key_ring.py) has its keys.
 """
 
 from __future__ import annotations
@@ -32,7 +31,6 @@ from dfslib.security.signatures import (
     sign,
 )
 from dfslib.wire import routes
-from dfslib.wire.features import NODE_KEYS
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 from dfslib.wire.messages import EnrolAnswer, HeartbeatAnswer, JoinAnswer
 
@@ -76,11 +74,6 @@ class Trust:
         self._ahead_s = 0.0
         """Of the monotonic clock: the namenode's time."""
         self._shown = _Shown("", 0.0)
-
-    @property
-    def demands(self) -> bool:
-        """Whether it answers nobody without leave. A volume of no cluster yet has nothing for anybody."""
-        return self._volume.level >= NODE_KEYS.level or not self._volume.cluster_id
 
     @property
     def challenge(self) -> str:
@@ -148,8 +141,6 @@ class Trust:
 
     def require_answer(self, signed: Signed | None, body: bytes, text: str | None) -> None:
         """Raises Unavailable where a good answer is not from who has our key."""
-        if text is None and not self.demands:
-            return  # a build of before, or the cluster is one
         if signed is None or not is_answer(signed.key, signed.signature, body, text or ""):
             raise Unavailable("what answers there does not show that it is the namenode of this datanode")
 
@@ -160,13 +151,8 @@ class Trust:
 
     def joined(self, answer: JoinAnswer, signed: Signed | None) -> None:
         self.is_time(answer.time_s)
-        if signed is None:
-            return
-        if answer.readings:
+        if signed is not None:
             self._accept(answer.readings, signed)
-        elif answer.reading:  # a namenode of before has one
-            key = hidden(bytes.fromhex(answer.reading), signed.key, signed.signature.mac.encode())
-            self.readings.told([ReadingKey("", key)], self._now_s)
 
     def beaten(self, answer: HeartbeatAnswer, signed: Signed | None) -> None:
         """A heartbeat was answered."""
@@ -245,9 +231,7 @@ class Trust:
         self.readings.require_pass(what, text, self._now_s)
 
     def may_read(self, text: str) -> bool:
-        """Whether this is a pass for blocks, or none is needed. For any thread: asked for each short read."""
-        if not self.demands:
-            return True
+        """Whether this is a pass for blocks. For any thread: asked for each short read."""
         shown, now_s = self._shown, self._now_s
         if text == shown.text and now_s < shown.until_s:
             return True
@@ -260,8 +244,8 @@ class Trust:
         return True
 
     def may_write(self, block: BlockId, text: str) -> bool:
-        """Whether this is a pass for storing this block here, or none is needed."""
-        return not self.demands or self.is_given_for(passes.of_write(block), text) or self.has_key(text)
+        """Whether this is a pass for storing this block here."""
+        return self.is_given_for(passes.of_write(block), text) or self.has_key(text)
 
     def is_given_for(self, what: passes.What, text: str) -> bool:
         """Whether this is the namenode's pass for something that this node alone does."""

@@ -40,7 +40,7 @@ from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.peer_session import open_peer_session
 from dfslib.wire.exporters import Relay
-from dfslib.wire.features import Role
+from dfslib.wire.versions import Role
 
 _DISK_THREADS: Final = 16
 

@@ -27,9 +27,8 @@ from dfslib.model import InodeId
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
 from dfslib.runtime.tasks import HeldRequest
-from dfslib.version import VERSION
+from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.exporters import ExporterRequest, FolderBody, Relay
-from dfslib.wire.features import Role, named
 from dfslib.wire.paths import encode_path
 
 log = logging.getLogger("dfs.export")
@@ -111,8 +110,8 @@ class Registration:
             if await asyncio.to_thread(export.folder.look_again):
                 self._folder_changed()
         answer = await self._held.answer(self._namenode.offer(await self._request()))
-        if (answer.cluster_id, answer.epoch, answer.level) != self._bound_to:
-            await asyncio.to_thread(self._identity.bind, answer.cluster_id, answer.epoch, answer.level)
+        if not self.offered.is_set() or (answer.cluster_id, answer.epoch) != self._bound_to:
+            await asyncio.to_thread(self._identity.bind, answer.cluster_id, answer.epoch)
         for export, ino in zip(self._exports, answer.inodes, strict=True):
             export.folder.ino = InodeId(ino)
         if not self.offered.is_set():
@@ -128,26 +127,23 @@ class Registration:
         """Where it is news: that is slower, and its owner may have a port to open."""
         if relayed and not self._is_relayed:
             log.warning(event("not reached from outside", reason=relayed, action="the namenode relays"))
-        elif not relayed and self._is_relayed and self._relay == "always":
-            log.warning(event("the namenode cannot relay", namenode=self._namenode.url, reason="it is an older build"))
         self._is_relayed = bool(relayed)
 
     @property
-    def _bound_to(self) -> tuple[str, int, int]:
-        return self._identity.cluster_id, self._identity.epoch, self._identity.level
+    def _bound_to(self) -> tuple[str, int]:
+        return self._identity.cluster_id, self._identity.epoch
 
     async def _request(self, *, leaving: bool = False) -> ExporterRequest:
         addresses, tops = self._addresses, [export.folder.top for export in self._exports]
         return ExporterRequest(
             node_id=self._identity.node_id,
             cluster_id=self._identity.cluster_id,
-            protocol=self._identity.level,
+            protocol=PROTOCOL_VERSION,
             port=addresses.port,
             url=await addresses.url_towards(self._namenode.url),
             public_url=addresses.public_url,
             paths=[encode_path(export.path) for export in self._exports],
             epoch=self._identity.epoch,
-            features=named(Role.DATANODE),
             version=VERSION,
             leaving=leaving,
             relay=self._relay,

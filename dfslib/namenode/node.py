@@ -56,7 +56,7 @@ from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.refusals import telling_refusals
-from dfslib.wire.features import Role
+from dfslib.wire.versions import Role
 
 
 class NameNode:

@@ -24,7 +24,6 @@ from dfslib.namenode.verification.guard import Guard
 from dfslib.version import VERSION
 from dfslib.wire import routes
 from dfslib.wire.attributes import format_replication
-from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import ExportBody
 from dfslib.wire.messages import ClusterBody, DfBody, FsckBody, MetadataBody, NodeBody, ProblemBody, RepairBody
@@ -102,8 +101,6 @@ class ClusterStatus:
             repair=RepairBody(*self._repair.progress),
             metadata=self.metadata(),
             nodes=nodes,
-            level=self._keeper.cluster.level.current,
-            newest_level=NEWEST_LEVEL,
             auth="" if not self._is_there else "required" if self._are_asked() else "open",
             exports=self._engine.read(self._exports) if self._is_there else [],
             group=self._group(),

@@ -17,7 +17,7 @@ from dfslib.runtime.server_name import SERVER_NAME, is_of_server
 from dfslib.wire import messages
 from dfslib.wire.api import is_for_servers
 from dfslib.wire.error_headers import error_headers
-from dfslib.wire.features import Role
+from dfslib.wire.versions import Role
 
 
 def servers_alone(role: Role) -> Middleware:

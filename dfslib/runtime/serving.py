@@ -26,8 +26,8 @@ from dfslib.runtime.tls import ServerTls
 from dfslib.runtime.tls_site import TlsSite
 from dfslib.wire import messages, routes
 from dfslib.wire.error_headers import error_headers
-from dfslib.wire.features import Role
 from dfslib.wire.servers import identity
+from dfslib.wire.versions import Role
 
 log = logging.getLogger("dfs.server")
 

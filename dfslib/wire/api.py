@@ -16,11 +16,11 @@ import msgspec
 
 from dfslib.wire import messages, routes
 from dfslib.wire.events import CONTENT_TYPE
-from dfslib.wire.features import Role
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
 from dfslib.wire.mounts import MountsBody
 from dfslib.wire.tokens import NewTokenBody, TokensBody
+from dfslib.wire.versions import Role
 
 Kind = Literal["text", "flag", "number", "seconds", "mode", "path"]
 
@@ -256,10 +256,7 @@ ENDPOINTS: Final = (
         Who.WHOLE, "GET", routes.CLUSTER_MOUNTS, "The mounts, and what each has to itself", MountsBody, ("limit",)
     ),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_EVICT, "End the session of a mount", MountsBody, ("mount",)),
-    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "Where an upgrade stands", messages.UpgradeBody),
-    Endpoint(
-        Who.ADMIN, "POST", routes.CLUSTER_UPGRADE, "Finalize an upgrade: there is no way back", messages.UpgradeBody
-    ),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "Who runs which version", messages.UpgradeBody),
     Endpoint(Who.KEEPER, "GET", routes.TOKENS, "The clients' tokens", TokensBody),
     Endpoint(
         Who.KEEPER,

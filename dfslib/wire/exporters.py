@@ -20,9 +20,9 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta, Struct
 
 from dfslib.model import ID_MAX
-from dfslib.wire.features import FeatureNames, LevelNumber, Version, check_sorted
 from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import Amount, Port, check_urls
+from dfslib.wire.versions import Version, VersionNumber
 
 _EXPORTS_MAX = 100
 LINES_MAX: Final = 256
@@ -32,7 +32,7 @@ CALL_S: Final = 5.0
 """For so long a ticket is good: some ways over the network, and a greeting of TLS."""
 
 Relay = Literal["never", "auto", "always"]
-"""When an exporter is relayed. `auto`: where the namenode does not find it at its `url`. `never`: builds of before."""
+"""When an exporter is relayed. `auto`: where the namenode does not find it at its `url`."""
 
 
 class FolderBody(Struct, frozen=True):
@@ -44,25 +44,23 @@ class FolderBody(Struct, frozen=True):
 
 
 class ExporterRequest(Struct, frozen=True):
-    """`paths`: where its folders are to be in the tree, percent-encoded. `folders`: one for each; none of builds of
-    before. `leaving`: it stops. All else as in JoinRequest."""
+    """`paths`: where its folders are to be in the tree, percent-encoded. `folders`: one for each.
+    `leaving`: it stops. All else as in JoinRequest."""
 
     node_id: str
     cluster_id: str
-    protocol: LevelNumber
+    protocol: VersionNumber
     port: Port
     url: str
     public_url: str
     paths: Annotated[list[Annotated[str, Meta(max_length=16384)]], Meta(min_length=1, max_length=_EXPORTS_MAX)]
     epoch: Amount = 0
-    features: FeatureNames = []
     version: Version = ""
     leaving: bool = False
     relay: Relay = "never"
     folders: list[FolderBody] = []
 
     def __post_init__(self) -> None:
-        check_sorted(self.features)
         if len(self.folders) not in (0, len(self.paths)):
             raise ValueError("`folders` has one for each of `paths`")
         check_urls(url=self.url, public_url=self.public_url)
@@ -75,7 +73,6 @@ class ExporterAnswer(Struct, frozen=True):
     cluster_id: str
     url: str
     epoch: int
-    level: LevelNumber
     inodes: list[int]
     time_s: float
     root: str = ""

@@ -11,11 +11,12 @@ from msgspec import Meta
 from dfslib.errors import DfsError, InvalidArgument, ShortWrite, from_code
 from dfslib.model import Extent
 from dfslib.server_urls import check_url
-from dfslib.wire.features import OLDEST_LEVEL, FeatureNames, LevelNumber, Version, check_sorted
+from dfslib.version import FORMAT_VERSION
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import ExportBody
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.versions import Version, VersionNumber
 
 T = TypeVar("T")
 
@@ -27,7 +28,7 @@ PAGE_MAX: Final = 20_000
 BATCH_MAX: Final = 10_000
 """Files in a batch."""
 Incarnation = Annotated[str, Meta(max_length=64)]
-"""The name of one process of a datanode; empty of one of a build that has none."""
+"""The name of one process of a datanode; empty if its volume could not record one."""
 
 
 class ErrorBody(msgspec.Struct, frozen=True):
@@ -178,7 +179,7 @@ class BackupBody(msgspec.Struct, frozen=True):
 
 
 class ClusterBody(msgspec.Struct, frozen=True):
-    """`level`: of the cluster (features.py); `newest_level`: the one that an operator can raise it to now. `auth`:
+    """`level` and `newest_level` are both the format that the namenode writes. `auth`:
     "required" where clients need a token, "open" where everybody may do everything, empty where that is not known."""
 
     cluster_id: str
@@ -191,8 +192,8 @@ class ClusterBody(msgspec.Struct, frozen=True):
     nodes: list[NodeBody]
     repair: RepairBody = RepairBody()
     metadata: MetadataBody = MetadataBody()
-    level: int = OLDEST_LEVEL
-    newest_level: int = OLDEST_LEVEL
+    level: int = FORMAT_VERSION
+    newest_level: int = FORMAT_VERSION
     auth: str = ""
     exports: list[ExportBody] = []
     group: GroupBody = GroupBody()
@@ -246,13 +247,20 @@ class EnrolAnswer(msgspec.Struct, frozen=True):
     key: Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
 
+class Introduction(msgspec.Struct, frozen=True):
+    """The fields that a datanode's or exporter's first request has in every protocol version (version.py)."""
+
+    node_id: str
+    protocol: VersionNumber
+    version: Version = ""
+
+
 class JoinRequest(msgspec.Struct, frozen=True):
     """`url` is empty where the namenode is to use the address it sees, with `port`.
 
-    `epoch`: of the cluster as the datanode last met it; a namenode of an earlier one is out of date. `protocol`: the
-    cluster's level as the datanode last met it, 1 where it has met none: so a namenode of a build that does not know
-    that level turns it away, before it restores anything from its copies. `position`: the newest one of the metadata
-    that it was ever brought; empty where it does not know.
+    `epoch`: of the cluster as the datanode last met it; a namenode of an earlier one is out of date. `protocol`,
+    `version`: see `Introduction`. `position`: the newest one of the metadata that it was ever brought; empty where it
+    does not know.
 
     `incarnation`: random, of this process and no other, or empty where the datanode has none. `starts`: how many
     processes have joined with this volume, this one included. `ancestors`: the incarnations of those before, the
@@ -261,7 +269,7 @@ class JoinRequest(msgspec.Struct, frozen=True):
 
     node_id: str
     cluster_id: str
-    protocol: LevelNumber
+    protocol: VersionNumber
     port: Port
     url: str
     public_url: str
@@ -270,7 +278,6 @@ class JoinRequest(msgspec.Struct, frozen=True):
     free: Amount
     blocks: Amount
     epoch: Amount = 0
-    features: FeatureNames = []
     version: Version = ""
     position: str = ""
     incarnation: Incarnation = ""
@@ -278,30 +285,22 @@ class JoinRequest(msgspec.Struct, frozen=True):
     ancestors: Annotated[list[Incarnation], Meta(max_length=1000)] = []
 
     def __post_init__(self) -> None:
-        check_sorted(self.features)
         check_urls(url=self.url, public_url=self.public_url)
 
 
 class JoinAnswer(msgspec.Struct, frozen=True):
     """The datanode reports its blocks next, in pages; then it heartbeats.
 
-    `epoch` counts how often the cluster's metadata was restored, `level` is the cluster's (features.py); the datanode
-    remembers both durably. `features`: the namenode's. `reading`: the key of passes for reading, hidden by the
-    datanode's own one (security/keys.py). `readings`: all that it is to accept, and first the one with which it makes
-    passes. `time_s`: the time by which passes expire.
+    `epoch` counts how often the cluster's metadata was restored; the datanode stores it durably. `readings`: the keys
+    of passes for reading that it must accept, each encrypted with its own key (security/keys.py); it makes passes with
+    the first. `time_s`: the time by which passes expire.
     """
 
     cluster_id: str
     url: str
     epoch: Amount = 0
-    level: LevelNumber = OLDEST_LEVEL
-    features: FeatureNames = []
-    reading: Annotated[str, Meta(pattern=r"\A([0-9a-f]{64})?\Z")] = ""
     time_s: float = 0.0
     readings: list[ReadingKeyBody] = []
-
-    def __post_init__(self) -> None:
-        check_sorted(self.features)
 
 
 class ReportRequest(msgspec.Struct, frozen=True):
@@ -356,7 +355,7 @@ class HeartbeatRequest(msgspec.Struct, frozen=True):
 
 
 class CopyOrder(msgspec.Struct, frozen=True):
-    """Get this block from one of these peers, and keep it. `crc32c`: of its bytes; builds of before do not tell."""
+    """Get this block from one of these peers, and keep it. `crc32c`: of its bytes."""
 
     block: int
     size: int
@@ -367,17 +366,15 @@ class CopyOrder(msgspec.Struct, frozen=True):
 class HeartbeatAnswer(msgspec.Struct, frozen=True):
     """What the datanode is to do: blocks to delete, blocks to copy from peers, and (`report`) report all again.
 
-    `whole`: nobody is away and no copies are to be made; a datanode that was told so once is ready. `level`: of the
-    cluster, which may have risen since the datanode joined. `time_s`, `readings`: as in the answer to the join, the
-    latter only where the datanode knows others. `root`: the name of the root key to whose keys it is to change, if it
-    has one; `key`: that one, where it cannot make it itself.
+    `whole`: nobody is away and no copies are to be made; a datanode that was told so once is ready. `time_s`,
+    `readings`: as in the answer to the join, the latter only where the datanode knows others. `root`: the name of the
+    root key to whose keys it is to change, if it has one; `key`: that one, where it cannot make it itself.
     """
 
     delete: list[int]
     copy: list[CopyOrder] = []
     report: bool = False
     whole: bool = True
-    level: LevelNumber = OLDEST_LEVEL
     time_s: float = 0.0
     readings: list[ReadingKeyBody] = []
     root: str = ""
@@ -385,38 +382,38 @@ class HeartbeatAnswer(msgspec.Struct, frozen=True):
 
 
 class UpgradeNodeBody(msgspec.Struct, frozen=True):
-    """A datanode. `version` and `features` as it told when it joined, empty where it has not since the namenode
-    started, or is of a build that tells nothing. `obstacle`: why the cluster's level cannot be raised, or ""."""
+    """A datanode. `version` is empty if it has not connected since the namenode started. `obstacle` says why it is
+    refused, or is empty."""
 
     id: str
     url: str
     state: str
     version: str
-    features: list[str]
     obstacle: str
+    features: list[str] = []
 
 
 class UpgradeMountBody(msgspec.Struct, frozen=True):
-    """A mount, connected or with a session that it may resume; the rest as in `UpgradeNodeBody`."""
+    """A mount that is connected or may resume its session."""
 
     name: str
     connected: bool
     version: str
-    features: list[str]
-    obstacle: str
+    obstacle: str = ""
+    features: list[str] = []
 
 
 class UpgradeBody(msgspec.Struct, frozen=True):
-    """Where an upgrade stands. `version`, `features`, `newest_level`: of this namenode. `possible`: the level can be
-    raised to `newest_level` now."""
+    """Who runs which release. `version` is the namenode's; `level` and `newest_level` are both its format. `features`
+    and `possible` never change, but are required fields of the public API."""
 
     level: int
     newest_level: int
     version: str
-    features: list[str]
-    possible: bool
     nodes: list[UpgradeNodeBody]
     mounts: list[UpgradeMountBody]
+    features: list[str] = []
+    possible: bool = False
 
 
 class LayoutBody(msgspec.Struct, frozen=True):

@@ -8,7 +8,6 @@ import msgspec
 from msgspec import Meta
 
 from dfslib.config import PEERS_MAX
-from dfslib.wire.features import FeatureNames
 
 MemberNumber = Annotated[int, Meta(ge=1, le=255)]
 FolderId = Annotated[str, Meta(pattern=r"\A[0-9a-f]{32}\Z")]
@@ -28,13 +27,12 @@ Peers = Annotated[list[PeerBody], Meta(min_length=1, max_length=PEERS_MAX)]
 
 class PresenceBody(msgspec.Struct, frozen=True):
     """Who answers, and what its directory has: `empty`: nothing; `used`: the metadata of a single namenode; `member`:
-    it is in a group. `peers`: whom it was told of; `features`: of its build (features.py)."""
+    it is in a group. `peers`: whom it was told of."""
 
     id: MemberNumber
     folder: FolderId
     state: State
     peers: Peers
-    features: FeatureNames = []
 
 
 class InvitationBody(msgspec.Struct, frozen=True):

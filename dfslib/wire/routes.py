@@ -10,8 +10,8 @@ from dfslib.model import BlockId, InodeId, format_block
 from dfslib.wire.paths import encode_name, encode_path
 
 PROTOCOL_VERSION: Final = 1
-"""Raised when a client of the version before could not work with this one. Datanodes and mounts go by levels
-(features.py)."""
+"""Of the public HTTP API: raised when an older client could no longer work. Servers and mounts have a version of their
+own (version.py)."""
 
 SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
 """They change nothing, and may be repeated (RFC 9110, 9.2.1)."""

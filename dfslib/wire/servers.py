@@ -13,7 +13,7 @@ from typing import Final
 from dfslib.errors import NoSuchAddress
 from dfslib.version import VERSION
 from dfslib.wire import routes
-from dfslib.wire.features import Role
+from dfslib.wire.versions import Role
 
 _OF_ALL: Final = frozenset({416, 500, 502, 503, 504})
 """Refusals that say nothing about a file: a server is ill, or a proxy while the one behind it is away."""

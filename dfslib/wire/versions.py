@@ -23,7 +23,7 @@ Version = Annotated[str, Meta(pattern=r"\A[0-9A-Za-z.+-]{0,32}\Z")]
 """A peer's release, for display; empty if the peer does not state it."""
 
 
-def require_protocol(peer: str, protocol: int, version: str) -> None:
+def require_protocol(peer: str, protocol: int, version: str = "") -> None:
     """Raise VersionMismatch unless a namenode of this build can work with a peer. `peer` says what kind it is."""
     if protocol != PROTOCOL_VERSION:
         release = f" (DFS {version})" if version else ""

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import routes
-from dfslib.wire.features import Role, named
 from tests.cluster.real_cluster import free_ports
 from tests.cluster.stranger import Stranger
 
@@ -65,8 +65,15 @@ class Liar:
         return found
 
     def _join(self) -> bool:
-        about = {"cluster_id": "", "protocol": 1, "port": self._port, "url": self._url, "public_url": "", "starts": 1}
-        joined = self._say(routes.CLUSTER_JOIN, features=named(Role.DATANODE), **about)
+        about = {
+            "cluster_id": "",
+            "protocol": PROTOCOL_VERSION,
+            "port": self._port,
+            "url": self._url,
+            "public_url": "",
+            "starts": 1,
+        }
+        joined = self._say(routes.CLUSTER_JOIN, **about)
         if joined is None:
             return False
         self._readings = [key["name"] for key in joined["readings"]]

@@ -192,7 +192,7 @@ def changed(position: float) -> Callable[[bytes], bytes]:
     return change
 
 
-def of_a_later_level(data: bytes) -> bytes:
+def of_a_newer_format(data: bytes) -> bytes:
     encoder = Encoder()
     return encoder.header(Header("checkpoint", "c", 0, 0, 1, 1, 99)) + encoder.end()
 
@@ -209,7 +209,7 @@ HARMS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
     "empty": (lambda _: b"", "no backup"),
     "longer": (lambda data: data + b"\0", "behind its end"),
     "something else": (lambda _: bytes(5 << 20), "no backup"),
-    "of a later version": (of_a_later_level, "level 99"),
+    "of a later version": (of_a_newer_format, "format 99"),
     "without a cluster": (without_a_cluster, "names no cluster"),
 }
 

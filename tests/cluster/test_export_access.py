@@ -10,6 +10,7 @@ from yarl import URL
 
 from dfslib.client.namenode import HttpNameNode
 from dfslib.model import ROOT, FileType, InodeId
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import exports as wire
 from dfslib.wire import session
 from tests.cluster.admin_token import administering
@@ -135,10 +136,10 @@ def test_an_exporter_s_key_is_none_of_a_datanode(make_cluster: MakeCluster) -> N
     for path in ("/cluster/entries?path=/", "/cluster/layout/1"):
         assert exporter.ask("GET", path).error == "EUNPROVEN"
         assert datanode.ask("GET", path).status != 403
-    fields = b'{"node_id":"%b","cluster_id":"","protocol":1,"port":1,"url":"","public_url":"",'
-    join = fields % exporter.node.encode() + b'"capacity":1,"used":0,"free":1,"blocks":0}'
+    fields = b'{"node_id":"%b","cluster_id":"","protocol":%d,"port":1,"url":"","public_url":"",'
+    join = fields % (exporter.node.encode(), PROTOCOL_VERSION) + b'"capacity":1,"used":0,"free":1,"blocks":0}'
     assert exporter.ask("POST", "/cluster/join", join).error == "EUNPROVEN"
-    offer = fields % datanode.node.encode() + b'"paths":["/x"]}'
+    offer = fields % (datanode.node.encode(), PROTOCOL_VERSION) + b'"paths":["/x"]}'
     assert datanode.ask("POST", "/cluster/export", offer).error == "EUNPROVEN"
 
 

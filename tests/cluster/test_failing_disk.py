@@ -19,7 +19,7 @@ from dfslib.wire import routes
 from tests.cluster.plain_http import read_file
 from tests.cluster.real_cluster import Cluster, Server, free_ports, wait_until
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
-from tests.open_volume import make_open_volume
+from tests.keyed_volume import WITH_PASS, make_keyed_volume
 
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only root can mount a disk that fails")
 new_id = BlockIds(time.time_ns, SystemRandom())
@@ -45,7 +45,7 @@ class Sick:
                 "DFS_STOP_TIMEOUT": "5",
             },
         )
-        make_open_volume(disk.mount / "volume")
+        make_keyed_volume(disk.mount / "volume")
         self.start()
 
     def start(self) -> None:
@@ -60,14 +60,14 @@ class Sick:
             return False
 
     def put(self, block: BlockId, data: bytes, *, sync: bool) -> int:
-        headers = {routes.HEADER_SYNC: str(sync).lower()}
+        headers = {routes.HEADER_SYNC: str(sync).lower(), **WITH_PASS}
         return requests.put(self.server.url + routes.block(block), data=data, headers=headers, timeout=60).status_code
 
     def sync(self) -> int:
-        return requests.post(self.server.url + routes.SYNC, timeout=60).status_code
+        return requests.post(self.server.url + routes.SYNC, headers=WITH_PASS, timeout=60).status_code
 
     def get(self, block: BlockId) -> bytes | None:
-        answer = requests.get(f"{self.server.url}{routes.block(block)}?local=true", timeout=60)
+        answer = requests.get(f"{self.server.url}{routes.block(block)}?local=true", headers=WITH_PASS, timeout=60)
         assert answer.status_code in (200, 404), answer.text
         return answer.content if answer.status_code == 200 else None
 

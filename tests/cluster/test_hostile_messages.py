@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec import inspect
 
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import messages
 from dfslib.wire import session as wire
 from tests.cluster.plain_http import call
@@ -128,8 +129,8 @@ def test_any_frame_of_a_session_is_done_or_refused(cluster: Cluster) -> None:
 
 
 JOIN: dict[str, Any] = {
-    "node_id": "e" * 32, "cluster_id": "", "protocol": 2, "port": 8181, "url": "http://127.0.0.1:9/", "public_url": "",
-    "capacity": 1, "used": 0, "free": 1, "blocks": 0, "features": ["levels"],
+    "node_id": "e" * 32, "cluster_id": "", "protocol": PROTOCOL_VERSION, "port": 8181, "url": "http://127.0.0.1:9/",
+    "public_url": "", "capacity": 1, "used": 0, "free": 1, "blocks": 0,
 }  # fmt: skip
 BAD_URLS = [
     "http://[", "http://", "ftp://a/", "http://a:0/", "http://a:70000/", "http://a:b/", "http://u:p@a/", "http://a/?q",

@@ -29,6 +29,7 @@ from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from dfslib.model import ROOT
 from dfslib.security import passes
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import routes, session
 from dfslib.wire.exporters import LINES_MAX, ExporterAnswer, ExporterRequest
 from tests.children import child, peak_rss
@@ -155,7 +156,7 @@ class Hostile:
         self._evil = Stranger(cluster.url, digit * 24 + "e0e0e0e0")
         self._evil.enrol()
         self._offer = ExporterRequest(
-            self._evil.node, "", 1, 1, url, "", [f"/{digit}"], relay="never" if url else "always"
+            self._evil.node, "", PROTOCOL_VERSION, 1, url, "", [f"/{digit}"], relay="never" if url else "always"
         )
         (self._ino,) = self._offered().inodes
 

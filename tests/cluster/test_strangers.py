@@ -19,9 +19,9 @@ from dfslib.model import BlockId
 from dfslib.runtime import local_sockets
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.security import passes
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import local, routes
 from dfslib.wire.api import DATANODE, PEERS_ALONE, Endpoint, Who
-from dfslib.wire.features import Role, named
 from dfslib.wire.grants import encode_grant
 from dfslib.wire.messages import ClusterBody, decode
 from dfslib.wire.session import Grant, Target
@@ -217,8 +217,8 @@ def test_curl_follows_a_redirect_and_the_url_stays_the_same(cluster: Cluster, kn
 
 
 JOIN: dict[str, Any] = {
-    "protocol": 1, "port": 9, "url": "http://127.0.0.1:9/", "public_url": "", "capacity": 1 << 40, "used": 0,
-    "free": 1 << 40, "blocks": 0, "features": named(Role.DATANODE),
+    "protocol": PROTOCOL_VERSION, "port": 9, "url": "http://127.0.0.1:9/", "public_url": "", "capacity": 1 << 40,
+    "used": 0, "free": 1 << 40, "blocks": 0,
 }  # fmt: skip
 FOR_NODES = [one for one in PEERS_ALONE if one.who is Who.NODE and not one.path.startswith(routes.CLUSTER_EXPORT)]
 """Exporters have keys of their own: test_export_access.py."""
@@ -271,7 +271,8 @@ def test_a_newcomer_has_no_say_about_the_metadata(make_cluster: MakeCluster) -> 
     status = call(cluster.url, "GET", "/cluster").json()
     newcomer = Stranger(cluster.url, "f" * 32)
     assert newcomer.enrol().status == 200
-    for epoch, protocol in ((900_000, 1), (0, 1), (900_000, 1), (0, 1 << 20)):  # also once it has joined
+    ours = PROTOCOL_VERSION
+    for epoch, protocol in ((900_000, ours), (0, ours), (900_000, ours), (0, 1 << 20)):  # also once it has joined
         fields = {"node_id": newcomer.node, "cluster_id": status["cluster_id"], **JOIN}
         fields |= {"epoch": epoch, "protocol": protocol}
         newcomer.ask("POST", routes.CLUSTER_JOIN, msgspec.json.encode(fields))

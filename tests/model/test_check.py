@@ -20,13 +20,12 @@ from dfslib.namenode.namespace.create import NewInode, create, make_directories,
 from dfslib.namenode.namespace.deferred import add_deferred
 from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.problem import Problem
-from dfslib.namenode.namespace.records import ClusterRecord, IndexRecord
+from dfslib.namenode.namespace.records import IndexRecord
 from dfslib.namenode.namespace.unlink import detach, reap, unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.operations.asked import Identity
 from dfslib.namenode.operations.once import once
 from dfslib.namenode.operations.operation import Done
-from dfslib.wire.features import NEWEST_LEVEL
 from tests.interleaving import memory_engine
 
 UNTOLD = {keys.XATTRS, keys.RECOPIED}
@@ -55,7 +54,7 @@ def furnish(txn: Txn) -> None:
     add_deferred(txn, BlockId(5), b"deferred")
     content.replace_content(txn, late, 8, [Extent(0, 8, BlockId(5))], 2)
     set_xattr(txn, late, b"user.dfs.replication", b"3", 3)
-    records.put_cluster(txn, ClusterRecord("c", 1, NEWEST_LEVEL))
+    records.begin_cluster(txn, "c", 1)
     set_xattr(txn, late, b"trusted.dfs.immutable", b"", 3)
     orphan = create(txn, ROOT, b"orphan", NewInode(type=FileType.FILE, mode=0o644), 1).ino
     content.replace_content(txn, orphan, 10, [Extent(0, 10, BlockId(3))], 2)

@@ -26,6 +26,7 @@ from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair import looking
+from dfslib.namenode.repair.looking import settle
 from dfslib.namenode.repair.planner import Drop
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
@@ -48,11 +49,21 @@ class Cluster:
         self.engine, self.registry, self.orders = MemoryEngine(EXECUTOR), Registry(5, 60), Orders()
         self.up: set[NodeId] = set()
         self.disks: dict[NodeId, set[BlockId]] = {node: set() for node in NODES}
+        self.surplus = []
         self.repair = Repair(
             self.engine, self.registry, self.orders, lambda txn, block: wanted_copies(txn, block, replication),
-            lambda: self.now_s, lambda: False, lambda: is_indexed and self.survey.is_kept,
+            lambda: self.now_s, lambda: False, lambda: is_indexed and self.survey.is_kept, self.surplus.append,
         )  # fmt: skip
         self.survey = Survey(self.engine, replication, lambda: self.now_s, self.repair.changed)
+
+    async def run_repair(self) -> None:
+        """One round; every surplus replica counts as proved."""
+        await self.repair.run_once()
+        if proved := list(self.surplus):
+            self.surplus.clear()
+            alive = frozenset(node.id for node in self.registry.alive(self.now_s))
+            for drop in await self.engine.transact(lambda txn: settle(proved, alive, txn)):
+                self.orders.delete([drop.block], [drop.node])
 
     async def begin(self, files: int = 12) -> None:
         await self.engine.transact(lambda txn: make_root(txn, 1))
@@ -152,7 +163,7 @@ class Cluster:
         for node in sorted(self.up):
             self.registry.heartbeat(HeartbeatRequest(node, 1 << 30, 0, 1 << 30, 0), self.now_s, 0)
         await self.survey.run_once()
-        await self.repair.run_once()
+        await self.run_repair()
 
     async def pass_on(self, seconds: float) -> None:
         """As `tick`, and datanodes have done what they were told."""
@@ -313,7 +324,7 @@ def test_a_drained_datanode_is_needed_where_one_of_two_copies_comes_during_a_rou
         """Datanodes do nothing of what they are told."""
         for _ in range(times):
             cluster.now_s += 0.05
-            await cluster.repair.run_once()
+            await cluster.run_repair()
 
     async def run() -> None:
         cluster = Cluster(chance(), 2)
@@ -350,7 +361,7 @@ def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch:
         datanode.unsure = False
         cluster.repair.changed()
         with patch.object(looking, "settle", fail_second), pytest.raises(NoSpace):
-            await cluster.repair.run_once()
+            await cluster.run_repair()
         assert [block for node in NODES[:2] for block in (await cluster.orders.wait(node, 0)).delete] == [first]
         assert datanode.unsure
 

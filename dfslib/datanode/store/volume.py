@@ -28,10 +28,11 @@ import msgspec
 from dfslib.datanode.store import incarnation
 from dfslib.datanode.store.incarnation import Incarnation
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
+from dfslib.migrations import FIRST_FORMAT, too_new
 from dfslib.model import EXPORTER, NodeId
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volume")
@@ -47,8 +48,7 @@ was interrupted leaves behind."""
 
 class Identity(msgspec.Struct, frozen=True):
     """`cluster_id` is empty until the first join. `epoch`: how often the cluster's metadata had been restored
-    when this datanode last joined. `format`: the level of the cluster as this datanode last met it, so that a build
-    that does not know it keeps away from the volume."""
+    when this datanode last joined. `format`: of the volume and of the metadata copies in it (migrations/)."""
 
     node_id: str
     cluster_id: str
@@ -94,7 +94,7 @@ class Volume:
                 raise ForeignVolume(f"{what} is in use by another process", str(root)) from None
             identity = _read_identity(root)
             if identity is None:
-                identity = Identity(_new_id(chance, is_exporter=is_exporter), "", OLDEST_LEVEL)
+                identity = Identity(_new_id(chance, is_exporter=is_exporter), "", FORMAT_VERSION)
                 _write_identity(root, identity, disk)
                 log.info(event("new volume", root=root, node=identity.node_id))
             for name in () if is_exporter else _FOLDERS:
@@ -119,23 +119,20 @@ class Volume:
         """The highest epoch of the cluster that this volume was bound to."""
         return self._identity.epoch
 
-    @property
-    def level(self) -> int:
-        """The highest level of the cluster that this volume was bound to."""
-        return self._identity.format
-
     def incarnation(self) -> Incarnation:
         """This process's, from the first call on; not for several threads at once."""
         if self._incarnation is None:
             self._incarnation = incarnation.begin(self.root, self._chance, self._disk)
         return self._incarnation
 
-    def bind(self, cluster_id: str, epoch: int, level: int) -> None:
-        """Belong to this cluster from now on, in this epoch and at this level or later ones, durably.
+    def bind(self, cluster_id: str, epoch: int) -> None:
+        """Durably record that the volume belongs to this cluster, in this epoch and in the current format.
 
-        Raises ForeignVolume where it belongs to another cluster; Unavailable where it has seen a later epoch or level,
-        since that namenode's metadata is out of date, and the right one may answer at the same address soon; and where
-        the cluster's level is a later one than this build knows.
+        No format so far has changed a volume's layout, so this is its whole migration. It happens at the join because
+        the namenode has migrated by then; until then the previous release can still open the volume.
+
+        Raises ForeignVolume if it belongs to another cluster; Unavailable if it has seen a later epoch, since that
+        namenode's metadata is out of date, and the right one may answer at the same address soon; OSError.
         """
         if self.cluster_id and self.cluster_id != cluster_id:
             raise ForeignVolume(
@@ -146,18 +143,17 @@ class Volume:
             raise Unavailable(
                 f"the namenode is out of date: its metadata is of epoch {epoch}, the volume has seen epoch {self.epoch}"
             )
-        if level < self.level:
-            raise Unavailable(
-                f"the namenode is out of date: its metadata is of level {level}, the volume has seen level {self.level}"
-            )
-        if level > NEWEST_LEVEL:
-            raise Unavailable(
-                f"the cluster has level {level}, and this datanode knows levels up to {NEWEST_LEVEL}: update it"
-            )
-        if (cluster_id, epoch, level) == (self.cluster_id, self.epoch, self.level):
+        identity = Identity(self._identity.node_id, cluster_id, FORMAT_VERSION, epoch)
+        if identity == self._identity:
             return
-        identity = Identity(self._identity.node_id, cluster_id, level, epoch)
-        _write_identity(self.root, identity, self._disk)
+        try:
+            _write_identity(self.root, identity, self._disk)
+        except OSError as error:
+            if (cluster_id, epoch) != (self.cluster_id, self.epoch):
+                raise
+            # A volume that takes no writes still has blocks to serve. The next join tries again.
+            log.warning(event("cannot record the new format", root=self.root, reason=error))
+            return
         self._identity = identity
 
     def close(self) -> None:
@@ -180,13 +176,9 @@ def _read_identity(root: Path) -> Identity | None:
     except UNDECODABLE as error:
         # A new identity would make the blocks on this volume nobody's, so a person has to decide.
         raise InputOutput(f"the volume's identity cannot be read: {error}", str(root / _IDENTITY)) from None
-    if identity.format > NEWEST_LEVEL:
-        raise ForeignVolume(
-            f"the volume's cluster has level {identity.format}, and this datanode knows levels up to {NEWEST_LEVEL}: "
-            "start the version that was here last, or a later one",
-            str(root),
-        )
-    if identity.format < OLDEST_LEVEL or not identity.node_id:
+    if identity.format > FORMAT_VERSION:
+        raise ForeignVolume(too_new("the volume", identity.format), str(root))
+    if identity.format < FIRST_FORMAT or not identity.node_id:
         raise ForeignVolume(f"the volume has format {identity.format}, which there is none of", str(root))
     return identity
 

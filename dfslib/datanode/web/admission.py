@@ -28,7 +28,7 @@ async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse
     """Raises AccessDenied where the request has no pass for what it wants."""
     trust = request.app[SERVICES].trust
     path = declared_path(request)
-    if not trust.demands or path is None:
+    if path is None:
         return await handler(request)
     who = may(request.method, path)
     if who is not Who.OPEN and not _has_key(trust, request):

@@ -101,7 +101,7 @@ def _found_at(request: web.Request) -> bytes:
 
 
 def _mtime_ns(request: web.Request) -> int | None:
-    """None where the URL does not tell, as that of an older namenode."""
+    """None if the URL does not state it."""
     found = _MTIME_NS.search(request.rel_url.raw_query_string)
     return int(found[1]) if found else None
 

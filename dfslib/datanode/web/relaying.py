@@ -31,9 +31,8 @@ async def relay_block(
     """
     if grant.block != new.block:
         raise InvalidArgument(f"the grant is for block {format_block(grant.block)}")
-    if services.trust.demands:
-        targets = [(target.node, target.url) for target in grant.targets]
-        services.trust.require_pass(of_grant(grant.block, grant.required, targets), grant.sending)
+    targets = [(target.node, target.url) for target in grant.targets]
+    services.trust.require_pass(of_grant(grant.block, grant.required, targets), grant.sending)
 
     writing = {target.node: target.writing for target in grant.targets}
 

@@ -20,7 +20,6 @@ from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.lookup import TreePath, resolve
 from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, put_token, scan_tokens
 from dfslib.namenode.params import Params
-from dfslib.namenode.upgrade.level import Level
 from dfslib.runtime.logs import event
 from dfslib.security.tokens import TOKEN_BYTES, new_token, read_token
 from dfslib.transfer.answers import answer_json
@@ -28,7 +27,6 @@ from dfslib.transfer.body import whole_body
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
-from dfslib.wire.features import TOKENS
 from dfslib.wire.paths import encode_path, split_path
 from dfslib.wire.tokens import NewTokenBody, TokenBody, TokensBody
 
@@ -47,12 +45,9 @@ _WITH_COOKIE: Final = (routes.FS, routes.BROWSE, routes.EVENTS, routes.CLUSTER, 
 
 
 class TokenRoutes:
-    def __init__(
-        self, engine: MetadataEngine, clients: Clients, level: Level, wall_ns: Callable[[], int], chance: Random
-    ) -> None:
+    def __init__(self, engine: MetadataEngine, clients: Clients, wall_ns: Callable[[], int], chance: Random) -> None:
         self._engine = engine
         self._clients = clients
-        self._level = level
         self._wall_ns = wall_ns
         self._chance = chance
 
@@ -71,10 +66,6 @@ class TokenRoutes:
 
     async def create(self, request: web.Request) -> web.Response:
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.TOKENS))
-        if not self._level.has(TOKENS):
-            raise InvalidArgument(
-                "the version before knows no tokens, and would let everybody in: `dfs upgrade finalize`"
-            )
         path, rights, name = _path(params), _rights(params), _name(params)
         if rights is Rights.ADMIN and path:
             raise InvalidArgument("an admin token is for everything, and has no path")

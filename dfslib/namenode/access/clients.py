@@ -30,7 +30,6 @@ from dfslib.namenode.operations.queries import FindWritable
 from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
 from dfslib.security.tokens import is_of_operator, read_token
-from dfslib.wire.features import TOKENS
 
 log = logging.getLogger("dfs.access")
 T = TypeVar("T")
@@ -66,16 +65,11 @@ class Clients:
     def opened(self) -> None:
         """The metadata is served from here on."""
         if not self.are_asked():
-            advice = (
-                "`dfs token create --admin` ends that" if self._demanded is None else "DFS_AUTH says so, or the level"
-            )
+            advice = "`dfs token create --admin` ends that" if self._demanded is None else "DFS_AUTH says so"
             log.info(event("whoever reaches this namenode may do everything", reason=advice))
 
     def _are_asked(self, txn: ReadTxn) -> bool:
-        """Never below the level at which all parts know tokens."""
-        if self._demanded is None:
-            return are_demanded(txn)
-        return self._demanded and records.get_level(txn) >= TOKENS.level
+        return are_demanded(txn) if self._demanded is None else self._demanded
 
     def who(self, shown: str) -> Principal:
         """Who shows this; empty where he shows nothing. Where none is asked for, a token that is not good does no

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavailable
+from dfslib.migrations import too_new
 from dfslib.namenode.checkpoint.backup import Backup, examine
-from dfslib.namenode.checkpoint.format import HEADER_BYTES, Damaged, Header, TooLate, read_header
-from dfslib.namenode.upgrade.level import too_late
+from dfslib.namenode.checkpoint.format import HEADER_BYTES, Damaged, Header, TooNew, read_header
 from dfslib.namenode.verification.checking import CheckFailed
 from dfslib.namenode.verification.guard import Written
 
@@ -80,8 +80,8 @@ class BackupFiles:
                 with path.open("wb") as file:
                     await _receive(body, file, path)
                 backup = await asyncio.to_thread(examine, path)
-            except TooLate as error:
-                raise InvalidArgument(too_late("the backup", error.level)) from error
+            except TooNew as error:
+                raise InvalidArgument(too_new("the backup", error.format)) from error
             except Damaged as error:
                 raise InvalidArgument(f"the file is damaged, or no backup: {error}") from error
             yield backup

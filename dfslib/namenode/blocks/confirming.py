@@ -31,22 +31,18 @@ class Confirming:
         required: Callable[[int], int],
         chance: Random,
         *,
-        is_asked: Callable[[], bool],
         on_doubt: Callable[[NodeId], None],
     ) -> None:
-        """`required`: copies that a write with so many needs. `is_asked`: whether all datanodes know how to prove
-        something. `on_doubt` is told of those that do not."""
+        """`required`: copies that a write with so many needs. `on_doubt` is told of datanodes whose proof
+        fails."""
         self._ask = ask
         self._url = url
         self._required = required
         self._chance = chance
-        self._is_asked = is_asked
         self._on_doubt = on_doubt
 
     async def confirm(self, ref: BlockRef, data: bytes, copies: int) -> BlockRef:
         """The block, with those datanodes that have it. Raises NotEnoughDatanodes."""
-        if not self._is_asked():
-            return ref
         nonce = self._chance.randbytes(NONCE_BYTES)
         length = min(len(data), RANGE_BYTES)
         start = self._chance.randrange(len(data) - length + 1)

@@ -99,8 +99,8 @@ class Admission:
 
     async def judge_doubted(self, joiner: Joiner) -> Verdict:
         """As `judge`, of one for whose word the store is not given up."""
-        if (joiner.epoch, joiner.level) > (self._cluster.epoch, self._cluster.level.current):
-            met = f"has met epoch {joiner.epoch} at level {joiner.level}, which the metadata here has not"
+        if joiner.epoch > self._cluster.epoch:
+            met = f"has met epoch {joiner.epoch}, which the metadata here has not"
             heard = Heard(Kinship.LATER, f"datanode {joiner.node[:8]} at {joiner.url} {met}")
         else:
             heard = await self._comparing.compare(joiner)

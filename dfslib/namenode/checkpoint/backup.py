@@ -27,8 +27,6 @@ from dfslib.namenode.checkpoint.restoring import NotAsWritten, apply, clear, mar
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import Totals
-from dfslib.namenode.upgrade.level import too_late
-from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.positions import parse_position
 
 _EPOCHS_SKIPPED: Final = 100
@@ -49,7 +47,7 @@ class Backup(NamedTuple):
 
 
 def examine(path: Path) -> Backup:
-    """Read all of a file. Raises Damaged, TooLate, OSError."""
+    """Read all of a file. Raises Damaged, TooNew, OSError."""
     with path.open("rb") as file:
         header = read_header(file)
     if not name_of(header).is_checkpoint:
@@ -64,7 +62,7 @@ def examine(path: Path) -> Backup:
 
 def members_for(header: Header, opening: Opening) -> list[Joiner]:
     """The datanodes of a backup's cluster that have come to an empty namenode. Raises InvalidArgument where those that
-    have come, or the namenode's folder, are another cluster's, or they are of a later level than this build knows."""
+    have come, or the namenode's folder, are another cluster's."""
     known = opening.only or header.cluster_id
     if known != header.cluster_id:
         raise InvalidArgument(
@@ -77,8 +75,6 @@ def members_for(header: Header, opening: Opening) -> list[Joiner]:
             f"the backup is of cluster {header.cluster_id}, and the datanodes that have come are of "
             f"{opening.members[0].cluster_id}: where it is the right one, stop them and start this namenode again"
         )
-    if members and (level := max(joiner.level for joiner in members)) > NEWEST_LEVEL:
-        raise InvalidArgument(too_late(f"cluster {header.cluster_id}", level))
     return members
 
 
@@ -105,7 +101,6 @@ async def recover_from(
     header = backup.header
     told = [parse_position(joiner.position).epoch for joiner in members if joiner.position]
     epoch = max(header.epoch + _EPOCHS_SKIPPED, 1 + max([0, *told, *(joiner.epoch for joiner in members)]))
-    level = max([header.level, *(joiner.level for joiner in members)])
     name = name_of(header)
     copies = [(name, address_here(backup.path))]
     fetched = Fetched(Chain(name, ()), [header], [backup.path], header.epoch, copies)
@@ -116,7 +111,6 @@ async def recover_from(
             engine,
             fetched,
             epoch,
-            level,
             lambda done: progress(f"{done} keys written"),
             make_up=partial(_make_up, max(0, now_ns - header.time_ns) // 10**9 * _INODES_A_SECOND),
         )

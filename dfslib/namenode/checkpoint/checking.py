@@ -42,7 +42,7 @@ def check_file(path: Path, name: FileName, cluster_id: str, *, is_doubted: bool 
 
 
 def check(file: BinaryIO, name: FileName, cluster_id: str) -> Header:
-    """Read all of a file, but unpack nothing of a checkpoint. Raises Damaged, TooLate."""
+    """Read all of a file, but unpack nothing of a checkpoint. Raises Damaged, TooNew."""
     header = read_header(file)
     if name_of(header) != name or header.cluster_id != cluster_id:
         raise Damaged(f"it says that it is {name_of(header)} of cluster {header.cluster_id}")
@@ -59,7 +59,7 @@ def summed_frames(
     path: Path, wanted: frozenset[bytes], *, is_busy: bool = False
 ) -> Generator[tuple[Frame, FrameSum], None, None]:
     """The frames of a checkpoint, each with its sum; they are known to be right behind the last one. Other processes
-    hash ahead of the caller where that is quicker (`sums_by_children`), until this is closed. Raises Damaged, TooLate,
+    hash ahead of the caller where that is quicker (`sums_by_children`), until this is closed. Raises Damaged, TooNew,
     OSError."""
     count, digest = 0, Digest()
     with path.open("rb") as file, closing(sums_by_children(path, wanted, is_busy)) as known:

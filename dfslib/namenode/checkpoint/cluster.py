@@ -5,7 +5,6 @@ from __future__ import annotations
 import enum
 
 from dfslib.errors import Unavailable
-from dfslib.namenode.upgrade.level import Level
 
 
 class State(enum.StrEnum):
@@ -14,6 +13,7 @@ class State(enum.StrEnum):
     OPEN = "open"
     WAITING = "waiting"
     RESTORING = "restoring"
+    MIGRATING = "migrating"
 
 
 class Cluster:
@@ -23,7 +23,6 @@ class Cluster:
         self.id = ""
         self.epoch = 0
         """How often the metadata was restored."""
-        self.level = Level()
         self.state = State.WAITING
         self.detail = ""
         """What it waits for, for people."""
@@ -31,19 +30,19 @@ class Cluster:
         self.copied_until_ns: int | None = None
         self.copied: int | None = None
         """The last commit that the copies on a datanode lead to."""
+        self.was_migrated = False
+        """This process has migrated the metadata from an older format."""
         self.begins_epoch = False
         """This process has begun the cluster, restored its metadata or opened it by force: no copy of before is a
         beginning for what changes now."""
 
-    def known(self, cluster_id: str, epoch: int, level: int) -> None:
+    def known(self, cluster_id: str, epoch: int) -> None:
         """There is metadata, which is not served yet."""
         self.id, self.epoch = cluster_id, epoch
-        self.level.opened(level)
 
-    def opened(self, cluster_id: str, epoch: int, level: int, restored_until_ns: int | None) -> None:
+    def opened(self, cluster_id: str, epoch: int, restored_until_ns: int | None) -> None:
         self.begins_epoch |= (cluster_id, epoch) != (self.id, self.epoch)
         self.id, self.epoch, self.restored_until_ns = cluster_id, epoch, restored_until_ns
-        self.level.opened(level)
         self.state, self.detail = State.OPEN, ""
 
     def require_open(self) -> None:

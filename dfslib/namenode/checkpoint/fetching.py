@@ -17,14 +17,14 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotFound, Unavailable
+from dfslib.migrations import too_new
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.branches import Branch, branches, described, is_past, joins, parted
 from dfslib.namenode.checkpoint.chains import Chain, best_chain
 from dfslib.namenode.checkpoint.checking import check_file
-from dfslib.namenode.checkpoint.format import Damaged, FileName, Header, TooLate
+from dfslib.namenode.checkpoint.format import Damaged, FileName, Header, TooNew
 from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.upgrade.level import too_late
 from dfslib.runtime.logs import event
 from dfslib.transfer.metadata_files import get_file, get_head, list_files
 from dfslib.transfer.peer_session import PeerSession
@@ -88,7 +88,7 @@ async def fetch(
     keys of `doubted` checkpoints are hashed, however many they are.
 
     Raises InvalidArgument where the sources' copies have parted; Unavailable where none is complete and right (what was
-    wrong with which file is logged), or one is of a level that this build does not know: an older one must not take its
+    wrong with which file is logged), or one has a format that this build does not know: an older one must not take its
     place. OSError where `folder` cannot take it.
     """
     listed = await _list(session, sources)
@@ -182,8 +182,8 @@ async def _fetch_one(
             if tip is None or is_past(header, tip):
                 return header
             reason: Exception | str = f"it leads to {described(header)}, and the newest copy does not go on from there"
-        except TooLate as error:
-            text = too_late(f"{name} at {urls[0]}, the newest copy of the metadata,", error.level)
+        except TooNew as error:
+            text = too_new(f"{name} at {urls[0]}, the newest copy of the metadata,", error.format)
             raise Unavailable(text) from error
         except (DfsError, Damaged) as error:
             reason = error

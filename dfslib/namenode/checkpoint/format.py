@@ -19,12 +19,14 @@ from typing import Annotated, BinaryIO, Final, NamedTuple, TypeVar
 import msgspec
 from crc32c import crc32c
 
+from dfslib.migrations import FIRST_FORMAT, too_new
 from dfslib.namenode.metadata.engine import KEY_MAX
 from dfslib.namenode.metadata.history import History, Lineage, Run
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage, decode_runs
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL, LevelNumber
+from dfslib.version import FORMAT_VERSION
 from dfslib.wire.positions import Position
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.versions import VersionNumber
 
 T = TypeVar("T")
 
@@ -72,19 +74,19 @@ class Torn(Damaged):
     """Its bytes are not those that were written. What is damaged otherwise was written wrongly."""
 
 
-class TooLate(Damaged):
-    """A file of metadata is of a later level of the cluster than this build knows."""
+class TooNew(Damaged):
+    """A newer release has written this file."""
 
-    def __init__(self, level: int) -> None:
-        super().__init__(f"it is of level {level}, and this version knows levels up to {NEWEST_LEVEL}")
-        self.level = level
+    def __init__(self, format: int) -> None:
+        super().__init__(too_new("it", format))
+        self.format = format
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True):
-    """`time_ns`: all commits that were acknowledged before then, in the file's range, are in it. `level`: of the
-    cluster at the last of them; builds of the first level looked for a format in this place, and know 1. `nodes`: the
-    datanodes that are to have a copy of it. `head` is commit `last`, `runs` the latest ones up to it, and `before` the
-    chain of the commit before `first`; a release that keeps no lineage writes none of these three."""
+    """`time_ns`: all commits that were acknowledged before then, in the file's range, are in it. `format`: of the
+    store at the last of them. `nodes`: the datanodes that are to have a copy of it. `head` is commit `last`, `runs` the
+    latest ones up to it, and `before` the chain of the commit before `first`; the first release wrote none of these
+    three."""
 
     kind: str
     cluster_id: str
@@ -92,7 +94,7 @@ class Header(msgspec.Struct, frozen=True, array_like=True):
     first: int
     last: int
     time_ns: int
-    level: LevelNumber = OLDEST_LEVEL
+    format: VersionNumber = FIRST_FORMAT
     nodes: tuple[str, ...] = ()
     head: Lineage | None = None
     runs: tuple[Run, ...] = ()
@@ -200,15 +202,15 @@ def run_begun_in(commit: Commit) -> Run | None:
 
 
 def read_header(file: BinaryIO) -> Header:
-    """Raises Damaged, TooLate. The file is left behind the header."""
+    """Raises Damaged, TooNew. The file is left behind the header."""
     if file.read(len(_MAGIC)) != _MAGIC:
         raise Torn("it does not begin as a file of metadata does")
     kind, _, payload = _read_frame(file)
     if kind != _HEADER:
         raise Damaged("it has no header")
     header = _decoded(payload, Header)
-    if header.level > NEWEST_LEVEL:
-        raise TooLate(header.level)
+    if header.format > FORMAT_VERSION:
+        raise TooNew(header.format)
     return header
 
 

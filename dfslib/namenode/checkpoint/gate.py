@@ -21,7 +21,7 @@ class Gate(Protocol):
         ...
 
     async def check_first(self) -> None:
-        """Raises OSError, CheckFailed; Unavailable for a store of a later level."""
+        """Raises OSError, CheckFailed; Unavailable for a store of a newer format."""
         ...
 
     def open(self) -> None:

@@ -13,7 +13,7 @@ from dfslib.namenode.metadata.history import History, Lineage
 from dfslib.namenode.namespace import keys
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.wire.features import LevelNumber
+from dfslib.wire.versions import VersionNumber
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -71,11 +71,11 @@ class Journal:
             if self._bytes > PENDING_MAX_BYTES:
                 self._give_up()
 
-    def keep(self, cluster_id: str, epoch: int, level: LevelNumber, history: History) -> None:
+    def keep(self, cluster_id: str, epoch: int, format: VersionNumber, history: History) -> None:
         """The store is open, and this its history: from now on commits are kept beside it, and all that fill a
         new one, or one that was restored, if they wait here: no datanode has what goes on from them. Raises OSError."""
         with self._lock:
-            self.begins_uncopied = self._recent.begin(cluster_id, epoch, level, history)
+            self.begins_uncopied = self._recent.begin(cluster_id, epoch, format, history)
             for commit in dropwhile(lambda commit: not begins_empty(commit), self._commits):
                 self._recent.append(commit)
 

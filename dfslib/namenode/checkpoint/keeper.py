@@ -4,6 +4,7 @@ the folder is checked (verification/) ─► the store has a cluster, or it is e
 it has a cluster ─► waiting ─► (half of its datanodes agree, or an operator says so) ─► open
 it has none ─► waiting ─► (most of those that the newest copy names are there) ─► restoring ─► open
                   └─► (all of them are new) ──────────────► open
+about to open ─► (the store has an older format) ─► migrating ─► open
 waiting or open ─► (a datanode shows that it is out of date) ─► the process starts again ─► set aside ─► it has none
 open ─► (the store is damaged) ─► the process starts again ─► checked ─► set aside ─► it has none
 """
@@ -19,6 +20,7 @@ from random import Random
 from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, Unavailable
+from dfslib.migrations import too_new
 from dfslib.namenode.checkpoint.admission import Admission
 from dfslib.namenode.checkpoint.backup import Backup, lacking, members_for, recover_from
 from dfslib.namenode.checkpoint.cluster import Cluster, State
@@ -37,14 +39,13 @@ from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.records import RestoringRecord
 from dfslib.namenode.namespace.standing import scan_standings
-from dfslib.namenode.upgrade.level import too_late
 from dfslib.namenode.verification.checking import CheckFailed
 from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import StartAgain
 from dfslib.transfer.peer_session import PeerSession
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -69,6 +70,7 @@ class Keeper:
         clock: Clock,
         chance: Random,
         disk: Disk,
+        migrate: Callable[[], Awaitable[None]],
         *,
         new_cluster: bool,
         has_others: bool = False,
@@ -79,8 +81,9 @@ class Keeper:
         """`folder` is the metadata's; what is set aside and downloaded goes there, too. `new_cluster`: an empty store
         begins a cluster at once. `has_others`: a group's log has the metadata, too. `is_newest`: that is known of it
         without any datanode. `on_open` is called when the metadata is there, before anything is served, and when
-        another epoch begins with it. `has_log_copy`: see `Admission.begin`."""
+        another epoch begins with it. `has_log_copy`: see `Admission.begin`. `migrate`: see `Migration.run`."""
         self._disk = disk
+        self._migrate = migrate
         self.cluster = Cluster()
         self.safe_mode = SafeMode(engine, clock.monotonic_s)
         self.ending = Ending(engine, gate, self.cluster, folder)
@@ -109,7 +112,7 @@ class Keeper:
 
     async def load(self) -> None:
         """Open the store, if it may be opened at once and has a cluster; empty it, if it is not whole. Raises
-        Unavailable for a store of a later level, OSError where what is out of date cannot be set aside, StartAgain
+        Unavailable for a store of a newer format, OSError where what is out of date cannot be set aside, StartAgain
         where other namenodes have to give what is missing here."""
         try:
             if await self._gate.admit():
@@ -131,9 +134,9 @@ class Keeper:
         if record is None:
             await self._decide()
             return
-        if record.level > NEWEST_LEVEL:
-            raise Unavailable(too_late("the metadata", record.level))
-        self.cluster.known(record.cluster_id, record.epoch, record.level)
+        if record.format > FORMAT_VERSION:
+            raise Unavailable(too_new("the metadata", record.format))
+        self.cluster.known(record.cluster_id, record.epoch)
         self._know_datanodes()
         if self._is_newest():
             self._open()
@@ -155,27 +158,32 @@ class Keeper:
 
     @property
     def _has_metadata(self) -> bool:
-        return self.cluster.state is State.OPEN or self._admission.is_waiting
+        return self.cluster.state in (State.OPEN, State.MIGRATING) or self._admission.is_waiting
+
+    def _can_judge(self, joiner: Joiner) -> bool:
+        is_settled = self.cluster.state is not State.MIGRATING and not self.ending.has_begun
+        return is_settled and self._has_metadata and joiner.cluster_id == self.cluster.id
 
     async def admit_doubted(self, joiner: Joiner) -> None:
         """As `admit`, where there is metadata, of a datanode that may be a stranger's. Nothing is given up for its
         word: where it says that there is other metadata, it is refused, and a person has to choose."""
-        if self._has_metadata and joiner.cluster_id == self.cluster.id and not self.ending.has_begun:
+        if self._can_judge(joiner):
             self._follow(await self._admission.judge_doubted(joiner))
         self.cluster.require_open()
 
     async def admit(self, joiner: Joiner) -> None:
         """Whether this datanode can be spoken to now. Raises Unavailable: it is to come again; InvalidArgument; what
         the store fails with."""
-        if self._has_metadata:
-            if joiner.cluster_id == self.cluster.id and not self.ending.has_begun:
-                self._compare(joiner)
-                if not self.ending.has_begun:
-                    self._follow(await self._admission.judge(joiner))
-                if self.cluster.state is State.OPEN:
-                    await self._raise_level(joiner)
-        else:
+        if not self._has_metadata:
             self._opening.joined(joiner, self._clock.monotonic_s())
+        elif self._can_judge(joiner):
+            if joiner.epoch > self.cluster.epoch:
+                self.ending.outdated(
+                    f"this metadata is of epoch {self.cluster.epoch}, and datanode {joiner.node} has met epoch "
+                    f"{joiner.epoch}: it was restored elsewhere meanwhile"
+                )
+            else:
+                self._follow(await self._admission.judge(joiner))
         self.cluster.require_open()
 
     def agrees(self, position: str) -> bool:
@@ -187,34 +195,12 @@ class Keeper:
             return
         if isinstance(verdict, Outdated):
             self.ending.outdated(verdict.detail)
+        elif self.cluster.state is State.MIGRATING:
+            return  # it was decided while this datanode was being compared
         elif isinstance(verdict, Undecided):
             self._wait(verdict.detail)
         elif self.cluster.state is not State.OPEN:
             self._open()
-
-    def _compare(self, joiner: Joiner) -> None:
-        """Find out whether our metadata is older than what a datanode of the cluster has met. Raises Unavailable where
-        that is of a level that this build does not know."""
-        level = self.cluster.level.current
-        if joiner.level > NEWEST_LEVEL:
-            raise Unavailable(too_late(f"the cluster of datanode {joiner.node}", joiner.level))
-        if joiner.epoch > self.cluster.epoch:
-            self.ending.outdated(
-                f"this metadata is of epoch {self.cluster.epoch}, and datanode {joiner.node} has met epoch "
-                f"{joiner.epoch}: it was restored elsewhere meanwhile"
-            )
-        elif joiner.level > level and joiner.epoch == self.cluster.epoch:
-            self.ending.outdated(
-                f"this metadata is of level {level}, and datanode {joiner.node} has met level {joiner.level}: it is "
-                "from before an upgrade was finalized"
-            )
-
-    async def _raise_level(self, joiner: Joiner) -> None:
-        """Make good what a restore has lost: its copy was of before an upgrade's end, and this datanode was away."""
-        if joiner.level > self.cluster.level.current and joiner.epoch < self.cluster.epoch:
-            await self._engine.transact(lambda txn: records.raise_level(txn, joiner.level))
-            self.cluster.level.opened(self._engine.read(records.get_level))
-            log.warning(event("level raised", level=joiner.level, reason=f"datanode {joiner.node} has met it"))
 
     @property
     def detail(self) -> str:
@@ -228,7 +214,7 @@ class Keeper:
         Raises InvalidArgument where there is none, Unavailable where it is being given up.
         """
         async with self._busy:
-            if self.ending.has_begun:
+            if self.ending.has_begun or self.cluster.state is State.MIGRATING:
                 self.cluster.require_open()
             was_open = self.cluster.state is State.OPEN
             if was_open and not self._admission.refusals:
@@ -236,7 +222,7 @@ class Keeper:
             if not was_open and not self._admission.is_waiting:
                 raise InvalidArgument(f"there is no metadata here to be opened: {HOW_TO_BEGIN}")
             until_ns = self._engine.history.head.time_ns or self._clock.wall_ns()
-            await self._engine.transact(partial(begin_epoch, self.cluster.epoch + 1, OLDEST_LEVEL, until_ns))
+            await self._engine.transact(partial(begin_epoch, self.cluster.epoch + 1, until_ns))
             if self.ending.has_begun:
                 self.cluster.require_open()
             if self.cluster.state is State.OPEN:  # perhaps since its datanodes have agreed meanwhile
@@ -262,6 +248,8 @@ class Keeper:
                 return None
             if self.cluster.state is State.CHECKING:
                 return await self._check_first()
+            if self.cluster.state is State.MIGRATING:
+                return await self._migrate_and_open()
             try:
                 await self._decide()
             except (DfsError, OSError) as error:
@@ -297,12 +285,23 @@ class Keeper:
             self.ending.cannot_open(error)
         return 0.0
 
+    async def _migrate_and_open(self) -> float:
+        """Return how long to pause before the next attempt."""
+        try:
+            await self._migrate()
+            if not self.ending.has_begun:
+                self._open()
+        except (DfsError, CheckFailed, OSError) as error:
+            self.cluster.detail = f"the migration failed, and is retried every {_AGAIN_S:g} s: {error}"
+            log.critical(event("cannot migrate the metadata", reason=error, next_attempt_s=_AGAIN_S))
+            return _AGAIN_S
+        return 0.0
+
     async def restore(self, source_url: str | None) -> None:
         """Restore now, from one datanode's copies or from those of all that have come.
 
-        Raises InvalidArgument where there is metadata, no datanode that was named has come, or their cluster is of a
-        later level than this build knows; Unavailable where none has a copy that can be used, and while the metadata
-        that is here is checked.
+        Raises InvalidArgument where there is metadata, or no datanode that was named has come; Unavailable where none
+        has a copy that can be used, and while the metadata that is here is checked.
         """
         self.require_empty()
         async with self._busy:
@@ -312,8 +311,6 @@ class Keeper:
                 raise InvalidArgument(f"no datanode of a cluster has come{f' from {source_url}' if source_url else ''}")
             if len({joiner.cluster_id for joiner in sources}) > 1:
                 raise InvalidArgument("datanodes of several clusters have come: name one of them with 'from'")
-            if (level := max(joiner.level for joiner in sources)) > NEWEST_LEVEL:
-                raise InvalidArgument(too_late(f"cluster {sources[0].cluster_id}", level))
             await self._restore(Restore(sources))
 
     def require_empty(self, remedy: str = "move its folder away first") -> None:
@@ -396,13 +393,21 @@ class Keeper:
             cluster.state, cluster.detail = State.WAITING, "the restore was broken off"
             raise
         self._open()
+        if cluster.state is State.MIGRATING:  # the operator who asked for the restore waits for this, too
+            await self._migrate_and_open()
         until = format_utc(cluster.restored_until_ns or 0)
         seconds = round(self._clock.monotonic_s() - started, 1)
         log.warning(event("metadata restored", until=until, epoch=cluster.epoch, files=files, seconds=seconds))
 
     def _open(self) -> None:
+        """Serve the store, or have it migrated first."""
         record = self._engine.read(records.get_cluster)
         assert record is not None
+        if record.format < FORMAT_VERSION:
+            # Only now: a commit to a store that turns out to be an old copy would fork the history.
+            self.cluster.state, self.cluster.was_migrated = State.MIGRATING, True
+            self.cluster.detail = f"from format {record.format} to format {FORMAT_VERSION}"
+            return
         self._gate.opened(record.cluster_id)
         self._on_open()
         self._know_datanodes()  # from now on there is time for them to come back
@@ -421,11 +426,11 @@ class Keeper:
         record = self._engine.read(records.get_cluster)
         assert record is not None
         restored = self._engine.read(records.get_restored)
-        self.cluster.opened(record.cluster_id, record.epoch, record.level, restored.until_ns if restored else None)
+        self.cluster.opened(record.cluster_id, record.epoch, restored.until_ns if restored else None)
         self.safe_mode.load()
         self._admission.opened()
 
 
 def _begin(cluster_id: str, now_ns: int, txn: Txn) -> None:
-    records.put_cluster(txn, records.ClusterRecord(cluster_id, now_ns, NEWEST_LEVEL))
+    records.begin_cluster(txn, cluster_id, now_ns)
     make_root(txn, now_ns)

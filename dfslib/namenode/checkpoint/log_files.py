@@ -38,10 +38,7 @@ class Logged(NamedTuple):
 
 async def look_at_log(session: PeerSession, url: str) -> Logged:
     """Raises DfsError where the datanode does not answer, or not as it should."""
-    try:
-        listed = await list_log(session, url)
-    except NotFound:
-        return Logged()  # a build of before keeps none
+    listed = await list_log(session, url)
     position = parse_position(listed.position) if listed.position else None
     for name in sorted(listed.files, reverse=True)[:_TRIES]:
         with suppress(NotFound, InputOutput):  # given up meanwhile, or damaged
@@ -61,8 +58,6 @@ async def bring_logs(session: PeerSession, sources: Sequence[Joiner], folder: Pa
             for name in (await list_log(session, source.url)).files:
                 await get_log(session, source.url, name, own / "sent")
                 await asyncio.to_thread(_convert, own / "sent", own / "records" / name)
-        except NotFound:
-            continue  # a build of before keeps none
         except DfsError as error:
             log.warning(event("the log on a datanode cannot be read", url=source.url, reason=error))
         found.append(await asyncio.to_thread(as_journals, own / "records", own))

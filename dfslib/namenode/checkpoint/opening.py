@@ -12,8 +12,6 @@ from typing import Final, NamedTuple
 
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.branches import Branch, parted
-from dfslib.namenode.upgrade.level import too_late
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
 
 HOW_TO_BEGIN: Final = (
     "`dfs restore` takes the metadata that datanodes keep, and `dfs restore FILE` a backup; DFS_NEW_CLUSTER=true or "
@@ -30,14 +28,13 @@ named by none of them, and may have a newer one. Datanodes that are there try to
 
 
 class Joiner(NamedTuple):
-    """A datanode that wants to join. `cluster_id` is empty on a new volume. `epoch`, `level`: of its cluster, as it
+    """A datanode that wants to join. `cluster_id` is empty on a new volume. `epoch`: of its cluster, as it
     last met it. `position`: the newest one of the metadata that it was ever brought, empty where it does not know."""
 
     node: NodeId
     url: str
     cluster_id: str
     epoch: int
-    level: int = OLDEST_LEVEL
     position: str = ""
 
 
@@ -126,8 +123,6 @@ class Opening:
                 f"datanodes of several clusters have come ({', '.join(clusters)}): stop those that do not belong here "
                 "and restart this namenode, or say which one to restore from (dfs restore --from URL)"
             )
-        if (level := max(joiner.level for joiner in members)) > NEWEST_LEVEL:
-            return Wait(too_late(f"cluster {clusters[0]}, whose datanodes have come,", level))
         if members != self._surveyed:
             return Survey(members)
         branch = self._chosen()

@@ -38,9 +38,9 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.wire.features import LevelNumber
 from dfslib.wire.frames import frame, read_frames
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.versions import VersionNumber
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -53,7 +53,7 @@ _NAME: Final = re.compile(r"(\d{6})-(\d{20})", re.ASCII)
 class _About(msgspec.Struct, frozen=True, array_like=True):
     cluster_id: str
     epoch: int
-    level: LevelNumber
+    format: VersionNumber
     runs: tuple[Run, ...]
 
 
@@ -126,7 +126,7 @@ class Recent:
         """What was copied when a gap was found: nothing but a later copy closes it."""
         self._copied_path = folder.with_suffix(".copied")
 
-    def begin(self, cluster_id: str, epoch: int, level: LevelNumber, history: History) -> bool:
+    def begin(self, cluster_id: str, epoch: int, format: VersionNumber, history: History) -> bool:
         """The store is open, and this its history. What an earlier process has left stays; whether there is any. Raises
         OSError."""
         there = self._folder.iterdir() if self._folder.is_dir() else ()
@@ -146,7 +146,7 @@ class Recent:
                 for path, (of_epoch, _), end in zip(found, starts, ends, strict=False)
             ]
             self._unsynced = {*found, self._folder, self._folder.parent}
-            self._about = _About(cluster_id, epoch, level, history.runs[-RUNS_KEPT:])
+            self._about = _About(cluster_id, epoch, format, history.runs[-RUNS_KEPT:])
             self._last = history.head.number
             return bool(self._done)
 
@@ -370,7 +370,7 @@ def as_journals(recent: Path, target: Path) -> dict[FileName, Path]:
             before = header.first - 1, run.before
         _make(target, replace(header, before=before[1] if before[0] == header.first - 1 else b""), commits, made)
         if begins_empty(commits[0]):
-            empty = Header("checkpoint", about.cluster_id, about.epoch, 0, header.first - 1, 0, about.level)
+            empty = Header("checkpoint", about.cluster_id, about.epoch, 0, header.first - 1, 0, about.format)
             _make(target, empty, [], made)
         before = header.last, header.head.chain if header.head is not None else b""
     return made
@@ -395,7 +395,7 @@ def _header(about: _About, commits: list[Commit]) -> Header:
         commits[0][0],
         commits[-1][0],
         head.time_ns if head is not None else 0,
-        _level(about.level, commits),
+        _format(about.format, commits),
         head=head,
         runs=_runs(about.runs, commits),
     )
@@ -471,10 +471,10 @@ def _runs(runs: tuple[Run, ...], commits: list[Commit]) -> tuple[Run, ...]:
     return runs if data is None else decode_runs(data)[-RUNS_KEPT:]
 
 
-def _level(level: LevelNumber, commits: list[Commit]) -> LevelNumber:
-    """Of the cluster at the last of the commits."""
+def _format(format: VersionNumber, commits: list[Commit]) -> VersionNumber:
+    """Return the format of the store after the last of the commits."""
     data = _last(commits, keys.CLUSTER)
-    return level if data is None else records.decode_cluster(data).level
+    return format if data is None else records.decode_cluster(data).format
 
 
 def _last(commits: list[Commit], wanted: bytes) -> bytes | None:

@@ -66,13 +66,10 @@ async def recover(
             await asyncio.sleep(pause_s)
             continue
         epoch = 1 + max(fetched.epoch, *(joiner.epoch for joiner in members), *map(_epoch_brought, members))
-        level = max(joiner.level for joiner in members)
         await mark(engine, sources[0].cluster_id)
         await clear(engine)
         try:
-            await apply(
-                engine, fetched, epoch, level, lambda done: progress(f"{done} keys written"), one_by_one=suspicious
-            )
+            await apply(engine, fetched, epoch, lambda done: progress(f"{done} keys written"), one_by_one=suspicious)
         except WrongCheckpoint as error:
             await clear(engine)  # at once: there may be no other copy, and its tokens would count
             name, url = fetched.copies[0]

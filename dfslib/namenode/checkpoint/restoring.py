@@ -15,6 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput, Unavailable
+from dfslib.migrations import too_new
 from dfslib.model import InodeId
 from dfslib.namenode.checkpoint.batches import KEPT, Batch, batches_of
 from dfslib.namenode.checkpoint.fetching import Copy, Fetched
@@ -25,10 +26,9 @@ from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, 
 from dfslib.namenode.metadata.lineage import Digest
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoredRecord, RestoringRecord
-from dfslib.namenode.upgrade.level import too_late
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.tasks import for_each
-from dfslib.wire.features import NEWEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 
 _CLEARED_KEYS: Final = 20_000
 """In one transaction: few fsyncs for millions of keys."""
@@ -88,20 +88,18 @@ async def apply(
     engine: MetadataEngine,
     fetched: Fetched,
     epoch: int,
-    level: int,
     progress: Callable[[int], None],
     *,
     one_by_one: bool = False,
     make_up: Callable[[Txn], None] = lambda _: None,
 ) -> None:
-    """Fill an empty store that is marked, and take the mark away: then it is whole, of `epoch`, and of `level` or a
-    later one that the copy tells. Datanodes that have met a level accept none that is earlier: where the upgrade's end
-    is not in the copy, it is made good. `make_up` changes what else cannot stay as it was, in the last transaction.
+    """Fill an empty store that is marked, and take the mark away: then it is whole, of `epoch`, and of the copy's
+    format. `make_up` changes what else cannot stay as it was, in the last transaction.
 
     `progress` is told how many keys have been written. Raises NotAsWritten where the keys do not add up to what they
     did at the end of a file, looked at `one_by_one` or at the end of all, where `salvage` may explain it;
     WrongCheckpoint; InputOutput where a file has changed since it was checked, or is no cluster's; Unavailable where it
-    is of a later level than this build knows; what the store's disk says.
+    has a newer format; what the store's disk says.
     """
     done = 0
     empty = engine.history.head.digest
@@ -133,7 +131,7 @@ async def apply(
     def finish(txn: Txn) -> None:
         if adds_up:
             _adopt_index(txn, last, engine.run)
-        _finish(epoch, level, last.time_ns, make_up, txn)
+        _finish(epoch, last.time_ns, make_up, txn)
 
     await engine.transact(finish)
 
@@ -155,25 +153,24 @@ def _adds_up(now: bytes, empty: bytes, header: Header, mark: bytes | None) -> bo
     return now == wanted.value
 
 
-def begin_epoch(epoch: int, level: int, until_ns: int, txn: Txn) -> None:
+def begin_epoch(epoch: int, until_ns: int, txn: Txn) -> None:
     """From here on others may have changed what this store knows: what they changed after `until_ns` is missing here,
-    and nothing of it is to be deleted or used a second time. The epoch is this one at least, and the level, too.
+    and nothing of it is to be deleted or used a second time. The epoch is this one at least.
 
-    Raises InputOutput where the store names no cluster, Unavailable where it is of a level that this build does not
-    know.
+    Raises InputOutput where the store names no cluster, Unavailable where it has a newer format.
     """
     record = records.get_cluster(txn)
     if record is None:
         raise InputOutput("the copy of the metadata names no cluster")
-    if record.level > NEWEST_LEVEL:
-        raise Unavailable(too_late("the copy of the metadata", record.level))
-    records.put_cluster(txn, replace(record, epoch=max(epoch, record.epoch + 1), level=max(level, record.level)))
+    if record.format > FORMAT_VERSION:
+        raise Unavailable(too_new("the copy of the metadata", record.format))
+    records.put_cluster(txn, replace(record, epoch=max(epoch, record.epoch + 1)))
     txn.put(keys.LAST_INODE, records.encode(InodeId(records.last_inode(txn) + _INODES_SKIPPED)))
     records.put_restored(txn, RestoredRecord(until_ns, HOLD_S))
 
 
-def _finish(epoch: int, level: int, until_ns: int, make_up: Callable[[Txn], None], txn: Txn) -> None:
-    begin_epoch(epoch, level, until_ns, txn)
+def _finish(epoch: int, until_ns: int, make_up: Callable[[Txn], None], txn: Txn) -> None:
+    begin_epoch(epoch, until_ns, txn)
     make_up(txn)
     records.delete_restoring(txn)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from random import Random
 from typing import Final
@@ -35,6 +35,8 @@ _PATIENCE_S: Final = 1.0
 _CATCH_UP_S: Final = 30.0
 """For an answer before that."""
 _LOOK_EVERY_S: Final = 1.0
+_AFTER_MIGRATION_S: Final = 20.0
+"""Changes wait this long for the first checkpoint after a migration. Clients give up on a request after 30 s."""
 _AVOIDED_S: Final = 30.0
 """A datanode that failed is not asked again before, unless it is the only one."""
 
@@ -73,6 +75,8 @@ class SecondLog:
         self._opened_s = monotonic()
         self._may_change = asyncio.Event()
         """Set once clients need not wait for that datanode any more."""
+        self._ship: Callable[[], Awaitable[None]] | None = None
+        self._was_followed = asyncio.Event()
         self._is_awaited = False
         """Whether answers wait until a datanode has what they tell of."""
         self._waiting: deque[tuple[int, Callable[[], object]]] = deque()
@@ -94,6 +98,11 @@ class SecondLog:
         """The metadata is served from now on."""
         self._opened_s = self._monotonic()
 
+    def await_checkpoint(self, ship: Callable[[], Awaitable[None]]) -> None:
+        """Hold clients' changes until a datanode follows, and call `ship` to get there. After a migration no datanode
+        can follow before it has a checkpoint: the migration's commit is in no file beside the store."""
+        self._ship = ship
+
     def await_first_follower(self) -> None:
         """Have answers wait for a copy from now on, if a datanode can follow for the first time."""
         if self._is_new and self._choose() is not None:
@@ -107,6 +116,11 @@ class SecondLog:
     async def before_change(self) -> None:
         """For a client's request. Clients are back sooner than datanodes when the metadata is opened, and commits
         cannot wait for those: they join by commits."""
+        if self._ship is not None and self.is_wanted:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._opened_s + _AFTER_MIGRATION_S - self._monotonic()):
+                    await self._was_followed.wait()
+            self._ship = None
         if self._may_change.is_set():
             return
         if self.is_wanted and self._registry.count:
@@ -141,9 +155,7 @@ class SecondLog:
                         await self._bring(node)
                 except Gap:
                     self._recent.unfollow()
-                    if self._is_awaited:
-                        self._go_alone("commits are missing beside the store, until the next copy")
-                    await asyncio.sleep(_LOOK_EVERY_S)
+                    await self._wait_out_gap()
                 except _NotWanted as reason:
                     log.info(event("datanode is not to follow the log any more", node=node.id, reason=reason))
                     self._without(node)
@@ -156,6 +168,15 @@ class SecondLog:
                     self._recent.unfollow()
         finally:
             self._end_waiting()
+
+    async def _wait_out_gap(self) -> None:
+        if self._ship is None or self._was_followed.is_set():
+            if self._is_awaited:
+                self._go_alone("commits are missing beside the store, until the next copy")
+        else:
+            self._end_waiting()  # only datanodes' joins wait here, and the checkpoint needs them
+            await self._ship()
+        await asyncio.sleep(_LOOK_EVERY_S)
 
     def _datanodes(self) -> list[Datanode]:
         return self._registry.alive(self._monotonic())
@@ -241,6 +262,7 @@ class SecondLog:
         if not self._is_awaited:
             return
         self.node = node.id
+        self._was_followed.set()
         self._failed_s.pop(node.id, None)
         self._stop_timer()
         log.info(event("datanode follows the log", node=node.id, url=node.url))

@@ -26,10 +26,10 @@ from dfslib.namenode.checkpoint.journal import Journal, Pending, without_passing
 from dfslib.namenode.checkpoint.sender import Sender
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
-from dfslib.namenode.namespace import records
 from dfslib.namenode.verification.checking import CheckFailed
 from dfslib.runtime.logs import event
 from dfslib.transfer.peer_session import PeerSession
+from dfslib.version import FORMAT_VERSION
 
 log = logging.getLogger("dfs.checkpoint")
 
@@ -79,6 +79,7 @@ class Shipper:
         """The epoch and the number of the last commit that a datanode has, with all before it."""
         self._time_ns = 0
         """When that was."""
+        self._round = asyncio.Lock()
         self._making: asyncio.Task[None] | None = None
         self._writing: asyncio.Task[None] | None = None
         self._not_before_s = monotonic()
@@ -111,6 +112,10 @@ class Shipper:
 
     async def run_once(self) -> None:
         """Ship what there is. Does nothing while no datanode is there to take it."""
+        async with self._round:
+            await self._ship()
+
+    async def _ship(self) -> None:
         nodes = self._nodes()
         if self._cluster.state is not State.OPEN or not nodes:
             return
@@ -212,8 +217,7 @@ class Shipper:
 
     def _header(self, kind: str, time_ns: int, first: int = 0, last: int = 0) -> Header:
         nodes = tuple(node.id for node in self._registry.all() if not node.drained and not node.dead)
-        level = self._engine.read(records.get_level)  # what was taken is committed, and so it tells at least its level
-        return Header(kind, self._cluster.id, self._cluster.epoch, first, last, time_ns, level, nodes)
+        return Header(kind, self._cluster.id, self._cluster.epoch, first, last, time_ns, FORMAT_VERSION, nodes)
 
     async def _make(self) -> None:
         """Write a checkpoint and begin a new chain with it."""

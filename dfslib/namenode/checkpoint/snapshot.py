@@ -15,11 +15,11 @@ from dfslib.runtime.disk import Disk
 
 
 def write_snapshot(txn: ReadTxn, about: Header, path: Path, disk: Disk) -> Header:
-    """Durable when it returns, its name too; the header is `about` with the snapshot's number, level and history. A
+    """Durable when it returns, its name too; the header is `about` with the snapshot's number, format and history. A
     file that was begun and could not be ended is deleted. Raises OSError, InputOutput where the store's history cannot
     be read."""
-    level, head, runs = records.get_level(txn), lineage_of(txn), runs_of(txn)[-RUNS_KEPT:]
-    header = replace(about, first=0, last=txn.number, level=level, head=head, runs=runs)
+    format, head, runs = records.get_format(txn), lineage_of(txn), runs_of(txn)[-RUNS_KEPT:]
+    header = replace(about, first=0, last=txn.number, format=format, head=head, runs=runs)
     try:
         with path.open("wb") as file:
             for piece in _encoded(txn, header):

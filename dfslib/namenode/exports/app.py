@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import Exists, Exported, ForeignVolume, InvalidArgument, Unavailable, Unproven
+from dfslib.errors import Exists, Exported, ForeignVolume, Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.exports.exporters import Exporter, Exporters
@@ -34,7 +34,7 @@ from dfslib.server_urls import server_url
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import messages, routes
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
-from dfslib.wire.features import EXPORTS
+from dfslib.wire.versions import require_protocol
 
 log = logging.getLogger("dfs.exports")
 
@@ -73,7 +73,7 @@ class ExporterRoutes:
         self._stopping = asyncio.Event()
 
     def routes(self) -> list[web.RouteDef]:
-        heard = hear(self._trust, self._cluster.level, self.offer, unsigned=True, exporters=True)
+        heard = hear(self._trust, self.offer, check_version=_check_version, exporters=True)
         return [web.post(routes.CLUSTER_EXPORT, heard), web.get(routes.CLUSTER_EXPORT_LINE, self._lines.answer)]
 
     def stop_waiting(self) -> None:
@@ -83,8 +83,6 @@ class ExporterRoutes:
     async def offer(self, said: Said) -> web.Response:
         """Raises what keeps the exporter from the cluster, or a folder from its place."""
         message = messages.decode(said.body, ExporterRequest)
-        if said.by is None:
-            raise Unproven(f"exporter {message.node_id} does not show that it is of this cluster")
         said.require(message.node_id)
         self._require_cluster(message)
         self._acceptance.require(said.by, said.request.remote or "")
@@ -114,7 +112,6 @@ class ExporterRoutes:
             cluster.id,
             url,
             cluster.epoch,
-            cluster.level.current,
             list(inodes),
             self._trust.now_s,
             self._trust.root.first.name,
@@ -154,14 +151,12 @@ class ExporterRoutes:
             pass
 
     def _require_cluster(self, message: ExporterRequest) -> None:
-        """Raises InvalidArgument, ForeignVolume; Unavailable where this namenode is out of date."""
+        """Raises ForeignVolume; Unavailable where this namenode is out of date."""
         cluster = self._cluster
         cluster.require_open()
-        if not cluster.level.has(EXPORTS):
-            raise InvalidArgument("exports take a later level of the cluster: `dfs upgrade finalize` first")
         if message.cluster_id and message.cluster_id != cluster.id:
             raise ForeignVolume(f"the exporter is one of cluster {message.cluster_id}, this is cluster {cluster.id}")
-        if (message.epoch, message.protocol) > (cluster.epoch, cluster.level.current):
+        if message.epoch > cluster.epoch:
             raise Unavailable("this namenode is out of date: the exporter has seen a later one")
 
     async def _place(self, request: web.Request, by: Signed, message: ExporterRequest) -> list[InodeId]:
@@ -204,3 +199,7 @@ def _enter(
         with naming(record.path.decode("utf-8", "replace")):
             places.append(place_export(txn, record, like, now_ns))
     return places
+
+
+def _check_version(peer: messages.Introduction, _: Signed | None) -> None:
+    require_protocol("exporter", peer.protocol, peer.version)

@@ -39,7 +39,6 @@ from dfslib.namenode.params import Params
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import LIMITS, Steps
-from dfslib.namenode.upgrade.level import Level
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.wire import messages, routes
@@ -80,7 +79,6 @@ class WhereaboutsRoutes:
         engine: MetadataEngine,
         service: Service,
         trust: Trust,
-        level: Level,
         registry: Registry,
         status: ClusterStatus,
         deferral: Deferral,
@@ -93,7 +91,6 @@ class WhereaboutsRoutes:
         self._service = service
         self._steps = Steps(engine)
         self._trust = trust
-        self._level = level
         self._registry = registry
         self._status = status
         self._deferral = deferral
@@ -113,11 +110,11 @@ class WhereaboutsRoutes:
         """For those that have joined: who has only asked for a key is in no list, and cannot be revoked."""
 
         async def checked(said: Said) -> web.Response:
-            if said.by is not None and self._registry.get(said.by.node) is None:
+            if self._registry.get(said.by.node) is None:
                 raise Unavailable(f"datanode {said.by.node} has not joined")
             return await handler(said)
 
-        return hear(self._trust, self._level, checked)
+        return hear(self._trust, checked)
 
     async def entries(self, said: Said) -> web.Response:
         """Of a directory, as much as who asks the datanode may see."""

@@ -25,7 +25,6 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
-from dfslib.wire.features import OLDEST_LEVEL
 from dfslib.wire.namenodes import PeerBody
 
 log = logging.getLogger("dfs.group")
@@ -53,6 +52,6 @@ async def _begin_epoch(folder: Path, ports: Ports) -> None:
         if cluster is None:
             raise InputOutput("there is no metadata with which this namenode could go on alone", str(folder))
         until_ns = engine.history.head.time_ns or ports.clock.wall_ns()
-        await engine.transact(partial(begin_epoch, cluster.epoch + 1, OLDEST_LEVEL, until_ns))
+        await engine.transact(partial(begin_epoch, cluster.epoch + 1, until_ns))
     finally:
         await asyncio.to_thread(engine.close)

@@ -31,10 +31,6 @@ class NamenodeRoutes:
     def standing(self) -> GroupBody:
         return GroupBody() if self._members is None else self._members.standing()
 
-    async def in_the_way_of(self, level: int) -> list[str]:
-        """See Members."""
-        return [] if self._members is None else await self._members.in_the_way_of(level)
-
     async def namenodes(self, _: web.Request) -> web.Response:
         return answer_json(self.standing())
 

@@ -63,10 +63,6 @@ class DatabaseMembers:
     async def give_way(self, successor: NamenodeBody) -> None:
         await self._log.resign()
 
-    async def in_the_way_of(self, level: int) -> list[str]:
-        """Nobody has a vote: who stands by with a build of before can lead no more, and the others go on."""
-        return []
-
     async def who_is_away(self) -> str:
         return "the database of their log (DFS_LOG_URL) does not answer, or one of them is about to lead"
 

@@ -32,7 +32,6 @@ from dfslib.transfer.browsers import is_on_loopback
 from dfslib.transfer.http_errors import Handler
 from dfslib.transfer.peer_session import short_answer, why_no_answer
 from dfslib.wire import routes
-from dfslib.wire.features import Role, named
 from dfslib.wire.messages import decode_error
 from dfslib.wire.namenodes import InvitationBody, PeerBody, PresenceBody
 from dfslib.wire.undecodable import UNDECODABLE
@@ -208,7 +207,7 @@ class Forming:
         )
 
     def _mine(self) -> PresenceBody:
-        return PresenceBody(self._own, self._directory.id, self._directory.state, self._peers, named(Role.NAMENODE))
+        return PresenceBody(self._own, self._directory.id, self._directory.state, self._peers)
 
     async def _presence(self, session: aiohttp.ClientSession, peer: PeerBody) -> PresenceBody | str:
         try:

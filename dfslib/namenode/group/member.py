@@ -48,8 +48,8 @@ from dfslib.transfer.http_errors import Handler, answering, error_response, erro
 from dfslib.transfer.refusals import telling_refusals
 from dfslib.transfer.routing import decide_later
 from dfslib.wire import messages, routes
-from dfslib.wire.features import Role
 from dfslib.wire.group import GroupBody
+from dfslib.wire.versions import Role
 
 log = logging.getLogger("dfs.group")
 

@@ -87,10 +87,6 @@ class Members(Protocol):
         """Have another one lead at once: this follower, where the log lets one be chosen. Raises as `transfer`."""
         ...
 
-    async def in_the_way_of(self, level: int) -> list[str]:
-        """Why others keep the cluster from this level, as far as they can be asked; for people."""
-        ...
-
     async def who_is_away(self) -> str:
         """While nobody leads: who is missing, and what helps where that is for good; for people."""
         ...

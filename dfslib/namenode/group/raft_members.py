@@ -19,7 +19,6 @@ from dfslib.namenode.group.raft.log import WITHOUT_LOG
 from dfslib.namenode.group.raft.members import Peer, Standing
 from dfslib.runtime.logs import event
 from dfslib.server_urls import with_scheme
-from dfslib.wire.features import Role, lacking
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
 from dfslib.wire.namenodes import PeerBody
 
@@ -101,17 +100,6 @@ class RaftMembers:
 
     def _has_role(self, id: int, role: str) -> bool:
         return any((one.id, one.role) == (id, role) for one in self._log.standing())
-
-    async def in_the_way_of(self, level: int) -> list[str]:
-        async def obstacle(peer: Peer) -> str:
-            try:
-                found = await self._forming.presence_of(PeerBody(peer.id, peer.url))
-            except DfsError:
-                return f"namenode {peer.id} does not answer: start it, or remove it"
-            lacks = lacking(Role.NAMENODE, found.features, level)
-            return f"namenode {peer.id} does not know {', '.join(lacks)}: update it" if lacks else ""
-
-        return list(filter(None, await asyncio.gather(*map(obstacle, self._others()))))
 
     async def who_is_away(self) -> str:
         if self._log.is_stranded:

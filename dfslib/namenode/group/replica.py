@@ -67,7 +67,7 @@ class StoreReplica:
 
     async def open(self) -> None:
         """Open the store, or begin it; one that is damaged is set aside, since others have all of it. Raises
-        InputOutput, OSError; Unavailable for a store of a later level."""
+        InputOutput, OSError; Unavailable for a store of a newer format."""
         await self._clear_incoming()
         damage = await asyncio.to_thread(go_back, self._folder / DATA, self._disk)
         marker, crashes = read_marker(self._folder) or Marker(begun=True), Crashes(self._folder)
@@ -77,7 +77,7 @@ class StoreReplica:
                 log.warning(event("the metadata is checked before this namenode takes part", reason=suspicion))
             # of another large one, what opening reads is looked at: a guard checks the rest once it is served
             verdict = await _check(self._folder, self._disk, all_of_large=bool(suspicion))
-            verdict.require_known_level()
+            verdict.require_known_format()
             damage = verdict.damage
         if damage:
             await self._set_aside(damage)

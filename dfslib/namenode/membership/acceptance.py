@@ -36,7 +36,6 @@ from dfslib.namenode.namespace.standing import (
 )
 from dfslib.runtime.logs import event
 from dfslib.security.keys import OF_SECRET
-from dfslib.wire.features import NODE_KEYS, STANDING
 from dfslib.wire.members import MemberBody
 from dfslib.wire.messages import EnrolAnswer
 
@@ -92,13 +91,13 @@ class Acceptance:
     @property
     def _is_closed(self) -> bool:
         """Whether new datanodes have to wait. Nobody is new before metadata tells who is not."""
-        is_asked = self._is_asked and bool(self._cluster.id) and self._cluster.level.has(STANDING)
+        is_asked = self._is_asked and bool(self._cluster.id)
         return self._trust.has_secret or is_asked
 
     async def enrol(self, node: NodeId, address: str) -> EnrolAnswer:
         """Give a datanode a key. Raises Unproven where it has shown one, or an operator has to decide."""
         known = self._registry.admitted(node, self._monotonic())
-        if known is not None and self._trust.root.named(known.record.root) and self._cluster.level.has(NODE_KEYS):
+        if known is not None and self._trust.root.named(known.record.root):
             raise Unproven(
                 f"datanode {node} has a key, which this process does not show. If its volume has lost it: "
                 f"`dfs forget {node[:8]}`, and it may have a new one"
@@ -135,7 +134,7 @@ class Acceptance:
     def _wait(self, node: NodeId, address: str) -> Unproven:
         """Why it is not let in now. An operator sees it."""
         remedies = []
-        if self._cluster.state is State.OPEN and self._cluster.level.has(STANDING):
+        if self._cluster.state is State.OPEN:
             if self._waiting.ask(node, address, self._monotonic(), self._now_ns()):
                 log.warning(event("datanode waits to be let in", node=node, address=address))
             remedies.append(f"`dfs node approve {node[:LETTERS_MIN]}`")
@@ -167,7 +166,6 @@ class Acceptance:
     async def approve(self, wanted: str) -> None:
         """Let a datanode in that waits; named by its id, the beginning of that, or its address. Raises NotFound,
         InvalidArgument."""
-        self._require_level()
         waiting = self._waiting.all(self._monotonic())
         found = [one for one in waiting if one.node.startswith(wanted) or one.address == wanted]
         let_in = [one.node_id for one in self._standings.all() if one.standing is Standing.APPROVED or one.salt]
@@ -187,7 +185,6 @@ class Acceptance:
     async def revoke(self, node: NodeId, *, by_force: bool) -> None:
         """Keep a datanode out from now on, whatever it has. Raises InvalidArgument where blocks would be lost, unless
         `by_force`."""
-        self._require_level()
         async with self._revoking:
             await self._keep_out(node, by_force=by_force)
 
@@ -259,10 +256,6 @@ class Acceptance:
     async def _put(self, record: StandingRecord) -> None:
         self._standings.put(record)
         await self._engine.transact(lambda txn: put_standing(txn, record))
-
-    def _require_level(self) -> None:
-        if not self._cluster.level.has(STANDING):
-            raise InvalidArgument("this takes a later level of the cluster: `dfs upgrade finalize` first")
 
     def members(self) -> list[MemberBody]:
         """All datanodes, those who wait and those who are kept out."""

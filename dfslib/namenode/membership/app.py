@@ -17,7 +17,7 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.checkpoint.finding import Finder
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.membership.acceptance import LETTERS_MIN, Acceptance
-from dfslib.namenode.membership.hearing import Said, hear
+from dfslib.namenode.membership.hearing import MESSAGE_MAX, Said, hear
 from dfslib.namenode.membership.joining import Joining
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
@@ -31,9 +31,11 @@ from dfslib.namenode.repair.worker import Repair
 from dfslib.namenode.status import ClusterStatus
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
+from dfslib.transfer.body import whole_body
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.members import MembersBody
+from dfslib.wire.messages import EnrolRequest, decode
 
 log = logging.getLogger("dfs.membership")
 
@@ -80,15 +82,15 @@ class ClusterRoutes:
         )  # fmt: skip
 
     def routes(self) -> list[web.RouteDef]:
-        trust, level = self._trust, self._keeper.cluster.level
+        trust, joining = self._trust, self._joining
         return [
             web.get(routes.CLUSTER, self.cluster),
             web.get(routes.CLUSTER_DF, self.df),
             web.get(routes.CLUSTER_FSCK, self.fsck),
-            web.post(routes.CLUSTER_ENROL, hear(trust, level, _answering(self._joining.enrol), unsigned=True)),
-            web.post(routes.CLUSTER_JOIN, hear(trust, level, _answering(self._joining.join), unsigned=True)),
-            web.post(routes.CLUSTER_REPORT, hear(trust, level, _answering(self._reporting.report))),
-            web.post(routes.CLUSTER_HEARTBEAT, hear(trust, level, _answering(self._reporting.heartbeat))),
+            web.post(routes.CLUSTER_ENROL, self.enrol),
+            web.post(routes.CLUSTER_JOIN, hear(trust, _answering(joining.join), check_version=joining.check_version)),
+            web.post(routes.CLUSTER_REPORT, hear(trust, _answering(self._reporting.report))),
+            web.post(routes.CLUSTER_HEARTBEAT, hear(trust, _answering(self._reporting.heartbeat))),
             web.post(routes.CLUSTER_DRAIN, self.drain),
             web.post(routes.CLUSTER_FORGET, self.forget),
             web.get(routes.CLUSTER_NODES, self.nodes),
@@ -98,6 +100,10 @@ class ClusterRoutes:
             web.post(routes.CLUSTER_OPEN, self.open),
             web.post(routes.CLUSTER_RELEASE, self.release),
         ]
+
+    async def enrol(self, request: web.Request) -> web.Response:
+        message = decode(await whole_body(request, MESSAGE_MAX), EnrolRequest)
+        return answer_json(await self._joining.enrol(message, request.remote or ""))
 
     async def cluster(self, request: web.Request) -> web.Response:
         found = self._status.cluster()

@@ -57,7 +57,7 @@ class Decision(NamedTuple):
 
 class Admitted(NamedTuple):
     """The process that was admitted last, as the namenode knows it. `current`: the incarnation of the one that joined
-    last, which is empty for one of a release that has none. `url`: where it is, or was."""
+    last, which is empty if its volume could not record one. `url`: where it is, or was."""
 
     record: AdmittedRecord
     current: str
@@ -77,7 +77,7 @@ def decide(request: JoinRequest, known: Admitted) -> Decision:
     if not request.incarnation:
         if here and known.current:
             return Decision(Verdict.LATER, record, f"datanode {record.node_id} runs at {known.url}")
-        return Decision(Verdict.ADMITTED, record)  # as before there were incarnations
+        return Decision(Verdict.ADMITTED, record)  # its volume takes no writes
     own = {request.incarnation, *request.ancestors}
     if not record.incarnation or record.incarnation in own:
         return Decision(Verdict.ADMITTED, _admit(record, request))

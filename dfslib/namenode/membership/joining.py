@@ -12,7 +12,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import Fenced, ForeignVolume, InvalidArgument, NoSpace, Unavailable, Unproven
+from dfslib.errors import (
+    Fenced,
+    ForeignVolume,
+    InvalidArgument,
+    NoSpace,
+    NotOpen,
+    Unavailable,
+    VersionMismatch,
+)
 from dfslib.model import NodeId
 from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.checkpoint.keeper import Keeper
@@ -22,7 +30,7 @@ from dfslib.namenode.membership.hearing import Said
 from dfslib.namenode.membership.incarnations import Decision, Verdict, admit_new, decide
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.membership.trust import Trust
+from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
@@ -30,7 +38,7 @@ from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url
 from dfslib.wire import messages
-from dfslib.wire.features import NODE_KEYS, STANDING, Role, named
+from dfslib.wire.versions import Role, require_protocol
 
 log = logging.getLogger("dfs.membership")
 
@@ -63,52 +71,66 @@ class Joining:
         self._now_ns = now_ns
         self._on_joined = on_joined
 
-    async def enrol(self, said: Said) -> messages.EnrolAnswer:
+    async def enrol(self, message: messages.EnrolRequest, address: str) -> messages.EnrolAnswer:
         """Give a datanode a key, if it is let in."""
-        node = _node_id(messages.decode(said.body, messages.EnrolRequest).node_id)
+        node = _node_id(message.node_id)
         cluster = self._keeper.cluster
         if cluster.state is State.CHECKING:
             cluster.require_open()  # it is not known whom the metadata knows
-        return await self._acceptance.enrol(node, said.request.remote or "")
+        return await self._acceptance.enrol(node, address)
+
+    def check_version(self, peer: messages.Introduction, by: Signed | None) -> None:
+        """Refuse a datanode of another protocol version. As long as it keeps asking it does not count as dead, so its
+        blocks are not copied again during an upgrade. Only its own key can claim that, unless it never had one."""
+        try:
+            require_protocol(Role.DATANODE, peer.protocol, peer.version)
+        except VersionMismatch as error:
+            now_s = self._monotonic()
+            known = self._registry.admitted(peer.node_id, now_s)
+            is_proven = known is not None and (by.node == peer.node_id if by is not None else not known.record.root)
+            if is_proven and self._registry.refused(NodeId(peer.node_id), peer.version, error.message, now_s):
+                log.warning(event("datanode refused", node=peer.node_id, reason=error))
+            raise
+
+    async def _admit(self, joiner: Joiner, by: Signed) -> None:
+        """Raises NotOpen, and as `Keeper.admit`."""
+        cluster = self._keeper.cluster
+        try:
+            # An empty store doubts nobody: it has no other metadata than theirs.
+            if cluster.id and self._acceptance.is_doubted(by):
+                if self._trust.is_newcomer(by):  # it is not to hold up the start
+                    cluster.require_open()
+                await self._keeper.admit_doubted(joiner)
+            else:
+                await self._keeper.admit(joiner)
+        except Unavailable as error:
+            if cluster.state is State.OPEN:
+                raise
+            raise NotOpen(error.message) from error
 
     async def join(self, said: Said) -> messages.JoinAnswer:
-        message = messages.decode(said.body, messages.JoinRequest)
+        message, by = messages.decode(said.body, messages.JoinRequest), said.by
         _node_id(message.node_id)
         said.require(message.node_id)
         url = message.url or server_url(said.request.remote or "localhost", message.port).rstrip("/")
         cluster = self._keeper.cluster
-        if said.by is not None:
-            self._registry.require_free(url, message.node_id, self._monotonic())
-            self._trust.met(url, said.by)  # it may be asked for its copies before it is admitted
-        elif cluster.level.has(NODE_KEYS) or (self._trust.has_secret and not cluster.id):
-            cluster.level.require(Role.DATANODE, message.features)
-            raise Unproven(f"datanode {message.node_id} does not show that it is of this cluster")
-        joiner = Joiner(
-            NodeId(message.node_id), url, message.cluster_id, message.epoch, message.protocol, message.position
-        )
+        self._registry.require_free(url, message.node_id, self._monotonic())
+        self._trust.met(url, by)  # it may be asked for its copies before it is admitted
         if cluster.state is not State.OPEN:
             self._refuse_copies(message)
-        # An empty store has the oldest level, and doubts nobody: it has no other metadata than theirs.
-        if said.by is not None and cluster.level.has(NODE_KEYS) and self._acceptance.is_doubted(said.by):
-            if self._trust.is_newcomer(said.by):  # it is not to hold up the start
-                cluster.require_open()
-            await self._keeper.admit_doubted(joiner)
-        else:
-            await self._keeper.admit(joiner)
+        await self._admit(Joiner(by.node, url, message.cluster_id, message.epoch, message.position), by)
         if message.cluster_id and message.cluster_id != cluster.id:
             raise ForeignVolume(f"the volume belongs to cluster {message.cluster_id}, this is cluster {cluster.id}")
-        cluster.level.require(Role.DATANODE, message.features)
-        if said.by is not None:  # asked here, as nothing comes between this and its entry
-            self._acceptance.require(said.by, said.request.remote or "")
-            self._refuse_overtaken(message, said.by.signature.number)
-        verdict, admitted, reason = self._decide(message, said.by.root if said.by is not None else "")
+        self._acceptance.require(by, said.request.remote or "")  # here, as nothing comes between this and its entry
+        self._refuse_overtaken(message, by.signature.number)
+        verdict, admitted, reason = self._decide(message, by.root)
         if verdict is Verdict.LATER:
             raise Unavailable(reason)
         if verdict is Verdict.REFUSED:
             await self._engine.transact(lambda txn: records.put_admitted(txn, admitted))
             raise Fenced(reason)
         node = self._registry.join(message, url, self._monotonic(), self._now_ns())
-        node.said = 0 if said.by is None else said.by.signature.number
+        node.said = by.signature.number
         self._orders.forget(node.id)
         self._repair.joined(node.id)
         self._on_joined(node.id)
@@ -119,20 +141,11 @@ class Joining:
             if standing is not None or not self._engine.read(lambda txn: _is_entered(txn, admitted)):
                 raise
         log.info(event("datanode joined", node=node.id, url=node.url, public_url=node.public_url, blocks=node.blocks))
-        features = named(Role.NAMENODE)
         node.answered_s = self._monotonic()
-        answer = messages.JoinAnswer(
-            cluster.id, node.url, cluster.epoch, cluster.level.current, features, time_s=self._trust.now_s
-        )
-        if said.by is not None:
-            answer = replace(
-                answer, reading=self._trust.reading_for(said.by), readings=self._trust.readings_for(said.by)
-            )
-            if not node.reported:  # else it is read from before this answer has reached it: its heartbeat will tell
-                knows_all = STANDING.name in node.features  # a build of before takes the one that is used
-                names = [key.name for key in answer.readings]
-                self._trust.readings.told(node.id, names if knows_all else names[:1])
-        return answer
+        readings = self._trust.readings_for(by)
+        if not node.reported:  # else it is read from before this answer has reached it: its heartbeat will tell
+            self._trust.readings.told(node.id, [key.name for key in readings])
+        return messages.JoinAnswer(cluster.id, node.url, cluster.epoch, self._trust.now_s, readings)
 
     def _refuse_overtaken(self, message: messages.JoinRequest, number: int) -> None:
         """Raises as `Datanode.require_latest`, where this process has joined before."""
@@ -149,10 +162,10 @@ class Joining:
 
     def _decide(self, message: messages.JoinRequest, root: str) -> Decision:
         """Whether this process is the datanode, where its id is known: what follows from that is done in the same
-        step, so that no other one is admitted meanwhile. `root`: of the key that it has shown, if any."""
+        step, so that no other one is admitted meanwhile. `root`: of the key that it has shown."""
         known = self._registry.asked_for(message, self._monotonic())
         decision = decide(message, known) if known is not None else admit_new(message)
-        if root and decision.verdict is Verdict.ADMITTED:
+        if decision.verdict is Verdict.ADMITTED:
             keyed_ns = decision.admitted.keyed_ns if decision.admitted.root == root else self._now_ns()
             decision = decision._replace(admitted=replace(decision.admitted, root=root, keyed_ns=keyed_ns))
         self._registry.remember(decision.admitted)
@@ -168,8 +181,7 @@ def _enter(
     records.put_node(txn, node)
     if standing is not None:
         put_standing(txn, standing)
-    if admitted.incarnation or admitted.root:
-        records.put_admitted(txn, admitted)
+    records.put_admitted(txn, admitted)
 
 
 def _is_entered(txn: ReadTxn, admitted: records.AdmittedRecord) -> bool:

@@ -12,11 +12,13 @@ _REJOINED_S: Final = 10.0
 
 
 class Other(NamedTuple):
-    """A datanode besides the one that asks. `ready`: it has been told so since its process started."""
+    """A datanode besides the one that asks. `ready`: it has been told so since its process started.
+    `refused`: it speaks another protocol version."""
 
     state: NodeState
     leaving: bool
     ready: bool
+    refused: bool = False
 
 
 def is_ready(others: Iterable[Other], *, repairing: bool, up_s: float) -> bool:
@@ -24,9 +26,11 @@ def is_ready(others: Iterable[Other], *, repairing: bool, up_s: float) -> bool:
 
     Where no other datanode is ready, as when all have started at once, there is no update to be held back, and none to
     serve meanwhile: the mesh sends nobody to a datanode that is not ready. One that is dead is not waited for; what
-    it held is repaired by then, or cannot be.
+    it held is repaired by then, or cannot be. One that is refused for its version is waiting for this very update.
     """
     seen = list(others)
+    if any(other.refused for other in seen):
+        return True
     away = any(other.leaving or other.state is NodeState.SUSPECT for other in seen)
     if not any(other.ready and other.state is NodeState.ALIVE for other in seen):
         return not away or up_s >= _REJOINED_S

@@ -91,8 +91,9 @@ class Datanode:
     beat_s: float = float("-inf")
     """When the last heartbeat came; `heard_s` also counts that one was being held."""
     version: str = ""
-    features: frozenset[str] = frozenset()
-    """What it told when it joined (wire/features.py)."""
+    refusal: str = ""
+    refused_s: float = float("-inf")
+    """Why and when it was last refused for its protocol version."""
     answered_s: float = float("-inf")
     """When it was answered last: what it tells next it has looked up since."""
     said: int = 0
@@ -100,7 +101,7 @@ class Datanode:
     beat: int = 0
     """Counts what was heard, to tell a connection that broke from one that came after it."""
     incarnation: str = ""
-    """Of the process that joined; empty for one of a release that has none."""
+    """Of the process that joined; empty if its volume could not record one."""
     joins: int = 0
     """Counts the processes that joined, to tell what one acknowledged from what its successor has."""
     rivals: dict[str, int] = field(default_factory=dict)
@@ -122,6 +123,10 @@ class Datanode:
             return urlsplit(self.url).hostname or self.url
         except ValueError:  # kept by a release that looked at no URL
             return self.url
+
+    def refusal_at(self, now_s: float) -> str:
+        """Why it is refused for its protocol version; empty if it is not, or has stopped asking."""
+        return self.refusal if now_s - self.refused_s < _COME_BACK_S else ""
 
     def require_latest(self, number: int) -> None:
         """`number`: as `said`. Raises Unavailable for what was held up on its way until the datanode has given it up,
@@ -197,7 +202,6 @@ class Registry:
             present=True,
             drained=before.drained if before else False,
             version=request.version,
-            features=frozenset(request.features),
             beat=before.beat + 1 if before else 1,
             incarnation=request.incarnation,
             joins=joins,
@@ -338,9 +342,19 @@ class Registry:
         if node := self._nodes.get(node_id):
             node.present, node.lost = False, True
 
+    def refused(self, node_id: NodeId, version: str, reason: str, now_s: float) -> bool:
+        """Record that a datanode was refused for its protocol version, unless another process is serving as that
+        datanode. Return whether this is news."""
+        node = self._nodes.get(node_id)
+        if node is None or self._is_there(node, now_s):
+            return False
+        is_news = node.refusal != reason
+        node.version, node.refusal, node.refused_s = version, reason, now_s
+        return is_news
+
     def state(self, node: Datanode, now_s: float) -> NodeState:
         silent_s = now_s - node.heard_s
-        if silent_s >= self.dead_after_s:
+        if now_s - max(node.heard_s, node.refused_s) >= self.dead_after_s:
             return NodeState.DEAD
         if node.lost or silent_s >= self._suspect_after_s or not node.reported:
             return NodeState.SUSPECT

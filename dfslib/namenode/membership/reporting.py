@@ -26,7 +26,6 @@ from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.wire import messages
-from dfslib.wire.features import STANDING
 
 log = logging.getLogger("dfs.membership")
 
@@ -84,7 +83,7 @@ class Reporting:
         unknown = await self._engine.transact(
             lambda txn: reconcile(txn, node.id, page, self._in_flight, is_indexed=is_indexed)
         )
-        self._require_current(said, node)
+        self._require_current(node)
         if self._keeper.safe_mode.held:
             self._finder.found(unknown, node.id)
             unknown = []
@@ -101,9 +100,8 @@ class Reporting:
         self._speaker(said, message.node_id, message.incarnation)
         node = self._registry.heartbeat(message, self._monotonic(), self._now_ns())
         beat = node.beat  # of this one: another may come before it is answered
-        if said.by is not None:
-            self._heard_of_keys(said, node, message.readings)
-            await self._acceptance.showed(said.by)
+        self._heard_of_keys(node, message.readings)
+        await self._acceptance.showed(said.by)
         if not self._keeper.agrees(message.position):
             self._registry.dismiss(node.id)
             raise UnknownNode(f"datanode {node.id} was brought metadata by another namenode: it has to join anew")
@@ -115,12 +113,12 @@ class Reporting:
                 log.info(event("datanode leaves", node=node.id, url=node.url))
                 return messages.HeartbeatAnswer([])
             hold_s = _HOLD_BUSY_S if self._repair.is_busy(node.id) else _HOLD_S
-            lacks_keys = said.by is not None and self._trust.has_news_for(said.by, message.readings)
+            lacks_keys = self._trust.has_news_for(said.by, message.readings)
             orders = await self._orders.wait(node.id, 0.0 if lacks_keys else hold_s)
         except asyncio.CancelledError:
             said.broke_off(partial(self._lost, node, beat))
             raise
-        self._require_current(said, node)  # the orders may be another one's
+        self._require_current(node)  # the orders may be another one's
         node.heard_s = max(node.heard_s, self._monotonic()) if node.beat == beat else node.heard_s
         report = self._registry.wants_report(node, self._monotonic())
         delete = self._engine.read(lambda txn: deletable(txn, node.id, orders.delete)) if orders.delete else []
@@ -130,11 +128,10 @@ class Reporting:
             orders.copy,
             report,
             self._whole_for(node),
-            self._keeper.cluster.level.current,
             self._trust.now_s,
-            self._trust.readings_for(said.by, message.readings) if said.by is not None else [],
+            self._trust.readings_for(said.by, message.readings),
             self._trust.root.first.name,
-            self._trust.key_for(said.by) if said.by is not None else None,
+            self._trust.key_for(said.by),
         )
 
     def _lost(self, node: Datanode, beat: int) -> None:
@@ -145,25 +142,23 @@ class Reporting:
         """Raises as `Said.require`, `Registry.joined` and `Datanode.require_latest`."""
         said.require(node_id)
         node = self._registry.joined(node_id, incarnation)
-        if said.by is not None:
-            node.require_latest(said.by.signature.number)
-            node.said = said.by.signature.number
+        node.require_latest(said.by.signature.number)
+        node.said = said.by.signature.number
         return node
 
-    def _require_current(self, said: Said, node: Datanode) -> None:
+    def _require_current(self, node: Datanode) -> None:
         """For the step in which it counts as heard, and readers are sent to it. Raises as `Registry.joined`;
         UnknownNode where it was not read from as another key of reading came into use, and would refuse them."""
         self._registry.joined(node.id, node.incarnation)
-        if said.by is not None and self._trust.readings.lacks_used(node.id):
+        if self._trust.readings.lacks_used(node.id):
             self._registry.dismiss(node.id)
             raise UnknownNode(f"datanode {node.id} has missed a change of keys: it has to join anew")
 
-    def _heard_of_keys(self, said: Said, node: Datanode, names: Sequence[str]) -> None:
+    def _heard_of_keys(self, node: Datanode, names: Sequence[str]) -> None:
         """It knows these keys of reading. Raises as `_require_current`."""
         readings = self._trust.readings
-        if STANDING.name in node.features:
-            readings.told(node.id, names)
-        self._require_current(said, node)
+        readings.told(node.id, names)
+        self._require_current(node)
         readings.settle(lambda: [other.id for other in self._registry.readable(self._monotonic())])
 
     def _whole_for(self, node: Datanode) -> bool:
@@ -171,7 +166,7 @@ class Reporting:
             return True
         now = self._monotonic()
         others = (
-            Other(self._registry.state(other, now), other.leaving, other.ready)
+            Other(self._registry.state(other, now), other.leaving, other.ready, bool(other.refusal_at(now)))
             for other in self._registry.all()
             if other.id != node.id
         )

@@ -175,10 +175,6 @@ class Trust:
     def answer(self, by: Signed, body: bytes) -> str:
         return answer_mac(by.key, by.signature, body)
 
-    def reading_for(self, by: Signed) -> str:
-        """The key of passes for reading, for a datanode that joins."""
-        return hidden(self.readings.used.key, by.key, by.signature.mac.encode()).hex()
-
     def readings_for(self, by: Signed, known: Sequence[str] = ()) -> list[ReadingKeyBody]:
         """All of them, unless it knows just these."""
         keys = self.readings.all

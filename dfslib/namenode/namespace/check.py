@@ -12,6 +12,7 @@ from typing import Final
 
 from crc32c import crc32c
 
+from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, ROOT, Attr, BlockId, Extent, FileType, InodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, prefix_end
 from dfslib.namenode.namespace import extents, keys, records
@@ -21,7 +22,7 @@ from dfslib.namenode.namespace.holders import find_index
 from dfslib.namenode.namespace.index_check import check_indexes
 from dfslib.namenode.namespace.problem import Problem
 from dfslib.namenode.namespace.records import BlockRecord, Totals
-from dfslib.wire.features import CHECKED_VALUES, IMMUTABLE, NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 
 _PAGE_BITS: Final = 1 << 15
 _CHUNKS_KEPT: Final = 256
@@ -71,10 +72,10 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     yield from _check_requests(txn)
     if (index := find_index(txn)) is not None and index.is_kept:
         yield from check_indexes(txn, index)
-    if not OLDEST_LEVEL <= (level := records.get_level(txn)) <= NEWEST_LEVEL:
-        yield Problem(f"the cluster has level {level}, known are {OLDEST_LEVEL} to {NEWEST_LEVEL}")
-    elif level >= CHECKED_VALUES.level and txn.get(CHECKSUMS) is None:
-        yield Problem(f"the cluster has level {level}, and its values have no checksums")
+    if not FIRST_FORMAT <= (format := records.get_format(txn)) <= FORMAT_VERSION:
+        yield Problem(f"the store has format {format}; known formats are {FIRST_FORMAT} to {FORMAT_VERSION}")
+    elif format == FORMAT_VERSION and txn.get(CHECKSUMS) is None:
+        yield Problem(f"the store has format {format}, but its values have no checksums")
 
 
 def missing_names(txn: ReadTxn) -> Iterator[InodeId]:
@@ -209,8 +210,6 @@ def _check_immutable(txn: ReadTxn) -> Iterator[Problem]:
         attr = records.find_attr(txn, InodeId(number))
         if attr is None or not attr.immutable:
             yield Problem("noted as immutable, and is not", InodeId(number))
-        if records.get_level(txn) < IMMUTABLE.level:
-            yield Problem("noted as immutable, before the cluster's level allows that", InodeId(number))
 
 
 def _check_rooted(txn: ReadTxn) -> Iterator[Problem]:

@@ -10,7 +10,6 @@ from dfslib.errors import InvalidArgument, NotPermitted
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import keys, records
-from dfslib.wire.features import IMMUTABLE
 
 _TREE_MAX: Final = 10_000
 """Names that are looked at before a tree is removed in one step."""
@@ -23,12 +22,9 @@ def require_mutable(attr: Attr) -> None:
 
 
 def with_immutable(txn: Txn, attr: Attr, *, immutable: bool) -> Attr:
-    """The attributes, which are to be stored. Raises InvalidArgument for what is no file, and where the cluster's level
-    is an earlier one."""
+    """The attributes, which are to be stored. Raises InvalidArgument for what is no file."""
     if attr.type is not FileType.FILE:
         raise InvalidArgument("only files can be immutable")
-    if immutable and records.get_level(txn) < IMMUTABLE.level:
-        raise InvalidArgument("immutable files take a later level of the cluster: `dfs upgrade finalize` first")
     if immutable:
         records.put_state(txn, keys.immutable(attr.ino))
     else:

@@ -4,7 +4,7 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 
 | key                     | value       | what always holds |
 |---|---|---|
-| `#checksums`            | (empty)     | there from level 5 on: the engine keeps one with each value |
+| `#checksums`            | (empty)     | the engine keeps one with each value |
 | `i` ino                 | Attr        | nlink = dentries that name it; for a directory 2 + its subdirectories |
 | `d` parent name         | Dentry      | the inode is there and has this type |
 | `e` ino chunk           | extents     | sorted, not overlapping, inside the chunk, never an empty list |
@@ -15,14 +15,14 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 | `u` copies block        | commit      | the block is in use, has so many holders, and repair is to look at it |
 | `x` ino name            | bytes       | an extended attribute |
 | `n` node                | NodeRecord  | a datanode that joined once |
-| `a` node                | AdmittedRecord | its process; apart from `n`, which releases without this write anew |
+| `a` node                | AdmittedRecord | its process |
 | `v` node                | StandingRecord | an operator has let it in, or revoked it (standing.py) |
 | `sg` block              | 0           | the block has no live bytes: garbage, deleted after a delay |
 | `sc` block              | 0           | 0 < live < half of its size: to be rewritten |
 | `st` ino                | 0           | a directory cut off from the tree, with all below it: to be reaped |
 | `so` ino                | 0, 1        | a regular file without a name, nlink 0: kept while open; 1: freed in part |
 | `sr` ino                | chunk       | the file asks for other copies: its blocks get a `u` from that chunk on |
-| `si` ino                | 0           | there if and only if the file is immutable; from level 4 on |
+| `si` ino                | 0           | there if and only if the file is immutable |
 | `q` id                  | Done        | what a request with this id came to |
 | `sq` stamp id           | 0           | when that was (runtime.stamps): there for each `q` |
 | `ss` id                 | name        | a mount's session that has not ended |
@@ -36,8 +36,8 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 | `sk` name               |             | `reading`: GenerationRecord, of the key that datanodes share |
 | `sk` name               |             | `lineage`, `runs`: the engine's own (metadata/lineage.py) |
 
-The cluster's level (wire/features.py), in its record, says which build can read all of this. What a build of a lower
-level would not understand is written from that level on only; before it does, this table has to say so.
+The cluster record names the format of all this. A change that an older release would misread needs a new format
+(migrations/).
 
 A directory's chunk keys and a file's dentry keys do not exist. Inode 1 is the root, its own parent.
 """

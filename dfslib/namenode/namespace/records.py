@@ -11,10 +11,11 @@ import msgspec
 from crc32c import crc32c
 
 from dfslib.errors import Exported, NotADirectory, NotFound
+from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import ROOT, Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
-from dfslib.wire.features import CHECKED_VALUES, NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 
 _PASSED_MAX: Final = 4
 """Keys of other blocks that a scan passes over before another one begins behind them, which costs as much as a few."""
@@ -42,14 +43,14 @@ class BlockRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ClusterRecord(msgspec.Struct, frozen=True, array_like=True):
-    """`epoch` counts how often the metadata was restored. `level`: of everything that is stored (wire/features.py). A
-    namenode refuses a store of a later one than it knows; those of the first level looked for a format in this place,
-    and know 1. The store keeps no checksum with it, so a fifth field is the CRC32C of these four. Builds that do not
-    know that field pass over it, and write none."""
+    """`epoch` counts how often the metadata was restored. `format`: of everything that is stored (migrations/).
+
+    Every release must be able to read this record, so the store appends no checksum to it. Instead a fifth field is the
+    CRC32C of these four; records of the first formats lack it."""
 
     cluster_id: str
     created_ns: int
-    level: int = OLDEST_LEVEL
+    format: int = FIRST_FORMAT
     epoch: int = 0
 
 
@@ -351,15 +352,15 @@ def reserve_inodes(txn: Txn, count: int) -> tuple[InodeId, InodeId]:
     return InodeId(first), InodeId(first + count)
 
 
-@functools.lru_cache(maxsize=1)  # most changes ask for the level
+@functools.lru_cache(maxsize=1)  # most commits ask for the format
 def decode_cluster(data: bytes) -> ClusterRecord:
     """Raises DamagedMetadata, msgspec.DecodeError."""
     record, fields = msgspec.msgpack.decode(data, type=ClusterRecord), msgspec.msgpack.decode(data)
     match fields:
         case [_, _, _, _, bytes(checksum), *_] if checksum != _checksum_of(record):
             raise DamagedMetadata("the cluster's record is not what was written")
-        case [_, _, _] | [_, _, _, _] if record.level > NEWEST_LEVEL:  # each later build writes one
-            raise DamagedMetadata(f"the cluster's record has level {record.level}, and no checksum")
+        case [_, _, _] | [_, _, _, _] if record.format > FORMAT_VERSION:  # each later build writes one
+            raise DamagedMetadata(f"the cluster's record has format {record.format}, and no checksum")
     return record
 
 
@@ -374,21 +375,18 @@ def get_cluster(txn: ReadTxn) -> ClusterRecord | None:
 
 def put_cluster(txn: Txn, record: ClusterRecord) -> None:
     txn.put(keys.CLUSTER, encode((*msgspec.structs.astuple(record), _checksum_of(record))))
-    if record.level >= CHECKED_VALUES.level:
-        txn.put(CHECKSUMS, b"")
 
 
-def get_level(txn: ReadTxn) -> int:
-    """Of the cluster; the oldest where there is none yet."""
+def begin_cluster(txn: Txn, cluster_id: str, now_ns: int) -> None:
+    """Make an empty store that of a new cluster, in the current format."""
+    txn.put(CHECKSUMS, b"")
+    put_cluster(txn, ClusterRecord(cluster_id, now_ns, FORMAT_VERSION))
+
+
+def get_format(txn: ReadTxn) -> int:
+    """Return the format of the store; the first one if it has no cluster yet."""
     record = get_cluster(txn)
-    return OLDEST_LEVEL if record is None else record.level
-
-
-def raise_level(txn: Txn, level: int) -> None:
-    """Have the cluster at this level, unless it is at a later one. Does nothing where there is no cluster."""
-    record = get_cluster(txn)
-    if record is not None and record.level < level:
-        put_cluster(txn, msgspec.structs.replace(record, level=level))
+    return FIRST_FORMAT if record is None else record.format
 
 
 def get_index(txn: ReadTxn) -> IndexRecord | None:

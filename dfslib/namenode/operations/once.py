@@ -18,7 +18,6 @@ from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.asked import Asked, Identity
 from dfslib.namenode.operations.operation import Done
-from dfslib.wire.features import LEVELS
 
 _ID_MAX: Final = 64
 KEEP_S: Final = 600.0
@@ -26,8 +25,7 @@ KEEP_S: Final = 600.0
 
 
 class Remembered(NamedTuple):
-    """As it is kept. The first level's builds read the two fields of Done and no more, so that in a cluster of that
-    level, and in what is left of that time, `asked` is missing."""
+    """The stored result of a request. `asked` is None if the request had no fingerprint."""
 
     attr: Attr | None
     created: bool = False
@@ -76,8 +74,7 @@ def once(txn: Txn, identity: Identity | None, fn: Callable[[], Done], stamp: Cal
         return before.done, True
     earlier = _find_earlier(txn, identity)
     done = fn() if earlier is None else earlier
-    keeps = identity.asked is not None and records.get_level(txn) >= LEVELS.level
-    _remember(txn, identity.id, _encode(Remembered(*done, identity.asked) if keeps else done), stamp())
+    _remember(txn, identity.id, _encode(Remembered(*done, identity.asked)), stamp())
     return done, earlier is not None
 
 

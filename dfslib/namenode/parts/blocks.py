@@ -28,7 +28,6 @@ from dfslib.namenode.repair.worker import Repair
 from dfslib.namenode.status import ClusterStatus
 from dfslib.runtime.ids import BlockIds
 from dfslib.transfer import proofs
-from dfslib.wire.features import PROOFS
 from dfslib.wire.group import GroupBody
 
 _COMPACT_EVERY_S: Final = 2
@@ -74,9 +73,6 @@ class Blocks:
         )
         ask_for_proofs = partial(proofs.ask_for_proofs, session)
 
-        def are_proofs_asked() -> bool:
-            return keeper.cluster.level.has(PROOFS)
-
         async def lacks(node: NodeId, block: BlockId) -> None:
             await self.repair.outcome(node, (), (), (block,))
 
@@ -88,7 +84,6 @@ class Blocks:
             partial(proofs.has_block, session),
             monotonic_s,
             chance,
-            is_asked=are_proofs_asked,
             on_bad=lacks,
         )
         self.survey: Final = Survey(engine, default, monotonic_s, self.repair.changed)
@@ -144,7 +139,6 @@ class Blocks:
             lambda node: None if (datanode := registry.get(node)) is None else datanode.url,
             self.writer.required,
             chance,
-            is_asked=are_proofs_asked,
             on_doubt=doubted,
         )
         mover = Mover(engine, self.writer, confirming.confirm)

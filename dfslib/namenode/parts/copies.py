@@ -11,6 +11,7 @@ from dfslib.namenode.backup.files import BackupFiles
 from dfslib.namenode.checkpoint.format import commit_of
 from dfslib.namenode.checkpoint.journal import Journal
 from dfslib.namenode.checkpoint.keeper import Keeper
+from dfslib.namenode.checkpoint.migration import Migration
 from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.checkpoint.recent import Recent
 from dfslib.namenode.checkpoint.safe_mode import COUNT_EVERY_S
@@ -48,12 +49,14 @@ class Copies:
             given.stamps.go_on_from(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
             record = engine.read(records.get_cluster)
             assert record is not None
-            journal.keep(record.cluster_id, record.epoch, record.level, engine.history)
+            journal.keep(record.cluster_id, record.epoch, record.format, engine.history)
             recent.make_good([commit_of(*logged) for logged in find_logged(folder, engine.history.head)])
             self.sync_recent()
             peers.trust.readings.opened(engine.read(get_generation))
             self.feed.opened()
             self.second_log.opened()
+            if self.keeper.cluster.was_migrated:
+                self.second_log.await_checkpoint(self.shipper.run_once)
             on_open()
 
         def is_newest() -> bool:
@@ -73,6 +76,7 @@ class Copies:
             clock,
             given.ports.chance,
             disk,
+            Migration(engine, folder, store.guard.write_checkpoint, disk, clock.wall_ns).run,
             # an empty log is a new cluster's, unless an operator has said that it was lost
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             has_others=shared is not None,

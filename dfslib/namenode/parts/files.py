@@ -119,16 +119,7 @@ class Files:
             wall_ns,
         )
         whereabouts = WhereaboutsRoutes(
-            engine,
-            service,
-            trust,
-            cluster.level,
-            registry,
-            status,
-            deferral,
-            entries,
-            monotonic_s,
-            self.sessions.delegations,
+            engine, service, trust, registry, status, deferral, entries, monotonic_s, self.sessions.delegations
         )
         self.routes: Final = [
             *file_routes.routes(),

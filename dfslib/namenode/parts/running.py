@@ -28,8 +28,7 @@ from dfslib.namenode.parts.files import Files
 from dfslib.namenode.parts.given import Chore, Given
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
-from dfslib.namenode.upgrade.app import UpgradeRoutes
-from dfslib.namenode.upgrade.finalize import Upgrade
+from dfslib.namenode.upgrade import UpgradeRoutes
 
 _FIND_EVERY_S: Final = 1
 _LINES_EVERY_S: Final = 1
@@ -104,16 +103,6 @@ class Running:
             files.service,
             files.sessions.delegations,
         )
-        upgrade = Upgrade(
-            engine,
-            keeper.cluster,
-            registry,
-            files.sessions,
-            repair.held_back,
-            given.tasks,
-            monotonic_s,
-            namenodes.in_the_way_of,
-        )
         self.metrics: Final = Metrics(
             status.cluster, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions
         )
@@ -123,11 +112,11 @@ class Running:
             *cluster_routes.routes(),
             *namenodes.routes(),
             *PageRoutes(activity.body).routes(),
-            *UpgradeRoutes(upgrade).routes(),
+            *UpgradeRoutes(registry, files.sessions, monotonic_s).routes(),
             *self.exporters.routes(),
             *backups.routes(),
             *EventRoutes(copies.feed, engine, keeper.cluster, clients).routes(),
-            *TokenRoutes(engine, clients, keeper.cluster.level, wall_ns, given.ports.chance).routes(),
+            *TokenRoutes(engine, clients, wall_ns, given.ports.chance).routes(),
         ]
         self.chores: Final = (
             Chore(finder.run_once, _FIND_EVERY_S, "finding"),

@@ -14,7 +14,7 @@ from dfslib.namenode.parts.given import Given
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.crashes import Crashes
 from dfslib.namenode.verification.guard import Guard
-from dfslib.wire.features import LOGGED_COMMITS
+from dfslib.version import FORMAT_VERSION
 
 
 class Store:
@@ -57,6 +57,6 @@ class Store:
             may_read=None if shared is None else may_read,
             give_way=None if disk_watch is None else giving_way(disk_watch, ports.executor),
             when_copied=when_copied,
-            may_lag=lambda txn: records.get_level(txn) >= LOGGED_COMMITS.level,
+            may_lag=lambda txn: records.get_format(txn) == FORMAT_VERSION,
             on_stored=on_stored,
         )

@@ -91,7 +91,7 @@ class Looking:
         monotonic: Callable[[], float],
         is_held: Callable[[], bool],
         is_indexed: Callable[[], bool],
-        prove: Callable[[Finding], bool],
+        prove: Callable[[Finding], None],
     ) -> None:
         """As `Repair` has them."""
         self._engine = engine
@@ -269,7 +269,10 @@ class Looking:
         return found
 
     async def _settle(self, present: Present, delete: Callable[[Drop], None]) -> None:
-        findings = [one for one in self._findings if not (one.dropped and self._prove(one))]
+        findings = [one for one in self._findings if not one.dropped]
+        for one in self._findings:
+            if one.dropped:
+                self._prove(one)
         self._findings.clear()
         if findings:
             for drop in await self._engine.transact(partial(settle, findings, present.alive)):

@@ -75,11 +75,9 @@ class Surplus:
         monotonic: Callable[[], float],
         chance: Random,
         *,
-        is_asked: Callable[[], bool],
         on_bad: Callable[[NodeId, BlockId], Awaitable[None]],
     ) -> None:
-        """`urls`: of the datanodes that are alive. `is_asked`: whether all of them know how to prove something.
-        `on_bad` is told of copies that are not there, or not right."""
+        """`urls`: of the datanodes that are alive. `on_bad` is told of copies that are not there, or not right."""
         self._engine = engine
         self._orders = orders
         self._urls = urls
@@ -87,19 +85,15 @@ class Surplus:
         self._has_block = has_block
         self._monotonic = monotonic
         self._chance = chance
-        self._is_asked = is_asked
         self._on_bad = on_bad
         self._waiting: dict[BlockId, Finding] = {}
         self._silent_until_s: dict[NodeId, float] = {}
         self._rests_until_s: dict[BlockId, float] = {}
 
-    def take(self, finding: Finding) -> bool:
-        """Have it proved that a block has copies to spare; False where that cannot be asked for in this cluster."""
-        if not self._is_asked():
-            return False
+    def take(self, finding: Finding) -> None:
+        """Have it proved that a block has copies to spare."""
         if finding.block not in self._rests_until_s and len(self._waiting) < _WAITING_MAX:
             self._waiting[finding.block] = finding
-        return True
 
     async def run_once(self) -> None:
         """Decide on all that waits."""

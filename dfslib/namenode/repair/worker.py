@@ -61,12 +61,12 @@ class Repair:
         monotonic: Callable[[], float],
         is_held: Callable[[], bool] = lambda: False,
         is_indexed: Callable[[], bool] = lambda: False,
-        prove: Callable[[Finding], bool] = lambda finding: False,
+        prove: Callable[[Finding], None] = lambda finding: None,
         sent_to: Callable[[NodeId], int] = lambda node: 0,
     ) -> None:
         """`wanted` gives a block's number of copies, or REPLICATION_ALL. `is_held`: no copy is to be deleted now, not
         even a surplus one. `is_indexed`: the indexes of blocks are complete, and stay so. `prove` takes what says that
-        a block has too many copies, to have that proved first; False: it is taken as it is. `sent_to`: how many
+        a block has too many copies, and drops them once the others are proved. `sent_to`: how many
         blocks in flight go to a datanode."""
         self._sent_to = sent_to
         self._engine = engine

@@ -5,7 +5,7 @@
     the last end tells of damage       the whole check comes first, whatever the size, and nothing is served before
     one of a group, to lead            had all that before it followed: it is opened, and the whole check runs beside
     a damaged store                    is moved to `damaged-*`: what is left is a known cluster's folder, empty
-    one of a later level               is refused, and its folder stays as it is
+    one of a newer format              is refused, and its folder stays as it is
 
 While a store is open it is checked again and again. What a process meets that serves it makes the next start check it
 first.
@@ -135,7 +135,7 @@ class Guard:
 
     async def admit(self) -> bool:
         """Look at the store, and open it, unless it has to be checked by `check_first` before; whether it is open.
-        Raises OSError, CheckFailed; Unavailable for a store of a later level."""
+        Raises OSError, CheckFailed; Unavailable for a store of a newer format."""
         marker = read_marker(self._folder)
         self._marker = self._guessed() if marker is None else marker
         size = self._size()
@@ -153,7 +153,7 @@ class Guard:
                 reason = f"it was opened {self._marker.starts} times, and no check of it has come to its end"
             if reason:
                 with contextlib.suppress(CheckFailed):  # `check_first` tells that, and is tried again
-                    (await self._checker.check(whole=False, in_turn=False)).require_known_level()
+                    (await self._checker.check(whole=False, in_turn=False)).require_known_format()
                 self._save(suspect=reason)
             else:
                 await self._admit_ordinary(size)
@@ -167,7 +167,7 @@ class Guard:
             verdict = check_store(self._folder, self._disk, at_rest=True)
         else:
             verdict = await self._checker.check(whole=False, in_turn=False)
-        verdict.require_known_level()
+        verdict.require_known_format()
         if size <= SMALL_BYTES or self._fault(verdict):
             self._judge(verdict)
         else:
@@ -175,10 +175,10 @@ class Guard:
 
     async def check_first(self) -> None:
         """Check all of a store that is not open, and set it aside if it is damaged; `open` comes next. Raises
-        CheckFailed and OSError, after which it may be tried again; Unavailable for a store of a later level."""
+        CheckFailed and OSError, after which it may be tried again; Unavailable for a store of a newer format."""
         log.warning(event("the metadata is checked before it is served", reason=self._marker.suspect))
         verdict = await self._check(at_rest=True, in_turn=False)
-        verdict.require_known_level()
+        verdict.require_known_format()
         self._judge(verdict)
 
     def open(self) -> None:

@@ -19,6 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError, Unavailable
+from dfslib.migrations import too_new
 from dfslib.model import ROOT
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
@@ -37,9 +38,8 @@ from dfslib.namenode.metadata.lmdb_file import (
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.problem import Problem
-from dfslib.namenode.upgrade.level import too_late
 from dfslib.runtime.disk import Disk
-from dfslib.wire.features import NEWEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 from dfslib.wire.undecodable import UNDECODABLE
 
 PROGRESS_KEYS: Final = 100_000
@@ -56,9 +56,9 @@ Progress = Callable[[int], None]
 
 class Verdict(msgspec.Struct, frozen=True):
     """`damage` says what is wrong with the store; empty where nothing is. `epoch` is its cluster's where it is whole
-    and of a known level, `number` that of its last commit, `keys` how many it has; `is_summed`: they add up to what the
-    commits say, rather than that nothing is known of it. `faults` are invariants that the commits themselves have
-    broken. `header` is that of the checkpoint that was written, and `files` how many it has. `later_level` is
+    and of a known format, `number` that of its last commit, `keys` how many it has; `is_summed`: they add up to what
+    the commits say, rather than that nothing is known of it. `faults` are invariants that the commits themselves have
+    broken. `header` is that of the checkpoint that was written, and `files` how many it has. `newer_format` is
     that of a store at rest, where this build does not know it: what it takes for damage may be right then."""
 
     damage: str = ""
@@ -70,12 +70,12 @@ class Verdict(msgspec.Struct, frozen=True):
     faults: tuple[str, ...] = ()
     header: Header | None = None
     files: int = 0
-    later_level: int | None = None
+    newer_format: int | None = None
 
-    def require_known_level(self) -> None:
+    def require_known_format(self) -> None:
         """Raises Unavailable."""
-        if self.later_level is not None:
-            raise Unavailable(too_late("the metadata", self.later_level))
+        if self.newer_format is not None:
+            raise Unavailable(too_new("the metadata", self.newer_format))
 
 
 class _Summed:
@@ -127,15 +127,15 @@ def check_store(
         if error.errno not in UNREADABLE:
             raise
         return Verdict(f"{DATA} cannot be read: {error.strerror}")
-    later_level = None
+    newer_format = None
     try:
         if at_rest:
             verify_at_rest(folder)
-            later_level = _later_level(folder)
+            newer_format = _newer_format(folder)
         with reading(folder, undo, with_log=at_rest) as txn:
-            return replace(_check(txn, progress, checkpoint, disk), later_level=later_level)
+            return replace(_check(txn, progress, checkpoint, disk), newer_format=newer_format)
     except DamagedStore as error:
-        return Verdict(str(error), later_level=later_level)
+        return Verdict(str(error), newer_format=newer_format)
 
 
 def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda _: None) -> Verdict:
@@ -159,17 +159,17 @@ def copy_store(folder: Path, path: Path, disk: Disk, progress: Progress = lambda
 def look_at_store(folder: Path) -> Verdict:
     """Read what opening a store reads. No more is known of the rest afterwards than before; for the process, see
     `reading`."""
-    return replace(_look(folder), later_level=_later_level(folder))
+    return replace(_look(folder), newer_format=_newer_format(folder))
 
 
-def _later_level(folder: Path) -> int | None:
-    """Without the log, whose form may be another one: LMDB is given a change of the level at once."""
+def _newer_format(folder: Path) -> int | None:
+    """Without the log, whose form may be another one: LMDB is given a change of the format at once."""
     try:
         with reading(folder, with_log=False) as txn:
-            level = records.get_level(txn)
+            format = records.get_format(txn)
     except (DamagedStore, *UNREADABLE_RECORD):
         return None
-    return level if level > NEWEST_LEVEL else None
+    return format if format > FORMAT_VERSION else None
 
 
 def _look(folder: Path) -> Verdict:
@@ -182,7 +182,7 @@ def _look(folder: Path) -> Verdict:
                 records.get_restored(txn)
                 records.get_totals(txn)
                 records.last_inode(txn)
-            if record is not None and record.level > NEWEST_LEVEL:
+            if record is not None and record.format > FORMAT_VERSION:
                 return Verdict("", record.cluster_id, None, txn.number)
             if record is not None and restoring is None:
                 records.get_directory(txn, ROOT)
@@ -243,7 +243,7 @@ def _judged(txn: ReadTxn, summed: _Summed, header: Header | None, *, is_summed: 
         if restoring is not None:
             cluster_id = restoring.cluster_id
         elif record is not None:
-            is_known = record.level <= NEWEST_LEVEL  # else it is not opened, and its rules may be others
+            is_known = record.format <= FORMAT_VERSION  # else it is not opened, and its rules may be others
             cluster_id, files = record.cluster_id, records.get_totals(txn).files
             epoch = record.epoch if is_known else None
             if is_known and (not is_summed or summed.keys <= _FAULTS_LOOKED_FOR_KEYS):

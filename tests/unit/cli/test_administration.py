@@ -9,7 +9,7 @@ from typing import Protocol
 import pytest
 from msgspec import structs
 
-from dfslib.errors import AccessDenied, DfsError, InvalidArgument, NoSuchAddress, NotFound
+from dfslib.errors import AccessDenied, DfsError, InvalidArgument, NotFound
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
 from dfslib.wire.messages import (
     ClusterBody,
@@ -281,8 +281,8 @@ def test_status_has_the_first_mounts_and_as_json_all(run: Run, script: Script) -
     assert (len(found), found[0]["lost"], found[24]["name"]) == (25, 6, "h23:/mnt")
 
 
-@pytest.mark.parametrize("refusal", [AccessDenied(), NoSuchAddress(), NotFound()])
-def test_status_does_without_mounts_where_they_are_not_told(run: Run, script: Script, refusal: DfsError) -> None:
+def test_status_does_without_mounts_where_they_are_not_told(run: Run, script: Script) -> None:
+    refusal = AccessDenied()
     script(body(node()), refusal, body(node()))
     result = run("status")
     assert (result.status, result.err, "MOUNT" in result.out) == (0, "", False)
@@ -295,91 +295,26 @@ def test_status_asks_for_no_mounts_while_the_metadata_is_not_there(run: Run, scr
     assert (run("status").status, asked) == (0, [("/cluster", {})])
 
 
-def upgrade(level: int, *, possible: bool = False, obstacle: str = "") -> UpgradeBody:
-    url = "http://10.0.0.7:8181/"
-    nodes = [UpgradeNodeBody(NODE, url, "alive", "", [], obstacle)]
-    mounts = [UpgradeMountBody("host:/mnt", True, "2.0", ["levels", "other"], "")]
-    return UpgradeBody(level, 2, "2.0", ["levels"], possible, nodes, mounts)
-
-
-BLOCKED, POSSIBLE, RAISED = upgrade(1, obstacle="is old: update it"), upgrade(1, possible=True), upgrade(2)
-ASKED: Asked = [("/cluster/upgrade", {})]
-
-
-def test_upgrade_status_tells_who_runs_what_and_who_is_in_the_way(run: Run, script: Script) -> None:
-    script(BLOCKED)
+def test_upgrade_status_shows_who_runs_which_version(run, script):
+    nodes = [UpgradeNodeBody(NODE, "http://10.0.0.7:8181/", "suspect", "1.0", "it is old: update it")]
+    status = UpgradeBody(7, 7, "2.0", nodes, [UpgradeMountBody("host:/mnt", True, "2.0")])
+    script(status, status)
     assert run("upgrade", "status").out.splitlines() == [
-        "the cluster has level 1, the namenode (DFS 2.0) knows up to 2",
-        "WHO                                       VERSION FEATURES     STATE",
-        "datanode 3f2a0000 (http://10.0.0.7:8181/) -       -            alive",
-        "mount host:/mnt                           2.0     levels,other connected",
-        "not possible yet:",
-        "  datanode 3f2a0000 (http://10.0.0.7:8181/) is old: update it",
+        "the namenode runs DFS 2.0, with format 7",
+        "WHO                                       VERSION STATE",
+        "datanode 3f2a0000 (http://10.0.0.7:8181/) 1.0     refused",
+        "mount host:/mnt                           2.0     connected",
+        "datanode 3f2a0000 (http://10.0.0.7:8181/): it is old: update it",
     ]
-    script(POSSIBLE)
-    assert run("upgrade", "status").out.splitlines()[-1] == "possible now: dfs upgrade finalize"
-    script(RAISED)
-    assert run("upgrade", "status").out.splitlines()[-1] == "nothing is to be finalized"
     found = run("upgrade", "status", "--json").json
-    assert (found["level"], found["nodes"][0]["id"], found["mounts"][0]["features"]) == (2, NODE, ["levels", "other"])
-
-
-def test_upgrade_finalize_asks_and_tells(run: Run, script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = script(POSSIBLE, RAISED)
-    monkeypatch.setattr("sys.stdin", Terminal("n\n"))
-    result = run("upgrade", "finalize")
-    assert (result.status, asked) == (1, ASKED)
-    assert "no way back" in result.err
-    script(POSSIBLE, RAISED)
-    monkeypatch.setattr("sys.stdin", Terminal("y\n"))
-    result = run("upgrade", "finalize")
-    assert (result.status, asked) == (0, ASKED * 3)
-    assert "raised from level 1" in result.out
-
-
-def test_upgrade_finalize_does_not_ask_where_nobody_is(
-    run: Run, script: Script, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
-    asked = script(POSSIBLE, RAISED)
-    result = run("upgrade", "finalize")
-    assert (result.status, result.err.count("\n"), asked) == (2, 1, [])
-    assert run("upgrade", "finalize", "--yes", "--json").json["level"] == 2
-    assert asked == ASKED * 2
-
-
-def test_upgrade_finalize_is_refused_in_one_line_that_names_them(run: Run, script: Script) -> None:
-    asked = script(BLOCKED)
-    result = run("upgrade", "finalize", "--yes")
-    told = "dfs: the cluster stays at level 1: datanode 3f2a0000 (http://10.0.0.7:8181/) is old: update it\n"
-    assert (result.status, result.err, asked) == (1, told, ASKED)
-    script(POSSIBLE, InvalidArgument("the cluster stays at level 1: somebody came meanwhile"))
-    result = run("upgrade", "finalize", "--yes")
-    assert (result.status, result.err) == (1, "dfs: the cluster stays at level 1: somebody came meanwhile\n")
-
-
-def test_upgrade_finalize_says_so_where_nothing_is_left(run: Run, script: Script) -> None:
-    script(RAISED)
-    result = run("upgrade", "finalize", "--yes")
-    assert (result.status, result.out.splitlines()[0]) == (0, "there is nothing left to finalize")
-    assert result.out.count("finalize") == 1
-
-
-def test_status_tells_that_an_upgrade_is_to_be_finalized(run: Run, script: Script) -> None:
-    outstanding = structs.replace(body(node()), level=1, newest_level=2)
-    script(outstanding, MountsBody(0, []), outstanding, MountsBody(0, []))
-    assert "upgrade: to be finalized: level 1 of 2" in run("status").out
-    assert run("status", "--json").json["newest_level"] == 2
-    script(structs.replace(outstanding, level=2), MountsBody(0, []))
-    assert "finalize" not in run("status").out
+    assert (found["level"], found["nodes"][0]["id"], found["mounts"][0]["version"]) == (7, NODE, "2.0")
 
 
 def test_status_of_a_namenode_that_waits_claims_nothing_of_a_cluster(run: Run, script: Script) -> None:
     waiting = MetadataBody("waiting", "1 new datanode came, others may be on their way")
-    script(structs.replace(body(), cluster_id="", metadata=waiting, level=1, newest_level=2))
+    script(structs.replace(body(), cluster_id="", metadata=waiting))
     out = run("status").out
     assert out.startswith("no cluster yet, up 5 s, ")
-    assert "upgrade" not in out
 
 
 def test_the_namenodes_of_a_group(run: Run, script: Script) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import errno
 import hashlib
 import io
 import os
@@ -12,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from dfslib.errors import InputOutput, NoSuchAddress
+from dfslib.errors import InputOutput
 from dfslib.wire.messages import BackupBody, encode_error, encode_part
-from dfslib.wire.routes import HEADER_BACKUP, HEADER_DIGEST, HEADER_ERROR, HEADER_SERVER
+from dfslib.wire.routes import HEADER_BACKUP, HEADER_DIGEST
 from tests.unit.client.fake_cluster import FakeCluster
 from tests.unit.client.fake_server import Reply
 
@@ -61,24 +60,3 @@ def test_nothing_is_left_of_one_that_never_arrives(dfs: HttpNameNode, cluster: F
     with pytest.raises(OSError, match="the disk is full"):
         dfs.backup(target, force=True)
     assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"of yesterday"]
-
-
-@pytest.mark.parametrize("named", [{}, {HEADER_SERVER: "namenode/0.2.0"}])
-def test_a_namenode_of_an_earlier_version_is_named(
-    dfs: HttpNameNode, cluster: FakeCluster, tmp_path: Path, named: dict[str, str]
-) -> None:
-    """It must not take a file for the order to restore from the datanodes."""
-    refusal = NoSuchAddress("there is no such address")
-    headers = {HEADER_ERROR: refusal.code, "Content-Type": "application/json", **named}
-    unknown = Reply(404, encode_error(refusal), headers)
-    cluster.administer = lambda path, _query: Reply(200, b"{}", named) if path == "/cluster" else unknown
-    (tmp_path / "backup").write_bytes(DATA)
-    for call in (
-        lambda: dfs.backup(tmp_path / "new"),
-        lambda: dfs.check_backup(tmp_path / "backup"),
-        lambda: dfs.restore(file=tmp_path / "backup"),
-    ):
-        with pytest.raises(OSError, match="without backups: update it first") as error:
-            call()
-        assert error.value.errno == errno.EOPNOTSUPP
-    assert {seen.target for seen in cluster.namenode.seen} == {"/cluster", "/cluster/backup", "/cluster/backup/check"}

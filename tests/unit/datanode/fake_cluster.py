@@ -17,11 +17,15 @@ from crc32c import crc32c
 
 from dfslib.datanode.node import DataNode
 from dfslib.datanode.scrub import CURSOR_FILE, ScrubCursor
-from dfslib.errors import DfsError, NotFound
+from dfslib.errors import DfsError, NotFound, Unproven
 from dfslib.model import BlockId, Extent, InodeId, format_block, parse_block
+from dfslib.security.keys import hidden
+from dfslib.security.passes import ReadingKey
+from dfslib.security.signatures import LIFE_BYTES, answer_mac, parse_signature
 from dfslib.transfer.block_file import Checksums, encode_footer
 from dfslib.wire import messages, routes
 from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
+from dfslib.wire.given_keys import ReadingKeyBody
 from dfslib.wire.messages import (
     CopyOrder,
     HeartbeatAnswer,
@@ -34,7 +38,23 @@ from dfslib.wire.messages import (
     ReportRequest,
 )
 from tests.deadline import DEADLINE_S
-from tests.open_volume import make_open_volume
+from tests.keyed_volume import KEY, WITH_PASS, make_keyed_volume
+
+READING = ReadingKey("3" * 16, b"r" * 32)
+"""The key with which the datanodes read from each other."""
+
+
+@web.middleware
+async def _signing(request, handler):
+    """Challenge unsigned requests and sign the answers, as a namenode does."""
+    signature = parse_signature(request.headers.get(routes.HEADER_SIGNATURE, ""))
+    if signature is None:
+        response = _error(Unproven("sign it"))
+        response.headers[routes.HEADER_CHALLENGE] = f"{'1' * 2 * LIFE_BYTES} {KEY.root}"
+        return response
+    response = await handler(request)
+    response.headers[routes.HEADER_SIGNATURE] = answer_mac(KEY.bytes, signature, response.body)
+    return response
 
 
 @dataclass
@@ -43,7 +63,6 @@ class FakeNamenode:
 
     cluster_id: str = "c1"
     epoch: int = 0
-    level: int = 1
     layouts: dict[int, LayoutBody] = field(default_factory=dict)
     layout_requests: int = 0
     holders: dict[int, list[str]] = field(default_factory=dict)
@@ -66,7 +85,7 @@ class FakeNamenode:
         self.gate.set()
 
     def app(self) -> web.Application:
-        app = web.Application()
+        app = web.Application(middlewares=[_signing])
         app.add_routes(
             [
                 web.post(routes.CLUSTER_JOIN, self._join),
@@ -94,7 +113,9 @@ class FakeNamenode:
         await self._note()
         if self.join_error:
             return _error(self.join_error)
-        return _body(JoinAnswer(self.cluster_id, self.joins[-1].url or "http://seen/", self.epoch, self.level))
+        once = f"{parse_signature(request.headers[routes.HEADER_SIGNATURE]).mac} {READING.name}"
+        reading = ReadingKeyBody(READING.name, hidden(READING.key, KEY.bytes, once.encode()).hex(), READING.until_s)
+        return _body(JoinAnswer(self.cluster_id, self.joins[-1].url or "http://seen/", self.epoch, 0.0, [reading]))
 
     async def _report(self, request: web.Request) -> web.Response:
         self.reports.append(messages.decode(await request.read(), ReportRequest))
@@ -110,7 +131,7 @@ class FakeNamenode:
         await self.gate.wait()
         delete, self.delete_in_heartbeat = self.delete_in_heartbeat, []
         copy, self.copy_in_heartbeat = self.copy_in_heartbeat, []
-        return _body(HeartbeatAnswer(delete, copy, whole=self.whole, level=self.level))
+        return _body(HeartbeatAnswer(delete, copy, whole=self.whole))
 
     async def _layout(self, request: web.Request) -> web.Response:
         self.layout_requests += 1
@@ -147,6 +168,11 @@ async def listening(app: web.Application) -> AsyncIterator[str]:
         yield f"http://127.0.0.1:{runner.addresses[0][1]}"
     finally:
         await runner.cleanup()
+
+
+def give_reading_key(node: DataNode) -> None:
+    """As a join does, for tests that register no datanode."""
+    node._running_services().trust.readings.told([READING], 0.0)
 
 
 def datanode_env(root: Path, namenode_url: str, **more: str) -> dict[str, str]:
@@ -192,14 +218,15 @@ async def cluster(folder: Path, nodes: int = 1, **more: str) -> AsyncIterator[Cl
     async with contextlib.AsyncExitStack() as stack:
         namenode = FakeNamenode()
         namenode.url = await stack.enter_async_context(listening(namenode.app()))
-        http = await stack.enter_async_context(aiohttp.ClientSession())
+        http = await stack.enter_async_context(aiohttp.ClientSession(headers=WITH_PASS))
         made = Cluster(namenode, [], [], [], http)
         for number in range(nodes):
             root = folder / f"node{number}"
-            make_open_volume(root)
+            make_keyed_volume(root)
             (root / CURSOR_FILE).write_bytes(msgspec.json.encode(ScrubCursor(time.time(), resting=True)))
             node = DataNode.from_env(datanode_env(root, namenode.url, **more))
             made.urls.append(await stack.enter_async_context(listening(node.app())))
+            give_reading_key(node)
             made.nodes.append(node)
             made.roots.append(root)
         yield made

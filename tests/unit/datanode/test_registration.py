@@ -14,15 +14,15 @@ import pytest
 from dfslib.config import ConfigError
 from dfslib.datanode import registration
 from dfslib.datanode.node import DataNode, Settings
-from dfslib.errors import Fenced, ForeignVolume, Unavailable, UnknownNode
+from dfslib.errors import Fenced, ForeignVolume, NotOpen, Unavailable, UnknownNode, VersionMismatch
 from dfslib.model import BlockId
 from dfslib.runtime.own_address import advertised_url
-from dfslib.version import VERSION
-from dfslib.wire import features, routes
+from dfslib.version import FORMAT_VERSION, PROTOCOL_VERSION, VERSION
+from dfslib.wire import routes
 from dfslib.wire.messages import CopyOrder
 from dfslib.wire.positions import Position
 from tests.cluster.tls_cluster import Authority
-from tests.open_volume import make_open_volume
+from tests.keyed_volume import make_keyed_volume
 from tests.unit.datanode.fake_cluster import Cluster, block_file_bytes, cluster, datanode_env, listening
 
 
@@ -58,7 +58,7 @@ def test_join_report_heartbeat_leave(tmp_path: Path) -> None:
             (join,) = c.namenode.joins
             report = c.namenode.reports[0]
             identity = json.loads((c.roots[0] / "identity.json").read_text())
-            assert (join.node_id, join.cluster_id, join.protocol) == (identity["node_id"], "c1", 1)
+            assert (join.node_id, join.cluster_id, join.protocol) == (identity["node_id"], "c1", PROTOCOL_VERSION)
             assert identity["cluster_id"] == "c1"
             assert (join.url, join.public_url, join.port) == ("http://127.0.0.1:8181/", "", 8181)
             assert join.position == c.namenode.heartbeats[0].position == position
@@ -200,7 +200,7 @@ def test_waiting_for_the_namenode_is_logged_once(tmp_path: Path, caplog: pytest.
 def test_a_namenode_that_is_not_there(tmp_path: Path) -> None:
     async def main() -> None:
         async with cluster(tmp_path) as c:
-            make_open_volume(tmp_path / "alone")
+            make_keyed_volume(tmp_path / "alone")
             node = DataNode.from_env(datanode_env(tmp_path / "alone", "http://127.0.0.1:1"))
             async with listening(node.app()) as url, running(node):
                 async with c.http.put(url + routes.block(BlockId(1)), data=b"x") as response:
@@ -359,37 +359,35 @@ def format_of(c: Cluster) -> int:
     return int(json.loads((c.roots[0] / "identity.json").read_text())["format"])
 
 
-def test_it_names_its_features_and_the_level_that_it_has_met(tmp_path: Path) -> None:
-    async def main() -> None:
+def test_an_older_volume_gets_the_current_format_when_it_joins(tmp_path):
+    make_keyed_volume(tmp_path / "node0")
+    identity = tmp_path / "node0" / "identity.json"
+    identity.write_text(json.dumps(json.loads(identity.read_text()) | {"format": 1}))
+
+    async def main():
         async with cluster(tmp_path) as c:
+            async with c.http.get(c.urls[0] + routes.METADATA, headers={routes.HEADER_PASS: ""}) as response:
+                assert response.status == 403
+            assert format_of(c) == 1
             async with running(c.nodes[0]):
                 await c.namenode.until(lambda: c.namenode.heartbeats)
-                assert format_of(c) == 1
-                c.namenode.level = 2
-                seen = len(c.namenode.heartbeats)
-                await c.namenode.until(lambda: len(c.namenode.heartbeats) >= seen + 2)
-                assert format_of(c) == 2, "told with a heartbeat"
-                c.namenode.heartbeat_errors = [UnknownNode("join again")]
-                await c.namenode.until(lambda: len(c.namenode.joins) >= 2)
-            assert [join.protocol for join in c.namenode.joins[:2]] == [1, 2]
-            assert c.namenode.joins[0].features == features.named(features.Role.DATANODE)
-            assert c.namenode.joins[0].version == VERSION
+            assert format_of(c) == FORMAT_VERSION
+            assert (c.namenode.joins[0].protocol, c.namenode.joins[0].version) == (PROTOCOL_VERSION, VERSION)
 
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("level", [features.NEWEST_LEVEL + 1, 1])
-def test_a_namenode_of_a_level_that_is_not_known_or_past_is_not_joined(tmp_path: Path, level: int) -> None:
-    async def main() -> None:
+@pytest.mark.parametrize(("refusal", "status"), [(NotOpen(), 200), (VersionMismatch(), 200), (Unavailable(), 503)])
+def test_it_is_ready_while_the_namenode_needs_the_update_to_go_on(tmp_path, monkeypatch, refusal, status):
+    monkeypatch.setattr(registration, "_STALLED_S", 0.0)
+
+    async def main():
         async with cluster(tmp_path) as c:
-            c.namenode.level = 2
+            c.namenode.join_error = refusal
             async with running(c.nodes[0]):
-                await c.namenode.until(lambda: c.namenode.heartbeats)
-            seen = len(c.namenode.heartbeats)
-            c.namenode.level = level
-            async with running(c.nodes[0]):
-                joins = len(c.namenode.joins)
-                await c.namenode.until(lambda: len(c.namenode.joins) >= joins + 3)
-            assert (format_of(c), len(c.namenode.heartbeats), len(c.namenode.reports)) == (2, seen, 1)
+                await c.namenode.until(lambda: len(c.namenode.joins) >= 3)
+                async with c.http.get(f"{c.urls[0]}{routes.HEALTHZ}?{routes.READY}") as response:
+                    assert response.status == status
+                assert await health(c) == 503
 
     asyncio.run(main())

@@ -14,7 +14,6 @@ from dfslib.runtime.system import DISK
 from dfslib.security import passes
 from dfslib.security.keys import Root, RootKey, hidden, root_key_of
 from dfslib.security.signatures import Message
-from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import EnrolAnswer
 
@@ -24,7 +23,7 @@ OLD_KEY = OLD.of_datanode(NODE, SALT)
 
 
 def started(folder: Path, *secrets: RootKey) -> Trust:
-    volume: Any = SimpleNamespace(node_id=NODE, level=NEWEST_LEVEL, cluster_id="c")
+    volume: Any = SimpleNamespace(node_id=NODE, cluster_id="c")
     return Trust(volume, KeyRing(folder, DISK), Root(secrets), lambda: NOW_S, random.Random(1))
 
 

@@ -20,10 +20,11 @@ from dfslib.datanode.web import short_requests
 from dfslib.datanode.web.reads import Found, read_if_in_memory
 from dfslib.wire.reads import BlockRange
 from tests.deadline import DEADLINE_S
-from tests.open_volume import make_open_volume
-from tests.unit.datanode.fake_cluster import FakeNamenode, block_path, datanode_env, listening
+from tests.keyed_volume import PASS, make_keyed_volume
+from tests.unit.datanode.fake_cluster import FakeNamenode, block_path, datanode_env, give_reading_key, listening
 
 SIZE = 300_000
+END = f"X-DFS-Pass: {PASS}\r\n\r\n".encode()
 
 
 class Connection:
@@ -71,10 +72,11 @@ class Server:
 async def serving(folder: Path) -> AsyncIterator[Server]:
     """A datanode as runtime.serving has it, short requests before the framework."""
     async with listening(FakeNamenode().app()) as namenode_url:
-        make_open_volume(folder / "node")
+        make_keyed_volume(folder / "node")
         node = DataNode.from_env(datanode_env(folder / "node", namenode_url))
         runner = web.AppRunner(node.app(), access_log=None, handler_cancellation=True, shutdown_timeout=2)
         await runner.setup()
+        give_reading_key(node)
         loop = asyncio.get_running_loop()
         framework = runner.server
         assert framework is not None
@@ -91,12 +93,12 @@ def run(test: Coroutine[None, None, None]) -> None:
 
 
 def get(block: int, start: int, end: int) -> bytes:
-    return b"GET /blocks/%016x HTTP/1.1\r\nHost: x\r\nRange: bytes=%d-%d\r\n\r\n" % (block, start, end - 1)
+    return b"GET /blocks/%016x HTTP/1.1\r\nHost: x\r\nRange: bytes=%d-%d\r\n" % (block, start, end - 1) + END
 
 
 def get_many(reads: list[tuple[int, int, int]]) -> bytes:
     text = ",".join(f"{block:016x}:{start}-{end}" for block, start, end in reads)
-    return f"GET /blocks?reads={text} HTTP/1.1\r\nHost: x\r\n\r\n".encode()
+    return f"GET /blocks?reads={text} HTTP/1.1\r\nHost: x\r\n".encode() + END
 
 
 def many(found: list[bytes]) -> bytes:
@@ -104,8 +106,8 @@ def many(found: list[bytes]) -> bytes:
 
 
 def put(block: int, data: bytes) -> bytes:
-    return b"PUT /blocks/%016x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nX-DFS-CRC32C: %08x\r\n\r\n%b" % (
-        block, len(data), crc32c(data), data,
+    return b"PUT /blocks/%016x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nX-DFS-CRC32C: %08x\r\n%b%b" % (
+        block, len(data), crc32c(data), END, data,
     )  # fmt: skip
 
 

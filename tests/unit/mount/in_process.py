@@ -41,7 +41,6 @@ from dfslib.runtime.system import CHANCE, EXECUTOR, SYSTEM
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.wire import routes
-from dfslib.wire.features import NEWEST_LEVEL
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.no_limits import NO_LIMITS
 
@@ -156,7 +155,6 @@ class InProcess:
         delegated = Delegated(self.engine, service, self.sessions, asking, self._deferral)
         requests = Requests(service, self.sessions, asking, reading, writing, Receipts(root_of(b"")), delegated)
         cluster = Cluster()
-        cluster.level.opened(NEWEST_LEVEL)
         self.routes = SessionRoutes(self.sessions, requests, cluster, self._tasks, NO_LIMITS)
 
     async def restart(self) -> None:

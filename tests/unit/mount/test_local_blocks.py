@@ -33,6 +33,7 @@ from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import local
 from dfslib.wire.session import Grant, Node, Target
 from tests.deadline import DEADLINE_S, until
+from tests.keyed_volume import PASS
 from tests.unit.datanode.conftest import seed
 from tests.unit.datanode.fake_cluster import Cluster, block_file_bytes, cluster
 
@@ -46,7 +47,7 @@ OTHER = b"small"
 class Here:
     """A mount's reads of one host's blocks."""
 
-    def __init__(self, folder: Path, node: str, reading: str = "") -> None:
+    def __init__(self, folder: Path, node: str, reading: str = PASS) -> None:
         self.holders = [NodeId(node)]
         self.blocks = LocalBlocks([folder], time.monotonic, DISK, EXECUTOR)
         self.blocks.use([Node(NodeId("another"), "http://nowhere"), Node(NodeId(node), "http://nowhere", reading)])

@@ -31,7 +31,7 @@ class FakeDatanode:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[FakeDatanode]:
         app = web.Application(client_max_size=1 << 30)
-        app.add_routes([web.get(routes.METADATA, self._list)])
+        app.add_routes([web.get(routes.METADATA, self._list), web.get(routes.LOG, _no_log)])
         app.add_routes([web.route("*", routes.METADATA + "/{name}", self._one)])
         runner = web.AppRunner(app, shutdown_timeout=0)
         await runner.setup()
@@ -77,3 +77,7 @@ class FakeDatanode:
             return web.Response(status=204)
         data = self.files[name]
         return web.Response(body=data, headers={routes.HEADER_CRC32C: f"{crc32c(data):08x}"})
+
+
+async def _no_log(_):
+    return web.json_response({"files": [], "position": ""})

@@ -32,3 +32,7 @@ class OpenGate:
     async def damaged(self) -> str:
         await asyncio.Event().wait()
         raise AssertionError("it waits for ever")
+
+
+async def no_migration() -> None:
+    raise AssertionError("the store was expected to have the current format")

@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 from dfslib.model import ROOT, BlockId, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.checkpoint.format import read_commits
-from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import holders, keys, records
@@ -21,7 +21,7 @@ from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.runtime.system import SYSTEM
-from dfslib.wire.features import LOGGED_COMMITS, NEWEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 
 CLUSTER = "c" * 32
 PAGE = 4096
@@ -40,8 +40,10 @@ def go_on(state: dict[bytes, bytes], journal: BinaryIO) -> None:
                     state[key] = value
 
 
-def begin(txn: Txn, cluster_id: str, level: int) -> None:
-    records.put_cluster(txn, ClusterRecord(cluster_id, 1, level))
+def begin(txn: Txn, cluster_id: str, format: int) -> None:
+    records.put_cluster(txn, ClusterRecord(cluster_id, 1, format))
+    if format >= 5:
+        txn.put(CHECKSUMS, b"")
     make_root(txn, 1)
 
 
@@ -61,14 +63,14 @@ def remove_file(txn: Txn, number: int) -> None:
 
 
 def open_store(folder: Path) -> LmdbEngine:
-    """As a namenode does: LMDB is given several commits together only at a level whose values have checksums."""
-    return LmdbEngine(folder, SYSTEM, may_lag=lambda txn: records.get_level(txn) >= LOGGED_COMMITS.level)
+    """As a namenode does: LMDB is given several commits together only in the current format."""
+    return LmdbEngine(folder, SYSTEM, may_lag=lambda txn: records.get_format(txn) == FORMAT_VERSION)
 
 
-def make_store(folder: Path, files: int, cluster_id: str = CLUSTER, level: int = NEWEST_LEVEL) -> None:
+def make_store(folder: Path, files: int, cluster_id: str = CLUSTER, format: int = FORMAT_VERSION) -> None:
     """A store of some commits, closed: some of its files are gone again, so that it has free pages."""
     engine = open_store(folder)
-    asyncio.run(engine.transact(partial(begin, cluster_id=cluster_id, level=level)))
+    asyncio.run(engine.transact(partial(begin, cluster_id=cluster_id, format=format)))
     change_store(engine, files)
     engine.close()
 

@@ -18,7 +18,6 @@ from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.runtime.system import CLOCK, EXECUTOR
 from dfslib.security.keys import root_of
-from dfslib.wire.features import NEWEST_LEVEL
 
 NODE = NodeId("a" * 32)
 ADDRESS = "192.0.2.1"
@@ -30,7 +29,7 @@ def test_an_approval_that_is_repeated_takes_no_key_away() -> None:
 
 async def _approve_twice() -> None:
     engine, registry, cluster = MemoryEngine(EXECUTOR, chance=random.Random(1)), Registry(2, 5), Cluster()
-    cluster.known("c" * 32, 0, NEWEST_LEVEL)
+    cluster.known("c" * 32, 0)
     cluster.state = State.OPEN
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.standings.accepts, has_secret=True)
     acceptance = Acceptance(

@@ -30,10 +30,11 @@ from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
+from dfslib.version import FORMAT_VERSION
 from dfslib.wire.messages import JoinRequest
 from dfslib.wire.positions import Position
 from tests.unit.namenode.fake_datanode import FakeDatanode
-from tests.unit.namenode.open_gate import OpenGate
+from tests.unit.namenode.open_gate import OpenGate, no_migration
 
 CLUSTER, EPOCH = "c1", 3
 FILE = NewInode(type=FileType.FILE, mode=0o644)
@@ -77,7 +78,7 @@ def begun(folder: Path, nodes: int, **changed: NodeRecord) -> Store:
     """A store of a cluster that knows n0, n1, …"""
 
     def first(txn: Txn) -> None:
-        records.put_cluster(txn, ClusterRecord(CLUSTER, 1, epoch=EPOCH))
+        records.put_cluster(txn, ClusterRecord(CLUSTER, 1, FORMAT_VERSION, EPOCH))
         make_root(txn, 1)
         for number in range(nodes):
             records.put_node(txn, changed.get(f"n{number}", node_record(number)))
@@ -98,8 +99,8 @@ class Namenode:
         self.registry = Registry(5, 60)
         clock = CLOCK._replace(monotonic_s=lambda: self.now_s)
         self.keeper = Keeper(
-            session, store.engine, OpenGate(), self.registry, store.folder, clock, CHANCE, DISK, new_cluster=False,
-            on_open=lambda: self.on_open(),
+            session, store.engine, OpenGate(), self.registry, store.folder, clock, CHANCE, DISK, no_migration,
+            new_cluster=False, on_open=lambda: self.on_open(),
         )  # fmt: skip
         self.on_open: Callable[[], None] = lambda: None
         self.datanodes: dict[str, FakeDatanode] = {}
@@ -108,7 +109,7 @@ class Namenode:
         """Raises Unavailable."""
         name = f"n{number}"
         url = self.datanodes[name].url if name in self.datanodes else f"http://{name}"
-        await self.keeper.admit(Joiner(NodeId(name), url, CLUSTER, EPOCH, 1, position))
+        await self.keeper.admit(Joiner(NodeId(name), url, CLUSTER, EPOCH, position))
 
     async def refused(self, number: int, position: str = "") -> str:
         """Why."""
@@ -302,7 +303,7 @@ def test_what_is_committed_after_an_opening_by_force_is_kept_in_the_epoch_that_i
         def keep() -> None:
             record = namenode.engine.read(records.get_cluster)
             assert record is not None
-            journal.keep(record.cluster_id, record.epoch, record.level, namenode.engine.history)
+            journal.keep(record.cluster_id, record.epoch, record.format, namenode.engine.history)
 
         namenode.on_open = keep
         await namenode.join(0, store.position)

@@ -104,7 +104,7 @@ def test_the_epoch_is_later_than_all_that_datanodes_have_met(
     engine = LmdbEngine(tmp_path / "store", SYSTEM)
     keeper = keeper_of(engine, tmp_path / "store")
     position = str(Position(met, 9, bytes(8), bytes(16)))
-    for node in (Joiner(NODE, "http://n", CLUSTER, met), Joiner(NodeId("m"), "http://m", CLUSTER, 0, 1, position)):
+    for node in (Joiner(NODE, "http://n", CLUSTER, met), Joiner(NodeId("m"), "http://m", CLUSTER, 0, position)):
         with pytest.raises(Unavailable):
             asyncio.run(keeper.admit(node))
     assert bool(asyncio.run(keeper.lacking(backup.header))) == (met > ABOUT.epoch)

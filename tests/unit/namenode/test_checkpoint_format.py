@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import BLOCK_SIZE, BlockId, Extent
 from dfslib.namenode.checkpoint import format as checkpoint_format
 from dfslib.namenode.checkpoint.checking import check
@@ -18,13 +19,13 @@ from dfslib.namenode.checkpoint.format import (
     Encoder,
     FileName,
     Header,
-    TooLate,
+    TooNew,
     name_of,
     parse_name,
     read_commits,
     read_header,
 )
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 from tests.unit.namenode.checkpoints import read_records
 
 KEYS, VALUES = st.binary(min_size=1, max_size=20), st.binary(max_size=40)
@@ -83,17 +84,17 @@ def test_a_file_under_another_name_or_of_another_cluster_is_refused() -> None:
         check(io.BytesIO(WHOLE + b"x"), name_of(CHECKPOINT), "c")
 
 
-def test_a_file_of_a_later_level_is_told_from_one_that_is_damaged() -> None:
-    for level in range(OLDEST_LEVEL, NEWEST_LEVEL + 1):
-        known = file_of(Header("checkpoint", "c", 3, 0, 17, 123, level), [])
-        assert check(io.BytesIO(known), name_of(CHECKPOINT), "c").level == level
-    later = file_of(Header("checkpoint", "c", 3, 0, 17, 123, NEWEST_LEVEL + 1), [])
-    with pytest.raises(TooLate) as caught:
+def test_a_file_of_a_newer_format_is_told_from_one_that_is_damaged() -> None:
+    for format in range(FIRST_FORMAT, FORMAT_VERSION + 1):
+        known = file_of(Header("checkpoint", "c", 3, 0, 17, 123, format), [])
+        assert check(io.BytesIO(known), name_of(CHECKPOINT), "c").format == format
+    later = file_of(Header("checkpoint", "c", 3, 0, 17, 123, FORMAT_VERSION + 1), [])
+    with pytest.raises(TooNew) as caught:
         check(io.BytesIO(later), name_of(CHECKPOINT), "c")
-    assert caught.value.level == NEWEST_LEVEL + 1
+    assert caught.value.format == FORMAT_VERSION + 1
     with pytest.raises(Damaged) as wrong:
         check(io.BytesIO(file_of(Header("checkpoint", "c", 3, 0, 17, 123, 0), [])), name_of(CHECKPOINT), "c")
-    assert not isinstance(wrong.value, TooLate)
+    assert not isinstance(wrong.value, TooNew)
 
 
 @given(st.integers(0, 999_999), st.integers(0, 10**19), st.integers(0, 10**19))

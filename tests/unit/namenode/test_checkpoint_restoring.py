@@ -32,7 +32,7 @@ from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.checkpoint.restoring import apply, clear, mark, unfinished
 from dfslib.namenode.checkpoint.snapshot import write_snapshot
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import KEY_MAX, Follower, Journal, MetadataEngine, ReadTxn, Txn, Watch
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Follower, Journal, MetadataEngine, ReadTxn, Txn, Watch
 from dfslib.namenode.metadata.history import History
 from dfslib.namenode.metadata.lineage import OWN_KEYS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
@@ -41,10 +41,11 @@ from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
+from dfslib.version import FORMAT_VERSION
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.nobody import NOBODY
-from tests.unit.namenode.open_gate import OpenGate
+from tests.unit.namenode.open_gate import OpenGate, no_migration
 
 T = TypeVar("T")
 CLUSTER = "c1"
@@ -111,7 +112,8 @@ def everything(txn: ReadTxn) -> dict[bytes, bytes]:
 
 
 def begin(txn: Txn) -> None:
-    records.put_cluster(txn, ClusterRecord(CLUSTER, 1, epoch=3))
+    records.put_cluster(txn, ClusterRecord(CLUSTER, 1, FORMAT_VERSION, 3))
+    txn.put(CHECKSUMS, b"")
     make_root(txn, 1)
 
 
@@ -155,13 +157,15 @@ def make_copy(folder: Path) -> tuple[Fetched, dict[bytes, bytes]]:
 
 
 def keeper_of(engine: MetadataEngine, folder: Path, *, new_cluster: bool = False) -> Keeper:
-    return Keeper(NOBODY, engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, DISK, new_cluster=new_cluster)
+    return Keeper(
+        NOBODY, engine, OpenGate(), Registry(5, 60), folder, CLOCK, CHANCE, DISK, no_migration, new_cluster=new_cluster
+    )
 
 
 async def restore(engine: MetadataEngine, fetched: Fetched) -> None:
     await mark(engine, CLUSTER)
     await clear(engine)
-    await apply(engine, fetched, 7, 1, lambda _: None)
+    await apply(engine, fetched, 7, lambda _: None)
 
 
 def without_what_a_restore_changes(found: dict[bytes, bytes]) -> dict[bytes, bytes]:
@@ -172,7 +176,7 @@ def require_restored(engine: LmdbEngine, wanted: dict[bytes, bytes]) -> None:
     found = engine.read(everything)
     assert without_what_a_restore_changes(found) == without_what_a_restore_changes(wanted)
     assert engine.read(lambda txn: list(check(txn))) == []
-    assert engine.read(records.get_cluster) == ClusterRecord(CLUSTER, 1, epoch=7)
+    assert engine.read(records.get_cluster) == ClusterRecord(CLUSTER, 1, FORMAT_VERSION, 7)
     restored = engine.read(records.get_restored)
     assert restored is not None
     assert (restored.until_ns, restored.held_s) == (456, restoring.HOLD_S)
@@ -278,7 +282,7 @@ def test_what_an_operator_has_restored_is_not_restored_once_more(
         return fetched
 
     async def run() -> None:
-        joiner = Joiner(NodeId("n"), "http://n", CLUSTER, 3, 1)
+        joiner = Joiner(NodeId("n"), "http://n", CLUSTER, 3)
         with pytest.raises(Unavailable):
             await keeper.admit(joiner)
         async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as group:

@@ -35,7 +35,7 @@ from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
-from dfslib.wire.features import NEWEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.checkpoints import read_records
@@ -56,7 +56,7 @@ class Shipped:
         self.nodes = nodes
         self.engine = LmdbEngine(folder / "store", SYSTEM)
         self.cluster = Cluster()
-        self.cluster.opened("c1", 2, 1, None)
+        self.cluster.opened("c1", 2, None)
         self.registry = Registry(1e9, 1e9)
         self.later_ns = 0
         self.session = session
@@ -226,23 +226,15 @@ def test_a_journal_lacks_deferred_bytes_that_are_gone_by_its_end(tmp_path: Path)
     run(tmp_path, 1, scenario)
 
 
-def test_every_file_tells_the_level_of_what_it_leads_to(tmp_path: Path) -> None:
-    async def scenario(made: Shipped) -> None:
+def test_every_file_states_the_format(tmp_path):
+    async def scenario(made):
         (node,) = made.nodes
-
-        async def level(level: int) -> None:
-            await made.engine.transact(lambda txn: records.put_cluster(txn, records.ClusterRecord("c1", 1, level)))
-            await made.shipper.run_once()
-
-        await level(1)
+        await made.engine.transact(lambda txn: records.begin_cluster(txn, "c1", 1))
+        await made.shipper.run_once()
         await made.commit(a="1")
         await made.shipper.run_once()
-        await level(NEWEST_LEVEL)
-        await made.commit(a="2")
-        await made.shipper.run_once()
-        names = sorted(node.files, key=lambda text: (text.startswith("journal"), text))
-        levels = [read_header(io.BytesIO(node.files[name])).level for name in names]
-        assert levels == [1, 1, NEWEST_LEVEL, NEWEST_LEVEL]
+        assert len(node.files) > 1
+        assert {read_header(io.BytesIO(data)).format for data in node.files.values()} == {FORMAT_VERSION}
 
     run(tmp_path, 1, scenario)
 
@@ -473,8 +465,8 @@ def test_one_that_is_stopped_soon_after_a_crash_brings_what_the_one_before_had_n
         await made.shipper.run_once()
         await made.commit(a="2")
         made.cluster = Cluster()
-        made.cluster.known("c1", 2, 1)
-        made.cluster.opened("c1", 2, 1, None)
+        made.cluster.known("c1", 2)
+        made.cluster.opened("c1", 2, None)
         made.start()
         made.shipper.begin()
         made.join(node)

@@ -15,6 +15,7 @@ import lmdb
 import pytest
 
 from dfslib.errors import Unavailable
+from dfslib.migrations import FIRST_FORMAT
 from dfslib.namenode.checkpoint.format import Encoder, Header, name_of
 from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.fixed_commit import LOCKS
@@ -33,7 +34,7 @@ from dfslib.namenode.verification.set_aside import PREFIX, REASON
 from dfslib.namenode.verification.store_check import Verdict
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import DISK, SYSTEM
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 from tests.deadline import DEADLINE_S
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, harm_store, make_store, open_store
 
@@ -111,13 +112,13 @@ def test_a_good_store_is_opened(store: Store) -> None:
 
 @pytest.mark.parametrize("log", [b"", b"of a form to come"])
 @pytest.mark.parametrize("kind", ["small", "large", "often started"])
-def test_a_store_of_a_later_level_is_refused_before_anything_is_changed(
+def test_a_store_of_a_newer_format_is_refused_before_anything_is_changed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, log: bytes
 ) -> None:
     def contents() -> dict[str, bytes]:
         return {path.name: path.read_bytes() for path in tmp_path.iterdir() if path.name != LOCKS}
 
-    make_store(tmp_path, 8, level=NEWEST_LEVEL + 1)
+    make_store(tmp_path, 8, format=FORMAT_VERSION + 1)
     write_marker(tmp_path, Marker(CLUSTER, begun=True, starts=9 if kind == "often started" else 0), DISK)
     if log:
         (tmp_path / LOG).write_bytes(log)
@@ -129,8 +130,8 @@ def test_a_store_of_a_later_level_is_refused_before_anything_is_changed(
     assert (store.opened, contents()) == (0, before)
 
 
-def test_a_store_of_a_later_level_is_refused_where_the_first_look_at_it_has_failed(tmp_path: Path) -> None:
-    make_store(tmp_path, 8, level=NEWEST_LEVEL + 1)
+def test_a_store_of_a_newer_format_is_refused_where_the_first_look_at_it_has_failed(tmp_path: Path) -> None:
+    make_store(tmp_path, 8, format=FORMAT_VERSION + 1)
     write_marker(tmp_path, Marker(CLUSTER, begun=True, starts=9), DISK)
     store = Store(tmp_path)
     with patch.object(Checker, "check", side_effect=CheckFailed("no process can be started")):
@@ -460,8 +461,8 @@ def test_checks_go_on_behind_one_whose_outcome_could_not_be_noted(
 
 
 def test_a_bit_in_the_level_of_a_first_release_s_store_is_damage_and_no_later_version(tmp_path: Path) -> None:
-    make_store(tmp_path, 8, level=OLDEST_LEVEL)
+    make_store(tmp_path, 8, format=FIRST_FORMAT)
     with lmdb.open(str(tmp_path)) as env, env.begin(write=True) as txn:
-        txn.put(keys.CLUSTER, encode(ClusterRecord(CLUSTER, 1, OLDEST_LEVEL ^ 64)))
+        txn.put(keys.CLUSTER, encode(ClusterRecord(CLUSTER, 1, FIRST_FORMAT ^ 64)))
     store = Store(tmp_path)
     require_set_aside(store, store.admit(), "no checksum", cluster_id="")

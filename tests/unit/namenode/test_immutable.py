@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from dfslib.errors import DfsError, InvalidArgument, NotPermitted
+from dfslib.errors import InvalidArgument, NotPermitted
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.memory_engine import MemoryEngine
@@ -16,11 +16,9 @@ from dfslib.namenode.namespace.attrs import AttrChange, kill_privileges, note_ac
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import NewInode, create, make_directories, make_root
 from dfslib.namenode.namespace.link import link
-from dfslib.namenode.namespace.records import ClusterRecord
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, reap, unlink
 from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
-from dfslib.wire.features import IMMUTABLE
 from tests.interleaving import memory_engine
 
 NAME = b"trusted.dfs.immutable"
@@ -34,14 +32,14 @@ def run(engine: MemoryEngine, change: Callable[[Txn], object]) -> None:
 class Tree:
     """/d/f is immutable, /d/other and /g are not."""
 
-    def __init__(self, level: int = IMMUTABLE.level) -> None:
+    def __init__(self) -> None:
         self.engine = memory_engine()
         self.folder = self.file = self.other = ROOT
-        run(self.engine, lambda txn: self.make(txn, level))
+        run(self.engine, self.make)
 
-    def make(self, txn: Txn, level: int) -> None:
+    def make(self, txn: Txn) -> None:
         make_root(txn, 1)
-        records.put_cluster(txn, ClusterRecord("c", 1, level))
+        records.begin_cluster(txn, "c", 1)
         self.folder = make_directories(txn, [b"d"], 1)
         self.file = create(txn, self.folder, b"f", FILE, 1).ino
         self.other = create(txn, self.folder, b"other", FILE, 1).ino
@@ -106,9 +104,7 @@ def test_one_without_a_name_goes_with_its_tree() -> None:
     assert tree.engine.read(lambda txn: list(check(txn))) == []
 
 
-def test_it_takes_a_file_and_the_level() -> None:
+def test_it_takes_a_file() -> None:
     tree = Tree()
     with pytest.raises(InvalidArgument, match="only files"):
         tree.fix(tree.folder)
-    with pytest.raises(DfsError, match="upgrade finalize"):
-        Tree(IMMUTABLE.level - 1).fix()

@@ -16,7 +16,6 @@ from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.lookup import TreePath, find
 from dfslib.namenode.namespace.lost_found import LOST_FOUND, FoundBlock, adopt
 from dfslib.namenode.namespace.xattr import set_xattr
-from dfslib.wire.features import IMMUTABLE
 from tests.interleaving import memory_engine
 
 NODE, OTHER = NodeId("n"), NodeId("m")
@@ -66,7 +65,7 @@ def test_a_file_that_nobody_may_change_is_left_alone() -> None:
     tree.adopt(1, 10, [origin(b"/a", 0, 10)])
 
     def fix(txn: Txn) -> None:
-        records.put_cluster(txn, records.ClusterRecord("c", 1, IMMUTABLE.level))
+        records.begin_cluster(txn, "c", 1)
         set_xattr(txn, find(txn, TreePath([LOST_FOUND, b"a"])).ino, b"trusted.dfs.immutable", b"", 6)
 
     asyncio.run(tree.engine.transact(fix))

@@ -157,7 +157,7 @@ class Restored:
     def joiners(self, *positions: str) -> list[Joiner]:
         told = [*positions, *[""] * len(self.nodes)]
         return [
-            Joiner(NodeId(node.name), node.url, "c1", 0, 1, position)
+            Joiner(NodeId(node.name), node.url, "c1", 0, position)
             for node, position in zip(self.nodes, told, strict=False)
         ]
 

@@ -12,6 +12,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from dfslib.migrations import FIRST_FORMAT
 from dfslib.namenode.checkpoint import checking
 from dfslib.namenode.checkpoint import format as files
 from dfslib.namenode.checkpoint.format import Header, name_of
@@ -24,25 +25,25 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoringRecord, Totals
 from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import DISK
-from dfslib.wire.features import NEWEST_LEVEL, OLDEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 from tests.cluster.store_harms import meta_numbers
 from tests.unit.namenode.checkpoints import read_records
 from tests.unit.namenode.stores import CLUSTER, HARMS, change_store, everything, harm_store, make_store, open_store
 
 FILES = 60
 ABOUT = Header("checkpoint", CLUSTER, 3, 0, 0, 123, nodes=("n1",))
-without_checksums = pytest.mark.parametrize("level", [OLDEST_LEVEL], indirect=True)
+without_checksums = pytest.mark.parametrize("format", [FIRST_FORMAT], indirect=True)
 
 
-@pytest.fixture(scope="module", params=[OLDEST_LEVEL, NEWEST_LEVEL], ids="level {}".format)
-def level(request: pytest.FixtureRequest) -> int:
+@pytest.fixture(scope="module", params=[FIRST_FORMAT, FORMAT_VERSION], ids="format {}".format)
+def format(request: pytest.FixtureRequest) -> int:
     return int(request.param)
 
 
 @pytest.fixture(scope="module")
-def good(level: int, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def good(format: int, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("store") / "good"
-    make_store(folder, FILES, level=level)
+    make_store(folder, FILES, format=format)
     return folder
 
 
@@ -73,13 +74,13 @@ def test_a_good_store_is_right(good: Path) -> None:
 @pytest.mark.slow
 @given(st.sampled_from(sorted(HARMS)), st.integers(0, 1 << 32))
 @settings(max_examples=200, deadline=None)
-def test_every_harm_is_found_or_changes_nothing(good: Path, level: int, name: str, seed: int) -> None:
+def test_every_harm_is_found_or_changes_nothing(good: Path, format: int, name: str, seed: int) -> None:
     folder = copy_of(good, "harmed")
     harm_store(folder, HARMS[name], seed)
     # The store alone does not tell these: see test_meta_pages_that_have_changed_their_order.
     older, newer = meta_numbers((good / DATA).read_bytes())
     numbers = meta_numbers((folder / DATA).read_bytes())
-    assume(numbers != [older - 1, older] and (numbers != [newer, newer + 1] or level == NEWEST_LEVEL))
+    assume(numbers != [older - 1, older] and (numbers != [newer, newer + 1] or format == FORMAT_VERSION))
     if not check_store(folder, DISK, at_rest=True).damage:
         assert content_after(folder) == content_after(copy_of(good, "other"))
         assert check_store(folder, DISK, at_rest=True).damage == ""
@@ -96,7 +97,7 @@ def test_many_flipped_bits_are_found(good: Path, seed: int) -> None:
         assert content_after(folder) == content_after(copy_of(good, "other"))
 
 
-@pytest.mark.parametrize("level", [NEWEST_LEVEL], indirect=True)
+@pytest.mark.parametrize("format", [FORMAT_VERSION], indirect=True)
 def test_a_changed_count_of_commits_is_found(good: Path) -> None:
     """It is in no sum, and with another number the store would pass for one that has no sum."""
     data = (good / DATA).read_bytes()

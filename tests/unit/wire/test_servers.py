@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from multidict import CIMultiDict
 
-from dfslib.wire.features import Role
 from dfslib.wire.servers import wrong_server
+from dfslib.wire.versions import Role
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from dfslib.errors import DfsError, Unavailable, Unproven
+from dfslib.errors import DfsError, Unavailable, Unproven, VersionMismatch
 from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.group.raft.messages import AnyMessage, Append
 from dfslib.namenode.group.raft.sockets import PIECE_BYTES, Identity, Sealed, accept, connect
@@ -202,7 +202,7 @@ class _Line:
                     await self._speak(sealed)
             except DfsError as error:
                 if str(error) != told:
-                    level = logging.WARNING if isinstance(error, Unproven) else logging.INFO
+                    level = logging.WARNING if isinstance(error, Unproven | VersionMismatch) else logging.INFO
                     log.log(level, event("another namenode is not reached", id=peer.id, reason=error))
                 told = str(error)
             await asyncio.sleep(_AGAIN_S)

@@ -22,6 +22,8 @@ from dfslib.security.keys import derived, joined, mac
 
 NONCE_BYTES: Final = 16
 MAC_BYTES: Final = 16
+_UNSTATED: Final = 6
+"""The protocol version of release 0.2.0, whose members do not state one."""
 
 Purpose = Literal["messages", "snapshot", "parting"]
 Nonce = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
@@ -30,6 +32,7 @@ Nonce = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_B
 class Greeting(msgspec.Struct, frozen=True, array_like=True):
     nonce: Nonce
     name: str
+    protocol: int = _UNSTATED
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
@@ -39,6 +42,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     peer: Peer
     to: str
     proof: bytes = b""
+    protocol: int = _UNSTATED
 
 
 encode = msgspec.msgpack.Encoder().encode

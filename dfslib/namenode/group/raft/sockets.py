@@ -13,7 +13,7 @@ import aiohttp
 import msgspec
 from aiohttp import WSMsgType, web
 
-from dfslib.errors import InvalidArgument, Unavailable, Unproven
+from dfslib.errors import InvalidArgument, Unavailable, Unproven, VersionMismatch
 from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.group.raft.sealing import (
     MAC_BYTES,
@@ -30,11 +30,14 @@ from dfslib.namenode.group.raft.sealing import (
 )
 from dfslib.runtime.audit import tell
 from dfslib.transfer.peer_session import PeerSession, why_no_answer
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.versions import require_protocol
 
 PIECE_BYTES: Final = 256 << 10
 """Of a frame at most: what is urgent waits for no more than that."""
 _FRAME_MAX: Final = PIECE_BYTES + MAC_BYTES + 64
+_OTHER: Final = "other member"
 _GREETING_S: Final = 2.0
 """Until both have shown who they are."""
 _UNHEARD_MS: Final = 3000
@@ -85,16 +88,17 @@ async def accept(
     await raw.prepare(request)
     if request.transport is not None:
         _watch(request.transport.get_extra_info("socket"))
-    greeting = Greeting(identity.chance.randbytes(NONCE_BYTES), identity.own.folder)
+    greeting = Greeting(identity.chance.randbytes(NONCE_BYTES), identity.own.folder, PROTOCOL_VERSION)
     try:
         async with asyncio.timeout(_GREETING_S):
             await raw.send_bytes(encode(greeting))
             hello = decode_hello(await raw.receive_bytes())
+            require_protocol(_OTHER, hello.protocol)
             secret = recognised(identity.keys(), purpose, greeting, hello)
             if hello.to != greeting.name:
                 raise Unproven("it wants to speak to another member")
             await raw.send_bytes(secret.proof("answers"))
-    except (Unproven, TimeoutError, TypeError, *UNDECODABLE, ConnectionError) as error:
+    except (Unproven, VersionMismatch, TimeoutError, TypeError, *UNDECODABLE, ConnectionError) as error:
         tell("refused", request, reason=str(error) or type(error).__name__)
         await raw.close()
         return raw, None
@@ -105,7 +109,7 @@ async def accept(
 async def connect(
     session: PeerSession, address: str, identity: Identity, to: Peer, purpose: Purpose
 ) -> AsyncIterator[Sealed]:
-    """Raises Unavailable where nobody answers, Unproven where it is another one."""
+    """Raises Unavailable where nobody answers, Unproven where it is another one, VersionMismatch."""
     try:
         async with asyncio.timeout(_GREETING_S):
             raw = await session.ws_connect(
@@ -124,11 +128,12 @@ async def _introduce(raw: aiohttp.ClientWebSocketResponse, identity: Identity, t
     try:
         async with asyncio.timeout(_GREETING_S):
             greeting = decode_greeting(await raw.receive_bytes())
+            require_protocol(_OTHER, greeting.protocol)
             if greeting.name != to.folder:
                 raise Unproven(
                     f"{to.url} has not the data directory of namenode {to.id}: remove that, and add this one"
                 )
-            hello = Hello(identity.chance.randbytes(NONCE_BYTES), identity.own, to.folder)
+            hello = Hello(identity.chance.randbytes(NONCE_BYTES), identity.own, to.folder, protocol=PROTOCOL_VERSION)
             secret = Secret(identity.keys()[0], purpose, greeting, hello)
             await raw.send_bytes(encode(msgspec.structs.replace(hello, proof=secret.proof("connects"))))
             secret.require("answers", await raw.receive_bytes())

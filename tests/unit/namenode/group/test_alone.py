@@ -22,7 +22,6 @@ from dfslib.namenode.metadata.engine import Txn, Writes
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
 from dfslib.runtime.system import CHANCE, DISK, SYSTEM
-from dfslib.wire.features import NEWEST_LEVEL
 from dfslib.wire.namenodes import PeerBody
 
 OWN, *OTHERS = (PeerBody(number, f"http://127.0.0.1:{number}/", f"{number:032x}") for number in (1, 2, 3))
@@ -38,7 +37,7 @@ def commit(folder: Path, change: Callable[[Txn], None], agree: Callable[[int, Wr
 def a_member(folder: Path) -> Directory:
     """Whose store lacks the last commit of its log."""
     directory = Directory.open(folder, CHANCE, DISK)
-    commit(folder, lambda txn: records.put_cluster(txn, records.ClusterRecord("c" * 32, 1, NEWEST_LEVEL)))
+    commit(folder, lambda txn: records.begin_cluster(txn, "c" * 32, 1))
     entries: list[Entry] = []
     shutil.copytree(folder, folder.with_name("leader"))
     commit(

@@ -28,7 +28,7 @@ from dfslib.namenode.verification.marker import Marker, read_marker, write_marke
 from dfslib.namenode.verification.set_aside import PREFIX
 from dfslib.namenode.verification.store_check import check_store
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
-from dfslib.wire.features import NEWEST_LEVEL
+from dfslib.version import FORMAT_VERSION
 from tests.unit.namenode.stores import make_store
 
 KEYS = [b"%d" % number for number in range(50)]
@@ -346,8 +346,8 @@ def test_a_damaged_store_is_set_aside_and_filled_by_the_others(leader: Leader, f
     assert state_in(folder) == state_of(leader.engine)
 
 
-def test_a_store_of_a_later_level_is_refused_and_not_set_aside(tmp_path: Path) -> None:
-    make_store(tmp_path, 8, level=NEWEST_LEVEL + 1)
+def test_a_store_of_a_newer_format_is_refused_and_not_set_aside(tmp_path: Path) -> None:
+    make_store(tmp_path, 8, format=FORMAT_VERSION + 1)
     (tmp_path / LOG).write_bytes(b"of a form to come")
     replica = StoreReplica(tmp_path, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
     with closing(replica), pytest.raises(Unavailable, match="start the version"):

@@ -1,0 +1,43 @@
+"""The stored formats, and the steps that bring older metadata to the current one.
+
+| format | what it added | step |
+|---|---|---|
+| 1 | the first release | |
+| 2 | request fingerprints, the hash chain of commits, block indexes | none: they are built where they are missing |
+| 3 | datanode keys | none: a datanode without a key enrols when it joins |
+| 4 | tokens, exports, immutable files | none: new keys only |
+| 5 | a checksum with each value | format_5.py |
+| 6 | the write-ahead log (release 0.2.0) | none: an absent log is an empty one |
+| 7 | committed exclusive leases (release 0.3.0) | none: new keys only |
+
+The format number stands in the cluster record, in the header of each checkpoint and journal, and in a datanode's
+`identity.json`. Every release checks it in these places and refuses a newer one, so a number is raised even when no
+data has to be converted.
+
+A step names keys by their bytes and imports no schema, so it keeps working when the schema changes. The namenode runs
+the steps before it serves (namenode/checkpoint/migration.py).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dfslib.migrations import format_5
+from dfslib.migrations.step import Step
+from dfslib.version import FORMAT_VERSION, VERSION
+
+FIRST_FORMAT: Final = 1
+_STEPS: Final = (format_5.STEP,)
+
+
+def steps_from(format: int) -> list[Step]:
+    """Return the steps that metadata of this format needs, in order."""
+    return [step for step in _STEPS if step.format > format]
+
+
+def too_new(what: str, format: int) -> str:
+    """Return the one-line refusal of data that a newer release has written."""
+    return (
+        f"{what} has format {format}, and DFS {VERSION} reads formats up to {FORMAT_VERSION}: "
+        "start the version that wrote it, or a newer one"
+    )
