@@ -393,7 +393,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("DFS_GARBAGE_DELAY", _seconds, "60", ("namenode",), "seconds that unused blocks are kept"),
     Setting(
         "DFS_SESSION_GRACE", _seconds, "60", ("namenode",),
-        "seconds that the locks and open files of a mount are kept without a connection",
+        "seconds that others wait for a mount that has no connection or does not answer, before it is evicted",
     ),
     Setting(
         "DFS_CHECKPOINT_EVERY", _seconds, "5", ("namenode",), "seconds between copies of the metadata to datanodes"
