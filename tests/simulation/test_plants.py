@@ -15,13 +15,16 @@ _SEARCH_S = 600
 """No further seed starts after this time. Most plants are found within 20 seeds."""
 _STARTS = {
     "cached-record": ("failed_syncs", 4),
+    "discarded-conflicts": ("orders", 11),
     "dropped-push": ("views", 8),
     "early-answer": ("failed_syncs", 1),
-    "early-grant": ("any", 1),
+    "early-fence": ("orders", 18),
+    "early-grant": ("grants", 1),
     "early-opening": ("restores", 16),
     "early-return": ("orders", 15),
     "endless-lease": ("orders", 1),
     "false-sync": ("power_cuts", 1),
+    "forgotten-grants": ("orders", 1),
     "late-steps": ("orders", 4),
     "lost-ledger": ("any", 1),
     "misplaced-append": ("reads", 1),

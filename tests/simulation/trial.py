@@ -14,6 +14,7 @@ from tests.simulation.contents import change_contents
 from tests.simulation.copies import Copies
 from tests.simulation.failed_syncs import fail_syncs
 from tests.simulation.faults import Faults
+from tests.simulation.grants import read_after_grants
 from tests.simulation.late_changes import change_late
 from tests.simulation.ledger import watch_ledger
 from tests.simulation.locks import contend
@@ -149,6 +150,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "any": lambda simulation: Trial(simulation, (1, 1, 3)).run(),
     "group": lambda simulation: Trial(simulation, (3,)).run(),
     "orders": _orders_alone,
+    "grants": read_after_grants,
     "opens": count_opens,
     "locks": contend,
     "contents": change_contents,
