@@ -11,6 +11,7 @@ import errno
 import logging
 import mmap
 import os
+import select
 import struct
 import threading
 from collections.abc import Callable, Sequence
@@ -37,6 +38,10 @@ log = logging.getLogger("dfs.fuse")
 
 _READS_A_TURN: Final = 16
 """Requests read before others have their turn on the loop."""
+_QUEUED_MAX: Final = 1024
+"""Turns of reading to get to a RELEASE. Programs add requests all the time, so the queue may never be empty."""
+_READ_POLL_S: Final = 0.002
+"""Reads in progress are polled for, because an event for each would slow all reads."""
 _LONG: Final = fuse.REQUEST_MAX // 2
 """Behind a write of this size another one is likely."""
 _BACKGROUND: Final = 128
@@ -85,6 +90,8 @@ class LinuxBinding:
         task are only here."""
         self._quiet = asyncio.Event()
         """Set when the last of them is answered."""
+        self._reads: dict[int, InodeId] = {}
+        """The file of each READ among them."""
         self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
         self._expects_long = False
         self._attaching = asyncio.Lock()
@@ -94,6 +101,7 @@ class LinuxBinding:
         self._notifier: KernelNotifier | None = None
         self._ready: Callable[[], None] = lambda: None
         filesystem.when_refused(self._refuse_all)
+        filesystem.when_probed(self._receive_closes)
 
     async def serve(self, ready: Callable[[], None]) -> None:
         """Mount, call `ready` when the kernel has, and serve until unmounted. Raises what mounting raises."""
@@ -183,6 +191,26 @@ class LinuxBinding:
             if len(self._waits) <= 1:
                 return  # whoever asks for one thing at a time has not asked for another yet
 
+    async def _receive_closes(self, ino: InodeId) -> None:
+        """See `FileSystem.when_probed`. close(2) queues the RELEASE before it returns, unless read-ahead through that
+        descriptor is still in progress: then the end of the last read does (`fuse_file_put` in fs/fuse/file.c)."""
+        await self._read_queued()
+        if reads := {unique for unique, one in self._reads.items() if one == ino}:
+            while not reads.isdisjoint(self._reads):  # noqa: ASYNC110
+                await asyncio.sleep(_READ_POLL_S)
+            await self._read_queued()
+
+    async def _read_queued(self) -> None:
+        if self._device < 0:
+            return
+        queue = select.poll()
+        queue.register(self._device, select.POLLIN)
+        for _ in range(_QUEUED_MAX):
+            if self._ended.is_set() or not queue.poll(0):
+                return
+            self._read_requests()
+            await asyncio.sleep(0)
+
     def _read_request(self) -> memoryview:
         """In memory of its own length. For a long one it is new, which nobody has filled with zeros. Raises OSError."""
         if self._expects_long:
@@ -257,6 +285,7 @@ class LinuxBinding:
         """Whether it is answered, or going to be, without a task. Raises struct.error."""
         handle, offset, size, *_ = fuse.READ_IN.unpack_from(request.data)
         self._waits[request.unique] = request.op, request.caller.pid
+        self._reads[request.unique] = request.node
         return self._fs.begin_read(Handle(handle), offset, size, partial(self._end_read, request))
 
     def _end_read(self, request: KernelRequest, found: Buffer | DfsError | None) -> None:
@@ -371,6 +400,7 @@ class LinuxBinding:
     def _is_over(self, unique: int) -> None:
         """Nothing waits for this request from here on."""
         self._waits.pop(unique, None)
+        self._reads.pop(unique, None)
         self._brought.discard(unique)
         if not self._waits:
             self._quiet.set()
