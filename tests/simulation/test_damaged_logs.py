@@ -7,11 +7,15 @@ import shutil
 from asyncio import sleep
 from unittest.mock import patch
 
+import pytest
+
 from dfslib.namenode.group.raft.log import WITHOUT_LOG
 from tests.simulation.cluster import PORT, Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
 from tests.simulation.test_group import change, members
+
+pytestmark = pytest.mark.slow
 
 LARGE = b"on datanodes at once" * 10_000
 

@@ -13,6 +13,8 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
+import pytest
+
 from dfslib.datanode.registration import Registration
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import LockOwner
@@ -24,6 +26,8 @@ from tests.simulation.cluster import Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene, blocks
+
+pytestmark = pytest.mark.slow
 
 _MIB = 1 << 20
 

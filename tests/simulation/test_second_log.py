@@ -13,6 +13,7 @@ from unittest.mock import patch
 from urllib.parse import quote
 
 import aiohttp
+import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT
@@ -31,6 +32,8 @@ from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_lost_writes import sync_as_a_reader
+
+pytestmark = pytest.mark.slow
 
 
 async def followed(scene: Scene) -> Server:
