@@ -61,7 +61,7 @@ def test_opens_whole_accepts_writes_and_survives_a_kill(name, ending, tmp_path):
     with unpacked(name, ending, tmp_path) as cluster:
         cluster.start()
         assert cluster.differences() == []
-        assert cluster.status()["metadata"]["restored_until"] is None
+        assert not any("metadata restored" in namenode.log.read_text() for namenode in cluster.namenodes)
         check_access_rules(cluster)
         cluster.wait_healthy()
         write_new_files(cluster)

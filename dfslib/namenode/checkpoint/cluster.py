@@ -30,8 +30,6 @@ class Cluster:
         self.copied_until_ns: int | None = None
         self.copied: int | None = None
         """The last commit that the copies on a datanode lead to."""
-        self.was_migrated = False
-        """This process has migrated the metadata from an older format."""
         self.begins_epoch = False
         """This process has begun the cluster, restored its metadata or opened it by force: no copy of before is a
         beginning for what changes now."""

@@ -405,7 +405,7 @@ class Keeper:
         assert record is not None
         if record.format < FORMAT_VERSION:
             # Only now: a commit to a store that turns out to be an old copy would fork the history.
-            self.cluster.state, self.cluster.was_migrated = State.MIGRATING, True
+            self.cluster.state = State.MIGRATING
             self.cluster.detail = f"from format {record.format} to format {FORMAT_VERSION}"
             return
         self._gate.opened(record.cluster_id)

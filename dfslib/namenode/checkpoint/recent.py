@@ -202,10 +202,21 @@ class Recent:
             if self._missed is not None or self._about is None:
                 return None
             self._mirror = mirror
-            written = [Written(file.path, file.size) for file in self._done]
-            if self._file is not None:
-                written.append(Written(self._path, self._size))
-            return Followed(written, self._about.epoch, self._last)
+            return self._followed(self._about)
+
+    def _followed(self, about: _About) -> Followed:
+        written = [Written(file.path, file.size) for file in self._done]
+        if self._file is not None:
+            written.append(Written(self._path, self._size))
+        return Followed(written, about.epoch, self._last)
+
+    def begins_with_gap(self) -> bool:
+        """Whether no datanode can follow before it has a new checkpoint, as after a migration, whose commit precedes
+        `begin`. Call it after `make_good`. Raises OSError."""
+        with self._lock:
+            assert self._about is not None
+            followed = self._followed(self._about)
+        return self.has_gap(followed)
 
     def has_gap(self, followed: Followed) -> bool:
         """Whether commits are neither copied nor in these files, so that no restore would reach later ones: a process

@@ -35,8 +35,8 @@ _PATIENCE_S: Final = 1.0
 _CATCH_UP_S: Final = 30.0
 """For an answer before that."""
 _LOOK_EVERY_S: Final = 1.0
-_AFTER_MIGRATION_S: Final = 20.0
-"""Changes wait this long for the first checkpoint after a migration. Clients give up on a request after 30 s."""
+_FIRST_CHECKPOINT_S: Final = 20.0
+"""Changes wait this long for a checkpoint that closes a gap. Clients give up on a request after 30 s."""
 _AVOIDED_S: Final = 30.0
 """A datanode that failed is not asked again before, unless it is the only one."""
 
@@ -99,8 +99,8 @@ class SecondLog:
         self._opened_s = self._monotonic()
 
     def await_checkpoint(self, ship: Callable[[], Awaitable[None]]) -> None:
-        """Hold clients' changes until a datanode follows, and call `ship` to get there. After a migration no datanode
-        can follow before it has a checkpoint: the migration's commit is in no file beside the store."""
+        """Hold clients' changes until a datanode follows, and call `ship` to get there. For a store that opens with
+        commits that are neither archived nor in the files beside it: no datanode can follow without a checkpoint."""
         self._ship = ship
 
     def await_first_follower(self) -> None:
@@ -118,7 +118,7 @@ class SecondLog:
         cannot wait for those: they join by commits."""
         if self._ship is not None and self.is_wanted:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._opened_s + _AFTER_MIGRATION_S - self._monotonic()):
+                async with asyncio.timeout(self._opened_s + _FIRST_CHECKPOINT_S - self._monotonic()):
                     await self._was_followed.wait()
             self._ship = None
         if self._may_change.is_set():

@@ -55,7 +55,7 @@ class Copies:
             peers.trust.readings.opened(engine.read(get_generation))
             self.feed.opened()
             self.second_log.opened()
-            if self.keeper.cluster.was_migrated:
+            if has_log_copy and recent.begins_with_gap():
                 self.second_log.await_checkpoint(self.shipper.run_once)
             on_open()
 
