@@ -18,11 +18,12 @@ from msgspec.structs import replace
 from yarl import URL
 
 from dfslib.datanode.trust import Signed, Trust
-from dfslib.errors import InvalidArgument, Unavailable, UnknownNode, Unproven
+from dfslib.errors import InvalidArgument, Unavailable, UnknownNode, Unproven, VersionMismatch
 from dfslib.model import BlockId, InodeId
 from dfslib.runtime.logs import event
 from dfslib.security.signatures import Message
 from dfslib.transfer.peer_session import why_no_answer
+from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.entries import EntriesBody
@@ -47,6 +48,9 @@ from dfslib.wire.versions import Role
 
 log = logging.getLogger("dfs.registration")
 T = TypeVar("T", bound=msgspec.Struct)
+
+_WITHOUT_VERSION_CHECK: Final = "namenode/0.2.0"
+"""This release does not answer VersionMismatch: it refuses a newer peer with other errors, or lets it join."""
 
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=10, sock_connect=5)
 """A heartbeat is held for about a second; ten times that is silence."""
@@ -264,6 +268,12 @@ class NamenodeClient:
                 if wrong := wrong_server(response.status, response.headers, Role.NAMENODE):
                     self._leave(url)
                     raise Unavailable(f"{url}/ {wrong}")
+                if response.headers.get(routes.HEADER_SERVER) == _WITHOUT_VERSION_CHECK:
+                    self._leave(url)
+                    raise VersionMismatch(
+                        f"the namenode speaks protocol 6 (DFS 0.2.0) and this server speaks protocol "
+                        f"{PROTOCOL_VERSION} (DFS {VERSION}): update the namenode"
+                    )
                 return signed, _Reply(url, response.status, response.headers, await response.read())
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             self._unanswered += 1
