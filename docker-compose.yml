@@ -49,7 +49,8 @@ services:
       placement:
         constraints: [node.role == manager]
       # Two namenodes on one volume refuse each other: the old one goes first.
-      update_config: {order: stop-first, failure_action: rollback, monitor: 20s}
+      # A failed update pauses and is not rolled back: the old image cannot open a volume that the new one has migrated.
+      update_config: {order: stop-first, failure_action: pause, monitor: 20s}
       rollback_config: {order: stop-first}
       restart_policy: {condition: any, delay: 1s}
       resources:
@@ -87,7 +88,7 @@ services:
       mode: global
       # One after the other, each when the cluster is whole with the one before: swarm waits for its health check.
       # Without a delay swarm may begin with the next before it has seen that the one before does not start.
-      update_config: {parallelism: 1, delay: 2s, order: stop-first, failure_action: rollback, monitor: 10s}
+      update_config: {parallelism: 1, delay: 2s, order: stop-first, failure_action: pause, monitor: 10s}
       rollback_config: {parallelism: 1, order: stop-first}
       restart_policy: {condition: any, delay: 1s}
       resources:

@@ -32,7 +32,7 @@ x-namenode: &namenode
 x-deploy: &deploy
   replicas: 1
   # One that stops has another one lead first.
-  update_config: {order: stop-first, failure_action: rollback, monitor: 20s}
+  update_config: {order: stop-first, failure_action: pause, monitor: 20s}
   rollback_config: {order: stop-first}
   restart_policy: {condition: any, delay: 1s}
   resources:

@@ -133,11 +133,12 @@ def make_base() -> None:
         command("import", "-c", f"ENV PIP_CERT={_CERTIFICATES}", archive, BASE)
 
 
-def build_image() -> None:
-    """The project's image, as the compose files name it in these tests."""
+def build_image(checkout: Path = ROOT, tag: str = IMAGE) -> str:
+    """Build the image of a checkout and return its name."""
     make_base()
     # The host's network: the way to the package index is the machine's own.
-    command("build", "--network", "host", "--build-arg", f"BASE_IMAGE={BASE}", "--tag", IMAGE, ROOT)
+    command("build", "--network", "host", "--build-arg", f"BASE_IMAGE={BASE}", "--tag", tag, checkout)
+    return tag
 
 
 def derive(tag: str, *instructions: str) -> str:

@@ -124,10 +124,12 @@ class Stack:
             return found
 
         # The command returns when all tasks run, also while swarm still waits whether the last one stays.
-        wait_until(
-            lambda: status()["State"] not in ("updating", "rollback_started"), "the update has ended", _DEADLINE_S, 0.3
-        )
+        wait_until(lambda: status()["State"] != "updating", "the update has ended", _DEADLINE_S, 0.3)
         assert status()["State"] == state, f"{status()}\n{done.stdout}\n{done.stderr}"
+
+    def roll_back(self, service: str) -> None:
+        """`docker service rollback`; returns when all tasks run the previous image."""
+        engine.command("service", "rollback", "--quiet", f"{self.name}_{service}", timeout_s=5 * DEADLINE_S)
 
     def wait_updated(self, service: str) -> None:
         """Swarm has replaced the tasks of a service, and watches no more whether they stay."""

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from dfslib.version import VERSION
 from http_client import HttpNameNode
 from tests.cluster.real_cluster import ROOT
 from tests.swarm import documents, engine
@@ -148,5 +149,5 @@ def _update(stack: Stack, images: str, checkout: Path) -> None:
     after = {container for service in ("name", "data") for container in stack.containers(service)}
     assert before.isdisjoint(after)
     assert {container.labels["version"] for container in after} == {"next"}
-    here = {"^./dfs.py": f"./dfs.py --url {stack.url}", "finalize$": "finalize --yes"}
-    assert "level" in documents.run(documents.block("./dfs.py upgrade status"), here, checkout)
+    here = {"^./dfs.py": f"./dfs.py --url {stack.url}"}
+    assert VERSION in documents.run(documents.block("./dfs.py upgrade status"), here, checkout)

@@ -105,11 +105,13 @@ def _copies(dfs: HttpNameNode, path: str) -> int:
     return min((problem.copies for problem in dfs.fsck().problems if problem.path == path), default=3)
 
 
-def test_an_image_that_does_not_start_is_rolled_back(cluster: Stack) -> None:
+def test_an_image_that_does_not_start_pauses_the_update(cluster: Stack) -> None:
     broken = engine.derive("broken", 'CMD ["/opt/dfs/app/no_such_file.py"]')
     before = set(cluster.containers("data"))
     with load(cluster, "plain"), HttpNameNode(cluster.url) as dfs:
-        cluster.update("data", broken, "rollback_completed")
+        cluster.update("data", broken, "paused")
+        assert len(before & set(cluster.containers("data"))) == 2, "the others are never stopped"
+        cluster.roll_back("data")
         cluster.wait_alive(3)
         cluster.wait_settled()
         assert len(before & set(cluster.containers("data"))) == 2, "the others are never stopped"
