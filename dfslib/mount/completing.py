@@ -27,6 +27,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire import session as wire
 from dfslib.wire.answers import told_in
+from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.delegation")
 
@@ -65,7 +66,7 @@ class Completing:
         """Changes that the namenode was told of afterwards."""
         self.give_back: Final = self._directories.give_back
         self.others_changed: Final = self._directories.others_changed
-        self.return_idle: Final = self._directories.return_idle
+        self.downgrade_idle: Final = self._directories.downgrade_idle
         self.connected: Final = self._directories.connected
         self._completers: dict[type, Callable[[Any], wire.Result]] = {
             wire.Lookup: self._look,
@@ -93,6 +94,7 @@ class Completing:
                 return answer
         if isinstance(operation, _Naming):
             self._directories.expect(operation)
+            self._directories.resume(_directories(operation))
         if isinstance(operation, wire.Forget):  # what is this mount's, and still there, is known here
             operation = wire.Forget(self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
@@ -391,8 +393,9 @@ class Completing:
 
     def _set_attributes(self, request: wire.SetAttr) -> wire.Result:
         self._directories.require_quiet([request.ino])
-        if request.size is not None or not self._given.is_own(request.ino):
+        if request.size is not None:
             raise NotGiven
+        self._given.require_changeable(request.ino)
         done = self._run(request, request.ino, self._clock.wall_ns())
         assert done is not None
         return wire.Attributes(done)
@@ -400,8 +403,9 @@ class Completing:
     def _write_bytes(self, request: wire.Write) -> wire.Result:
         """They are told with the names."""
         self._directories.require_quiet([request.ino])
+        self._given.require_changeable(request.ino)
         if (
-            not self._given.is_own(request.ino) or not self._steps.may_write
+            not self._steps.may_write
             or not 0 < request.size <= wire.STEP_BYTES_MAX
             or request.generation or request.repeats or request.version
         ):  # fmt: skip
@@ -440,14 +444,16 @@ class Completing:
         self._directories.require_quiet([request.ino])
         if not self.is_own(request.ino):
             raise NotGiven
+        if request.open_mode is not OpenMode.READ:  # others must not open it in a conflicting mode meanwhile
+            self._given.require_changeable(request.ino)
         found = self.find(request.ino) or wire.Attributes(self._given.attr(request.ino))
         self._note(request, request.ino, self._clock.wall_ns())
         return found
 
     def _link(self, request: wire.Link) -> wire.Result:
         self._directories.require_quiet([request.parent])
-        if not self._given.is_own(request.ino):
-            raise NotGiven
+        self._given.require_exclusive([request.parent])
+        self._given.require_changeable(request.ino)
         attr = self._run(request, request.ino, self._now_ns([request.parent]))
         assert attr is not None
         return wire.Attributes(attr, directories=[self._given.attr(request.parent)])
@@ -462,6 +468,7 @@ class Completing:
     def _take_name(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:
         directories = _directories(request)
         self._directories.require_quiet(directories)
+        self._given.require_exclusive(directories)
         if (ino := self._given.find(request.parent, request.name)) is None:
             raise NotFound
         replaced = self._given.find(request.new_parent, request.new_name) if isinstance(request, wire.Rename) else None
@@ -469,8 +476,10 @@ class Completing:
         if isinstance(request, wire.Rename):
             removed = None if request.exchange or replaced == ino else replaced
             self._given.require_movable(ino)
-            if request.exchange and replaced is not None:
+            if replaced is not None:
                 self._given.require_movable(replaced)
+        elif isinstance(request, wire.Rmdir):
+            self._given.require_movable(ino)
         version = 0
         if removed is not None:
             self._directories.require_quiet([removed])  # a write on its way gives it a version that is not known yet
@@ -482,11 +491,12 @@ class Completing:
 
     def _create(self, request: wire.Create) -> wire.Result:
         self._directories.require_quiet([request.parent])
+        self._given.require_exclusive([request.parent])
         if self._given.find(request.parent, request.name) is not None and not request.exclusive:
             raise NotGiven  # what it consists of is to be told
         attr = self._run(request, self._given.next_number(), self._now_ns([request.parent]))
         assert attr is not None
-        self._given.made(attr)
+        self._given.made(request.parent, attr)
         after = [self._given.attr(request.parent)]
         self._directories.keep_numbers()
         return wire.Attributes(attr, created=True, extents=[] if request.open else None, directories=after)

@@ -48,14 +48,20 @@ class GivenKeys:
         """These are not forgotten: the namenode may take them to be there still."""
         self._attrs: dict[InodeId, bytes] = {}
         """Of these directories, and of what is in them."""
-        self._own: set[InodeId] = set()
-        """What this mount has made, and nobody else has seen."""
+        self._own: dict[InodeId, InodeId] = {}
+        """What this mount has made and nobody else has seen, with its directory; NOTHING if it may be in several."""
+        self._exclusive: set[InodeId] = set()
+        """The directories that may be changed here. The others are idle, and can only be read."""
         self._unused = range(0)
         """Numbers for what is going to be made."""
 
     @property
     def directories(self) -> Sequence[InodeId]:
         return list(self._names)
+
+    @property
+    def exclusive(self) -> Collection[InodeId]:
+        return self._exclusive
 
     @property
     def size(self) -> int:
@@ -69,6 +75,29 @@ class GivenKeys:
     def has_names(self, directory: InodeId) -> bool:
         return directory in self._names
 
+    def is_idle(self, directory: InodeId) -> bool:
+        return directory in self._names and directory not in self._exclusive
+
+    def downgrade(self, directories: Iterable[InodeId]) -> None:
+        self._exclusive.difference_update(directories)
+
+    def upgrade(self, directory: InodeId) -> None:
+        """Does nothing if the directory has been returned meanwhile."""
+        if directory in self._names:
+            self._exclusive.add(directory)
+
+    def require_exclusive(self, directories: Iterable[InodeId]) -> None:
+        """Raises NotGiven unless all of these may be changed here."""
+        if not self._exclusive.issuperset(directories):
+            raise NotGiven
+
+    def require_changeable(self, ino: InodeId) -> None:
+        """Raises NotGiven unless others can reach the inode only through an exclusive lease of this mount."""
+        if (directory := self._own.get(ino)) is None:
+            raise NotGiven
+        if (ino if ino in self._names else directory) not in self._exclusive and self.attr(ino).nlink:
+            raise NotGiven
+
     def knows(self, ino: InodeId) -> bool:
         return ino in self._attrs or ino in self._names
 
@@ -77,7 +106,7 @@ class GivenKeys:
 
     def disown(self, ino: InodeId) -> None:
         """Others are going to see it."""
-        self._own.discard(ino)
+        self._own.pop(ino, None)
 
     def attr(self, ino: InodeId) -> Attr:
         """Raises NotGiven where others may change it."""
@@ -90,8 +119,8 @@ class GivenKeys:
         return records.decode_attr(self._inode(ino)).version
 
     def require_movable(self, ino: InodeId) -> None:
-        """Raises NotGiven for a directory that another mount may hold: a flush must not wait for another flush."""
-        if ino not in self._names and ino not in self._own and records.decode_attr(self._inode(ino)).is_dir:
+        """Raises NotGiven for a directory that others may hold or enter: a flush must not wait for another flush."""
+        if ino not in self._exclusive and records.decode_attr(self._inode(ino)).is_dir:
             raise NotGiven
 
     def is_unknown(self, directory: InodeId, name: bytes) -> bool:
@@ -121,6 +150,7 @@ class GivenKeys:
         self._names[directory.ino] = {
             entry.name: records.encode(records.Dentry(entry.attr.ino, entry.attr.type)) for entry in entries
         }
+        self._exclusive.add(directory.ino)
         self._place(directory)
         for attr in (directory, *(entry.attr for entry in entries)):
             if attr.ino not in self._own and (attr is directory or attr.ino not in self._names):
@@ -134,7 +164,7 @@ class GivenKeys:
             for value in self._names.pop(directory, {}).values():
                 ino = records.decode_dentry(value).ino
                 seen.add(ino)
-                self._own.discard(ino)
+                self._own.pop(ino, None)
                 if ino not in self._names:
                     self._attrs.pop(ino, None)
             self._removed(directory)
@@ -161,6 +191,7 @@ class GivenKeys:
         self._missing.clear()
         self._attrs.clear()
         self._own.clear()
+        self._exclusive.clear()
 
     def accessed(self, ino: InodeId, atime_ns: int) -> None:
         """The namenode knows of that."""
@@ -203,11 +234,12 @@ class GivenKeys:
             raise NotGiven
         return InodeId(self._unused[0])
 
-    def made(self, attr: Attr) -> None:
+    def made(self, directory: InodeId, attr: Attr) -> None:
         """This mount has made it by `run`, with the next number."""
         self._unused = self._unused[1:]
-        self._own.add(attr.ino)
+        self._own[attr.ino] = directory
         if attr.is_dir:
+            self._exclusive.add(attr.ino)
             self._names[attr.ino] = {}
             self._place(attr)
 
@@ -216,7 +248,7 @@ class GivenKeys:
         self._names[directory][name] = records.encode(records.Dentry(attr.ino, attr.type))
         self._attrs[attr.ino] = records.encode(attr)
         if not attr.is_dir:
-            self._own.add(attr.ino)
+            self._own[attr.ino] = directory
 
     def remove(self, directory: InodeId, name: bytes) -> bool:
         """The namenode has removed it, for this mount. Whether it was known."""
@@ -227,10 +259,11 @@ class GivenKeys:
         return True
 
     def _removed(self, ino: InodeId) -> None:
-        self._own.discard(ino)
+        self._own.pop(ino, None)
         self._attrs.pop(ino, None)
         self._names.pop(ino, None)
         self._missing.pop(ino, None)
+        self._exclusive.discard(ino)
         self._displace(ino)
 
     def find(self, directory: InodeId, name: bytes) -> InodeId | None:
@@ -262,7 +295,17 @@ class GivenKeys:
             for moved in (ino, self.find(request.parent, request.name)):  # two of them, where they are exchanged
                 if moved is not None and moved in self._names:
                     self._place(self.attr(moved))
+            if request.parent != request.new_parent:
+                self._moved(ino, request.new_parent)
+                if (other := self.find(request.parent, request.name)) is not None:
+                    self._moved(other, request.parent)
+        elif isinstance(request, wire.Link) and self._own[ino] != request.parent:
+            self._own[ino] = wire.NOTHING
         return done.attr
+
+    def _moved(self, ino: InodeId, directory: InodeId) -> None:
+        if ino in self._own:
+            self._own[ino] = directory if self.attr(ino).nlink == 1 else wire.NOTHING
 
     def lost_name(self, ino: InodeId) -> None:
         """`run` has taken a name from it. Others' files are known for their names alone: nothing else drops them."""

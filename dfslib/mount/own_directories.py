@@ -32,7 +32,7 @@ _COUNTED_MAX: Final = 1024
 _REFUSED_S: Final = 5.0
 """Before it asks again."""
 _IDLE_S: Final = 1.0
-"""A directory is returned after this long without a change, so a host that dies blocks only those it was changing."""
+"""A lease is downgraded after this long without a change, so a host that dies blocks only what it was changing."""
 _NUMBERS: Final = 4096
 _KNOWN_MAX: Final = 100_000
 """Inodes, some 500 bytes each; with more all is given back."""
@@ -63,11 +63,14 @@ class OwnDirectories:
         self._wanted: OrderedDict[InodeId, int] = OrderedDict()
         self._refused: dict[InodeId, float] = {}
         self.asking: dict[InodeId, asyncio.Task[None]] = {}
-        """Until the namenode has answered whether they are this mount's."""
+        """Until the namenode has answered a request for their leases, or a downgrade."""
         self._returning: Counter[InodeId] = Counter()
         """Directories that are being given back: asked for now, they would be taken for given back, too."""
         self._idle_since_s: dict[InodeId, float] = {}
-        """When `return_idle` first saw each directory after its last change."""
+        """When `downgrade_idle` first saw each directory after its last change."""
+        self._unreported: set[InodeId] = set()
+        """Downgraded here; the namenode learns of it after the next flush."""
+        self._is_downgrading = False
         self._reserving = False
         self._is_emptying = False
         """Since this mount has removed a directory, it has made no name."""
@@ -205,12 +208,59 @@ class OwnDirectories:
             await asyncio.wait(asking)
         await self.let_go(directories)
 
-    def return_idle(self) -> None:
-        """Return the directories that have not been changed lately. To be called several times a second."""
+    def downgrade_idle(self) -> None:
+        """Give up the right to change directories that have not been changed lately, so that nobody waits long for them
+        if this host dies. What is known of them stays valid until a recall. To be called several times a second."""
         now_s = self._clock.monotonic_s()
-        self._idle_since_s = {one: self._idle_since_s.get(one, now_s) for one in self._given.directories}
-        if idle := [one for one, since_s in self._idle_since_s.items() if now_s - since_s >= _IDLE_S]:
-            self.let_go(idle)
+        self._idle_since_s = {one: self._idle_since_s.get(one, now_s) for one in self._given.exclusive}
+        idle = [one for one, since_s in self._idle_since_s.items() if now_s - since_s >= _IDLE_S]
+        if idle and not self._is_downgrading:
+            self._is_downgrading, self._unreported = True, set(idle)
+            self._given.downgrade(idle)
+            self._tasks.spawn(self._downgrade(), "downgrade")
+
+    async def _downgrade(self) -> None:
+        try:
+            await self._steps.told()
+            idle = [one for one in self._unreported if self._given.is_idle(one) and one not in self.asking]
+            self._unreported.clear()
+            if idle:
+                report = self._tasks.spawn(self._report_idle(idle), "report idle")
+                self.asking.update(dict.fromkeys(idle, report))
+        finally:
+            self._is_downgrading = False
+
+    async def _report_idle(self, directories: list[InodeId]) -> None:
+        try:
+            await self._session.ask(wire.GaveBack(0, idle=directories), patient=True)
+        except DfsError as error:  # the session has ended, and its leases with it
+            log.info(event("directories not downgraded", reason=error))
+        finally:
+            for one in directories:
+                del self.asking[one]
+
+    def resume(self, directories: Sequence[InodeId]) -> None:
+        """Get back the right to change those of the directories that are idle."""
+        for one in directories:
+            if one in self._unreported:
+                self._given.upgrade(one)
+            elif self._given.is_idle(one) and one not in self.asking:
+                self.asking[one] = self._tasks.spawn(self._resume(one), "resume")
+
+    async def _resume(self, directory: InodeId) -> None:
+        try:
+            answer = await self._session.ask(wire.Delegate(directory, resume=True))
+            assert isinstance(answer, wire.Delegation)
+            if answer.attr is None:
+                self.let_go([directory])
+            else:
+                self._given.upgrade(directory)
+                self._steps.may_write = answer.has_room
+        except DfsError as error:
+            log.info(event("directory not resumed", inode=directory, reason=error))
+            self.let_go([directory])
+        finally:
+            del self.asking[directory]
 
     def others_changed(self, inodes: Sequence[InodeId]) -> None:
         """No recall comes before a removed tree is reaped, nor before a change that this mount has abandoned. Nor

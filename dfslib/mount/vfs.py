@@ -224,7 +224,7 @@ class VFS:
     async def _write_back(self) -> None:
         """Separate from `_tick`, which can wait for the namenode."""
         self._files.seal(self._clock.monotonic_s() - _AGE_S)
-        self._completing.return_idle()
+        self._completing.downgrade_idle()
 
     async def _tick(self) -> None:
         self._retries.expire()

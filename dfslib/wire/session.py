@@ -467,16 +467,20 @@ class GetExport(msgspec.Struct, frozen=True, array_like=True, tag=32):
 class GaveBack(msgspec.Struct, frozen=True, array_like=True, tag=33):
     """-> Done. The mount does not rely on what `Recall` number `number` was about, and has opened what it had open of
     it. `directories`: it completes nothing there any more, and has told all that it has done; ALL_OF_THEM stands for
-    all that it had."""
+    all that it had. `idle`: it has flushed these and changes nothing there without `Delegate.resume`, but goes on
+    relying on them as on a read lease."""
 
     number: int
     directories: list[Inode] = []
+    idle: list[Inode] = []
 
 
 class Delegate(msgspec.Struct, frozen=True, array_like=True, tag=34):
-    """-> Delegation. The mount wants to complete itself what programs do in a directory."""
+    """-> Delegation. The mount wants to complete itself what programs do in a directory. `resume`: it has the
+    directory's names under an idle lease, so the answer has none."""
 
     ino: Inode
+    resume: bool = False
 
 
 class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):

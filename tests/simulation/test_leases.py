@@ -8,6 +8,8 @@ import pytest
 
 from dfslib.errors import Exists, NotEmpty
 from dfslib.model import ROOT
+from dfslib.mount import own_directories
+from dfslib.mount.filesystem import AttrUpdate
 from dfslib.mount.own_directories import OwnDirectories
 from tests.simulation.clients import close
 from tests.simulation.cluster import Mount
@@ -83,9 +85,9 @@ async def test_a_batch_has_what_a_mount_has_not_flushed(scene):
 
 
 @scenario(1)
-async def test_an_idle_directory_is_returned(scene):
+async def test_nobody_waits_for_an_idle_lease_of_a_dead_host(scene):
     own, _, _ = await own_directory(scene)
-    await sleep(2)
+    await sleep(2.5)
     own.kill(silently=True, away_s=1000)
     restart(scene)
     await scene.until(scene.all_alive, "the namenode is back")
@@ -174,7 +176,10 @@ async def test_an_operator_evicts_a_mount(scene):
 @scenario(1, DFS_SESSION_GRACE="20")
 async def test_a_connected_mount_that_ignores_a_recall_is_evicted(scene):
     own, other, directory = await own_directory(scene)
-    with patch.object(OwnDirectories, "let_go", lambda *_: create_task(sleep(0))):
+    with (
+        patch.object(OwnDirectories, "let_go", lambda *_: create_task(sleep(0))),
+        patch.object(own_directories, "_IDLE_S", 1000),
+    ):
         assert 20 < await seconds_for(scene, Program(scene.world, other, directory).make(b"new", 2)) < 23
     assert "recall" in (await listed(scene, own))["evicted"]
 
@@ -216,3 +221,38 @@ async def test_writes_survive_a_power_cut_a_second_later_without_any_call(scene)
     await scene.call("POST", f"/cluster/evict?mount={mount.name}")
     for name, data in files.items():
         assert await scene.read(f"/{name}") == data, name
+
+
+@scenario(1)
+async def test_nothing_is_changed_locally_under_an_idle_lease(scene):
+    own, other, directory = await own_directory(scene)
+    file = await scene.world.run(own.process, own.vfs.lookup(caller(), directory, b"3"))
+    await sleep(2)
+    await scene.world.run(own.process, own.vfs.statfs(ROOT))  # which renews its read leases
+    scene.cluster.cut_off(own)
+    program = Program(scene.world, own, directory)
+    assert await program.owner(b"3") == 1
+    changes = [
+        create_task(program.make(b"new", 1)),
+        create_task(scene.world.run(own.process, own.vfs.setattr(caller(), file.ino, AttrUpdate(mode=0o600), None))),
+    ]
+    assert await seconds_for(scene, Program(scene.world, other, directory).make(b"new", 2)) < 3
+    assert not any(one.done() for one in changes)
+    scene.world.network.mend()
+    with pytest.raises(Exists):
+        await changes[0]
+    assert (await changes[1]).mode == 0o600
+
+
+@scenario(1)
+async def test_a_resumed_lease_survives_a_restart(scene):
+    await scene.write("/else/file", b"")
+    own, _, directory = await own_directory(scene)
+    await sleep(3)
+    assert (await listed(scene, own))["directories"] == 0
+    await Program(scene.world, own, directory).make(b"again", 1)
+    scene.cluster.cut_off(own)
+    await Program(scene.world, own, directory).remove(b"3")
+    restart(scene)
+    await scene.until(scene.all_alive, "the namenode is back")
+    await require_that_only_its_directory_waits(scene, own, scene.namenode)

@@ -29,19 +29,22 @@ _TARGETS_BYTES: Final = wire.FRAME_MAX // 2
 """Nor of one whose symbolic links have more: with the names and attributes they would not fit into a frame."""
 
 
-def _names_of(txn: ReadTxn, ino: InodeId) -> wire.Delegation:
+def _names_of(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Delegation:
     """A directory as it is given to a mount; without attributes where it is not."""
     attr = records.get_directory(txn, ino)
     if txn.get(keys.export(ino)) is not None or not is_in_tree(txn, ino):  # what is reaped is not recalled
         return wire.Delegation(None)
+    if not with_names:
+        return wire.Delegation(attr)
     found = list(islice(records.scan_entries(txn, ino), _NAMES_MAX + 1))
     if len(found) > _NAMES_MAX or sum(len(entry.attr.target) for entry in found) > _TARGETS_BYTES:
         return wire.Delegation(attr, whole=False)
     return wire.Delegation(attr, found)
 
 
-def _grant(session_id: str, ino: InodeId, txn: Txn) -> wire.Delegation:
-    given = _names_of(txn, ino)
+def _grant(session_id: str, request: wire.Delegate, txn: Txn) -> wire.Delegation:
+    ino = request.ino
+    given = _names_of(txn, ino, with_names=not request.resume)
     if given.attr is not None:
         txn.put(keys.lease(ino), session_id.encode())
     return given
@@ -61,14 +64,18 @@ class Delegated:
         """Its names are read as by a change: so what others have begun there is seen, or waits."""
         _require_all(session)
         delegations = self._sessions.delegations
-        if not session.may_rely or not await delegations.give(session, request.ino):
+        if request.resume:
+            is_free = delegations.resume(session, request.ino)
+        else:
+            is_free = session.may_rely and await delegations.give(session, request.ino)
+        if not is_free:
             return wire.Delegation(None)
         given = wire.Delegation(None)
         try:
-            given = await self._engine.transact(partial(_grant, session.id, request.ino), session)
+            given = await self._engine.transact(partial(_grant, session.id, request), session)
         finally:
-            if given.attr is None:
-                delegations.gave_back(session, [request.ino])
+            if given.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
+                (delegations.downgrade if request.resume else delegations.gave_back)(session, [request.ino])
         self._is_told(session, request.ino)
         return replace(given, has_room=self._deferral.has_room)
 

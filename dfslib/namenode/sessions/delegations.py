@@ -1,7 +1,11 @@
 """Exclusive leases: the directories in which one mount applies changes locally and flushes them later.
 
 Nobody else reads or changes such a directory until its mount has flushed and returned it, or the mount's session has
-ended (table.py). No timeout here takes a lease away, because the mount holds changes that programs saw succeed.
+ended (table.py). No timeout here takes it away, because the mount holds changes that programs saw succeed.
+
+A mount downgrades a lease that it has not used for a second. An idle lease has nothing to flush and is not committed.
+It is recalled like any other, but taken like a read lease if the mount does not answer. So the mount keeps what it has
+cached, and a host that dies blocks only the directories that it was changing.
 
 A grant is committed before the mount learns of it, so it outlives this process. A return takes effect at once and is
 committed within a round. A crash in between revives the lease, which is safe: the mount returns everything when it
@@ -23,7 +27,7 @@ from dfslib.errors import Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
-from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.session import WAITED_S, Session
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
 
@@ -53,13 +57,20 @@ class _Recall:
 
 
 class Delegations:
-    """`sessions`: by their ids. `monotonic`: seconds. The thread that writes the metadata reads this, too."""
+    """`sessions`: by their ids. `monotonic`: seconds. `is_late` is called for a session whose idle leases are taken.
+    The thread that writes the metadata reads this, too."""
 
-    def __init__(self, engine: MetadataEngine, sessions: Mapping[str, Session], monotonic: Callable[[], float]) -> None:
+    def __init__(
+        self, engine: MetadataEngine, sessions: Mapping[str, Session], monotonic: Callable[[], float],
+        is_late: Callable[[Session], object],
+    ) -> None:  # fmt: skip
+        self._is_late = is_late
         self._engine = engine
         self._sessions = sessions
         self._monotonic = monotonic
         self._holders: dict[InodeId, Session] = {}
+        self._idle: set[InodeId] = set()
+        """Those of them whose leases are downgraded."""
         self._returned: set[InodeId] = set()
         """Their keys may still be in the metadata."""
         self._resting: dict[InodeId, float] = {}
@@ -77,8 +88,8 @@ class Delegations:
         return len(self._holders)
 
     def counts(self) -> Counter[str]:
-        """How many each session holds, by its id."""
-        return Counter(holder.id for holder in self._holders.values())
+        """How many leases that are not idle each session holds, by its id."""
+        return Counter(holder.id for one, holder in self._holders.items() if one not in self._idle)
 
     @property
     def untold(self) -> int:
@@ -125,6 +136,15 @@ class Delegations:
         if self._who_knows(directory, session) or not self._is_free(session, directory):
             return False
         self._holders[directory] = session
+        self._idle.discard(directory)
+        return True
+
+    def resume(self, session: Session, directory: InodeId) -> bool:
+        """Like `give` for an idle lease, which it refuses if others have asked for the directory since."""
+        recall = self._recalls.get(session)
+        if not self.has(session, directory) or (recall is not None and directory in recall.returned):
+            return False
+        self._idle.discard(directory)
         return True
 
     def made(self, session: Session, directory: InodeId) -> None:
@@ -174,6 +194,7 @@ class Delegations:
         for one in directories:
             if self._holders.get(one) is session:
                 del self._holders[one]
+                self._idle.discard(one)
                 self._returned.add(one)
                 if recall is not None and (returned := recall.returned.pop(one, None)) is not None:
                     self._resting[one], recall.progress_s = now_s + _REST_S, now_s
@@ -183,12 +204,40 @@ class Delegations:
             if recall.is_reported:
                 log.info(event("no longer waiting for a mount", mount=session.name))
 
+    def downgrade(self, session: Session, directories: Collection[InodeId]) -> None:
+        """The session has flushed everything there, and asks before it changes anything again."""
+        idle = [one for one in directories if self.has(session, one)]
+        self._idle.update(idle)
+        self._returned.update(idle)
+        if (recall := self._recalls.get(session)) is not None:
+            self._take_later(session, [one for one in idle if one in recall.returned])
+
+    def _take_later(self, holder: Session, idle: list[InodeId]) -> None:
+        """Give a connected mount time to answer the recall of these, so that it need not drop its caches."""
+        if idle:
+            delay_s = 0.0 if holder.connection is None else WAITED_S
+            asyncio.get_running_loop().call_later(delay_s, self._take_idle, holder, idle)
+
+    def _take_idle(self, holder: Session, directories: list[InodeId]) -> None:
+        """Take those that are still recalled, once the mount no longer relies on them."""
+        recall = self._recalls.get(holder)
+        late = [] if recall is None else [one for one in directories if one in recall.returned and one in self._idle]
+        if not late:
+            return
+        if (left_s := WAITED_S if holder.following else holder.relies_until_s - self._monotonic()) > 0:
+            asyncio.get_running_loop().call_later(left_s, self._take_idle, holder, late)
+            return
+        self._is_late(holder)
+        if holder.connection is not None:  # so that it drops them before any answer renews its leases
+            holder.connection.cut_off(b"idle directories were not returned in time")
+        self.gave_back(holder, late)
+
     def ended(self, session: Session) -> None:
         """The end of the session is committed."""
         self.gave_back(session, [wire.ALL_OF_THEM])
 
     async def clear_returned(self) -> None:
-        """Delete the keys of returned leases. Raises what `MetadataEngine.transact` does."""
+        """Delete the keys of returned and idle leases. Raises what `MetadataEngine.transact` does."""
         while self._returned:
             some = [self._returned.pop() for _ in range(min(len(self._returned), _CLEARED_MAX))]
             try:
@@ -199,7 +248,8 @@ class Delegations:
 
     def _clear(self, directories: Sequence[InodeId], txn: Txn) -> None:
         for one in directories:
-            if one not in self._holders and txn.get(keys.lease(one)) is not None:  # else it was granted again
+            is_granted_again = one in self._holders and one not in self._idle
+            if not is_granted_again and txn.get(keys.lease(one)) is not None:
                 txn.delete(keys.lease(one))
 
     # -------------------------------------------------------------------------------------------------- waiting
@@ -248,6 +298,7 @@ class Delegations:
             self.recalls += len(some)
             holder.recalls += len(some)
             holder.send(wire.Recall(0, [], [], some))
+            self._take_later(holder, [one for one in some if one in self._idle])
         return waits
 
     async def _until(self, returned: asyncio.Event) -> None:

@@ -34,7 +34,7 @@ class DelegationsCollector(Collector):
         untold = "Changes that mounts have completed themselves and are still to tell"
         lost = "Files with errors of such changes that no program has been told of"
         return [
-            GaugeMetricFamily("dfs_delegations", "Directories that are one mount's alone", value=len(known)),
+            GaugeMetricFamily("dfs_delegations", "Exclusive leases on directories", value=known.counts().total()),
             CounterMetricFamily("dfs_delegation_recalls", recalls, value=known.recalls),
             CounterMetricFamily("dfs_delegation_fences", fences, value=known.fences),
             GaugeMetricFamily("dfs_delegation_untold", untold, value=known.untold),

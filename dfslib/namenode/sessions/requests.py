@@ -134,7 +134,9 @@ class Requests:
     def _gave_back(self, session: Session, request: wire.GaveBack) -> wire.Result:
         if request.directories:
             self._sessions.delegations.gave_back(session, request.directories)
-        if not session.gave_back(request.number):
+        if request.idle:
+            self._sessions.delegations.downgrade(session, request.idle)
+        elif not session.gave_back(request.number):
             self._sessions.unsure_opens.is_back(session)
         return self.done
 

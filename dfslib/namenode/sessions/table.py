@@ -83,7 +83,7 @@ class Sessions:
         self.probes = Probes(self._sessions, stamp)
         self.sharing = Sharing(self.probes, monotonic)
         self.unsure_opens = UnsureOpens(monotonic)
-        self.delegations = Delegations(engine, self._sessions, monotonic)
+        self.delegations = Delegations(engine, self._sessions, monotonic, self.unsure_opens.lost_sight)
         self.evictions = Evictions(monotonic)
         self._ticked_s = 0.0
         self.leaves = Leaves(self._sessions, self.delegations, monotonic, self.unsure_opens.lost_sight, executor)

@@ -174,10 +174,10 @@ def test_what_was_done_survives_a_lost_session() -> None:
     with_mounts(2, run, completes=True)
 
 
-def test_a_mount_that_is_cut_off_holds_others_up_for_no_longer_than_its_lease() -> None:
+def test_a_mount_that_is_cut_off_holds_others_up_until_its_session_ends() -> None:
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         directory = await own_directory(one)
-        await namenode.cut(0)
+        await namenode.evict(0)
         await make(other, directory, b"theirs", b"x")
         namenode.doors[0].is_open = True
         ino = (await one.lookup(PROGRAM, directory, b"theirs")).ino
