@@ -138,7 +138,7 @@ class Notifier(Protocol):
         ...
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> Awaitable[None]:
-        """Drop a name; done when the kernel has. Unknown names are fine."""
+        """Drop a name, which also detaches the mounts at and below it. Unknown names are ignored."""
         ...
 
     @property
@@ -152,11 +152,7 @@ class Notifier(Protocol):
         ...
 
     def invalidate_all(self) -> Awaitable[None]:
-        """Drop the attributes and pages of every inode that the kernel knows, and every name, if it can be done."""
-        ...
-
-    async def drop_names(self) -> bool:
-        """Return when the kernel looks up every name before it uses it; False where it cannot be told to."""
+        """Drop the attributes and pages of every inode that the kernel knows."""
         ...
 
     def knows(self, ino: InodeId) -> bool:

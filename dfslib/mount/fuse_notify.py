@@ -20,6 +20,7 @@ import queue
 import struct
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from dfslib.model import ROOT, InodeId
@@ -69,7 +70,6 @@ class KernelNotifier:
     def __init__(
         self,
         device: int,
-        minor: int,
         known: Collection[InodeId],
         executor: Executor,
         backings: KernelBackings | None = None,
@@ -79,7 +79,6 @@ class KernelNotifier:
         self.backings: Final = backings
         self.can_expire: Final = can_expire
         self._device = device
-        self._minor = minor
         self._known = known
         self._loop = asyncio.get_running_loop()
         self._unreadable = mmap.mmap(-1, 1, prot=0)
@@ -108,20 +107,12 @@ class KernelNotifier:
         return self._put(self._of_names, [_entry(parent, name, 0)])
 
     def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> asyncio.Future[None]:
-        expired = [_entry(*name, fuse.EXPIRE_ONLY) for name in names] if self.can_expire else []
-        return self._put(self._of_names, [*expired, *(_inode(ino, attributes_only=True) for ino in inodes)])
+        expired = (_entry(*name, fuse.EXPIRE_ONLY) for name in (tuple(names) if self.can_expire else ()))
+        return self._put(self._of_names, chain(expired, [_inode(ino, attributes_only=True) for ino in inodes]))
 
     def invalidate_all(self) -> asyncio.Future[None]:
-        messages = [_inode(ino, attributes_only=False) for ino in (ROOT, *self._known)]  # which it was never given
-        if self._minor >= fuse.EPOCH_SINCE:
-            messages.insert(0, _message(fuse.NOTIFY_INC_EPOCH))
-        return self._put(self._of_names, messages)
-
-    async def drop_names(self) -> bool:
-        if self._minor < fuse.EPOCH_SINCE:
-            return False
-        await self._put(self._of_names, [_message(fuse.NOTIFY_INC_EPOCH)])
-        return True
+        inodes = (ROOT, *self._known)  # the kernel never looks up the root
+        return self._put(self._of_names, (_inode(ino, attributes_only=False) for ino in inodes))
 
     def knows(self, ino: InodeId) -> bool:
         return ino == ROOT or ino in self._known

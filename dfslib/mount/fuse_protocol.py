@@ -181,9 +181,6 @@ _STATFS: Final = Struct("=QQQQQIIII6I")
 NOTIFY_INVAL_INODE: Final = 2
 NOTIFY_INVAL_ENTRY: Final = 3
 NOTIFY_STORE: Final = 4
-NOTIFY_INC_EPOCH: Final = 8
-EPOCH_SINCE: Final = 44
-"""The minor version from which all names can be dropped at once."""
 OPEN_KILL_SUIDGID: Final = 1
 FOPEN_DIRECT_IO: Final = 1
 FOPEN_KEEP_CACHE: Final = 2

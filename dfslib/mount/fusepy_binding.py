@@ -95,9 +95,6 @@ class _NoNotifier:
     async def invalidate_all(self) -> None:
         return
 
-    async def drop_names(self) -> bool:
-        return False
-
 
 async def serve(
     filesystem: FileSystem,

@@ -121,7 +121,7 @@ class Invalidations:
 
     def name_has_changed(self, parent: InodeId, name: bytes, mark: int) -> bool:
         """Whether others may have changed where it leads since the mark was taken."""
-        return self._names_are_forgotten(mark) or self._names.is_noted((parent, name), mark)
+        return self.names_are_forgotten(mark) or self._names.is_noted((parent, name), mark)
 
     def was_renamed(self, parent: InodeId, name: bytes, mark: int) -> bool:
         """By this mount, since the mark was taken. Where that is not known any more, `name_has_changed`."""
@@ -133,13 +133,14 @@ class Invalidations:
 
     def may_keep_listing(self, directory: InodeId, mark: int) -> bool:
         """As `may_keep_name`, of all names."""
-        has_changed = self._names_are_forgotten(mark) or self._name_changed > mark
+        has_changed = self.names_are_forgotten(mark) or self._name_changed > mark
         return self._hears_of_names(directory, mark) and not has_changed
 
     def _hears_of_names(self, directory: InodeId, mark: int) -> bool:
         return self.may_rely(mark) and not self.was_any_forgotten([directory], mark)
 
-    def _names_are_forgotten(self, mark: int) -> bool:
+    def names_are_forgotten(self, mark: int) -> bool:
+        """Return whether any name may have changed since the mark, for example because the connection was lost."""
         return self._names.floor > mark or self._renamed.floor > mark
 
     def others_have_changed(self, ino: InodeId, mark: int) -> bool:

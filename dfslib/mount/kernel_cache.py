@@ -10,13 +10,13 @@ from dfslib.model import InodeId
 from dfslib.mount.file import File, OpenFile
 from dfslib.mount.filesystem import Notifier
 from dfslib.mount.given_directories import GivenDirectories
-from dfslib.mount.names import Names, PendingDrop
+from dfslib.mount.names import Name, Names, PendingDrop
 from dfslib.runtime.tasks import Tasks
 from dfslib.wire.session import Invalidate
 
 CACHE_S: Final = 60.0
-"""Attributes and names are kept for so long, because changes of others are pushed. Bounds for how long a name that
-changed while the namenode was away may live on, in kernels that cannot be told to drop all names."""
+"""Attributes and names are kept for so long, because changes of others are pushed. A kernel that cannot expire a
+dentry on request stops using it after this time."""
 _TELLING_S: Final = 60.0
 """A notification waits for reads of the same pages, and these for datanodes."""
 _TAKEN_S: Final = (0.05, 1.0)
@@ -34,7 +34,7 @@ class KernelCache:
         on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
     ) -> None:
         self.directories = GivenDirectories(self.knows)
-        self.names = Names(monotonic, self.directories.has, names, on_forgotten)
+        self.names = Names(monotonic, self.directories.has, names, on_forgotten, self._begin_eviction)
         self._tasks = tasks
         self._monotonic = monotonic
         self._notifier: Notifier | None = None
@@ -50,8 +50,6 @@ class KernelCache:
         drops one that a notification overtakes."""
         self._telling: dict[InodeId, asyncio.Task[None]] = {}
         """The last notification of each inode that is under way; it ends behind those before."""
-        self._breaks = 0
-        """How often changes were told of no more."""
 
     def attach(self, notifier: Notifier) -> None:
         self._notifier = notifier
@@ -81,17 +79,36 @@ class KernelCache:
             else:
                 self._tasks.spawn(self._drop_name(self._notifier.invalidate_entry(parent, name), drop), "drop name")
 
+    def can_forget_directory(self, directory: InodeId) -> bool:
+        """Return False if the kernel has names of the directory cached and cannot expire them. Dropping them instead
+        would detach the mounts below them."""
+        if self._notifier is None or self._notifier.can_expire:
+            return True
+        return not any(self.knows(ino) for _, ino in self.names.cached(directory))
+
     async def forget_directory(self, directory: InodeId) -> bool:
-        """Return when the kernel asks for its attributes, and each name there, before it uses them again, also those
-        that it was being given. None of them is suspect. False where that cannot be had."""
+        """Make the kernel request the directory's attributes and names again before it uses them, including those in
+        replies that are in flight. Return False as soon as that turns out to be impossible."""
         if self._notifier is None:
             return True
-        if not self._notifier.can_expire or not self.names.are_all:
-            return False
         for _ in range(2):  # who looks again after that is known at the namenode
+            if not self.can_forget_directory(directory):
+                return False
             with self.names.forgetting_below(directory) as names:
                 await self._notifier.expire(names, [directory])
         return True
+
+    def _begin_eviction(self) -> None:
+        self._tasks.spawn(self._evict(), "evict names")
+
+    async def _evict(self) -> None:
+        with self.names.evicting(self.knows) as names:
+            if not names or self._notifier is None:
+                return
+            if self._notifier.can_expire:
+                await self._notifier.expire(names, [])
+            else:
+                await asyncio.sleep(CACHE_S)
 
     def drop_attributes(self, ino: InodeId) -> None:
         if self._notifier is not None:
@@ -116,27 +133,37 @@ class KernelCache:
             self._tell(ino, self._notifier.invalidate_inode(ino))
 
     def drop_all(self) -> None:
-        """From here on nobody tells of changes. Names, where they cannot be dropped, are suspect until the kernel
-        asks for them again by itself."""
+        """Drop all attributes and pages, because invalidations no longer arrive. For names, see revalidation.py."""
         self._pages.clear()
         self._unwatched.clear()
         self._dropping.clear()
-        self._breaks += 1
-        self.names.everything_changed(float("inf"))
+        self.names.disconnected()
         if self._notifier is not None:
+            # Attributes go first. A path walk then waits in GETATTR, whose failure is harmless. If a LOOKUP of an
+            # expired dentry fails, the kernel drops the dentry and the mounts below it.
             self._tasks.spawn(_until_done(self._notifier.invalidate_all()), "notify kernel")
+            self._tasks.spawn(self.expire_names(), "expire names")
 
-    def connected(self) -> None:
-        """Changes are told of again."""
-        if self.names.nothing_is_known:
-            self.names.everything_changed(self._monotonic() + CACHE_S)
-            if self._notifier is not None:
-                self._tasks.spawn(self._drop_names(self._notifier, self._breaks), "drop names")
+    async def expire_names(self) -> bool:
+        """Make the kernel look up every name again before it uses it. Return False if it lacks that ability."""
+        if self._notifier is None or not self._notifier.can_expire:
+            return False
+        await self._notifier.expire([name for name, _ in self.cached_names()], [])
+        return True
 
-    async def _drop_names(self, notifier: Notifier, breaks: int) -> None:
-        """Else each open would be refused once for as long as a name may live, and its path be looked up twice."""
-        if await notifier.drop_names() and breaks == self._breaks:
-            self.names.everything_dropped()
+    def cached_names(self) -> list[tuple[Name, InodeId]]:
+        """Return the names that the kernel may use without a lookup, with their inodes. Directories come first."""
+        directories: list[tuple[Name, InodeId]] = []
+        others: list[tuple[Name, InodeId]] = []
+        for entry in self.names.cached():
+            if self.knows(entry[1]):
+                (directories if self.directories.has(entry[1]) else others).append(entry)
+        return directories + others
+
+    async def until_notified(self) -> None:
+        """Wait until the kernel has processed all notifications about names that are queued."""
+        if self._notifier is not None:
+            await self._notifier.expire([], [])
 
     async def _drop_name(self, dropping: Awaitable[None], drop: PendingDrop | None) -> None:
         try:

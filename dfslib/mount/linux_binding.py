@@ -459,7 +459,6 @@ class LinuxBinding:
         backings = KernelBackings(self._device) if Init.PASSTHROUGH in agreed else None
         self._notifier = KernelNotifier(
             self._device,
-            minor,
             self._references,
             self._executor,
             backings,

@@ -143,18 +143,14 @@ class Lookups:
         kernel came. Told ESTALE it comes again, but not in mkdir(2), link(2) and others that make names: programs would
         see it. None: the name is to be looked up again."""
         ways = self._names.ways_to(parent)
-        if len(ways) == 1:
-            if not await self._leads_there(ways[0]):
-                return False
+        if len(ways) == 1 and await self.leads_there(ways[0]):
             # Else it is not known which directory was in its place when this was asked.
             return None if any(self._invalidations.name_has_changed(*one, mark) for one, _ in ways[0]) else True
-        is_reached = False
         for way in ways:
             last, is_missing = await self._walk(way, name)
             if not is_missing:
                 return None if last == (parent, name) else False
-            is_reached |= last == (parent, name)
-        return is_reached  # else the name would be made where no path of the program leads
+        return bool(ways)  # a request to create the name by a stale path is refused then, and that is repeated
 
     async def _walk(self, way: Way, name: bytes) -> tuple[Name, bool | None]:
         """Down the way and on to the name, as far as there are directories: the last name asked for, and whether it is
@@ -172,7 +168,7 @@ class Lookups:
             directory = answer.attr.ino
         return last, False
 
-    async def _leads_there(self, way: Way) -> bool:
+    async def leads_there(self, way: Way) -> bool:
         """Whether the names by which the kernel came to a directory lead there."""
         for (parent, name), ino in way:
             if self._tree.find(parent, name) != ino:
@@ -197,6 +193,8 @@ class Lookups:
                 if self._invalidations.may_keep_name(parent, name, mark):
                     self._tree.missing(parent, name, seen)
                 raise
+            if self._invalidations.names_are_forgotten(mark):
+                continue  # the kernel would have to drop this name afterwards, and with it the mounts below it
             assert isinstance(answer, wire.Attributes)
             attr = self.heard(answer, mark)
             if self._invalidations.may_rely(mark) and not self._invalidations.has_changed(attr.ino, mark):
@@ -217,11 +215,14 @@ class Lookups:
         """As directories.Fetch."""
         if not after and (known := self.known_entries(directory)) is not None:
             return known, False
-        mark, seen = self._invalidations.now(), self._tree.mark()
-        try:
-            answer = await self._session.call(wire.ReadDirectory(directory, after, limit))
-        except NotFound:  # removed while it was open: it is empty
-            return [], False
+        for _ in range(_FINDS_MAX):
+            mark, seen = self._invalidations.now(), self._tree.mark()
+            try:
+                answer = await self._session.call(wire.ReadDirectory(directory, after, limit))
+            except NotFound:  # removed while it was open: it is empty
+                return [], False
+            if not self._invalidations.names_are_forgotten(mark):  # as in `_find`
+                break
         assert isinstance(answer, wire.Entries)
         found = []
         for entry in answer.entries:

@@ -28,8 +28,10 @@ _FORGOTTEN_S: Final = 5.0
 """By then no program is on its way through a name that was forgotten, and nobody has kept what it led to from it."""
 _KEPT: Final = 1 << 16
 """At least; some 350 bytes each."""
-_EVICTION_STEPS: Final = 8
-"""For each new name: all the old ones may be those of directories."""
+_EVICTION_BATCH: Final = 1024
+"""Names are evicted once this many have been added beyond the limit."""
+_EVICTION_STEPS: Final = 8 * _EVICTION_BATCH
+"""Names examined per batch: the oldest may all belong to directories, which are kept."""
 _SETTLED_MAX: Final = 4096
 _WAYS_MAX: Final = 8
 
@@ -44,10 +46,10 @@ _NONE_ASKED: Final[Asked] = MappingProxyType({})
 
 @dataclass(frozen=True, eq=False)
 class PendingDrop:
-    """A name that the kernel is being told to drop. `led_to` is None where it may be one of the evicted ones."""
+    """A name that the kernel is being told to drop."""
 
     name: Name
-    led_to: InodeId | None
+    led_to: InodeId
 
 
 class Dentry(NamedTuple):
@@ -75,7 +77,7 @@ class _Ended(NamedTuple):
 
     added_s: float
     until_s: float
-    ino: InodeId | None
+    ino: InodeId
     names: set[Name]
 
 
@@ -86,14 +88,14 @@ class _Settled:
         self._last: deque[_Ended] = deque()
         self.lost_until_s = 0.0
 
-    def add(self, ino: InodeId | None, suspicion: _Suspicion, now_s: float) -> None:
+    def add(self, ino: InodeId, suspicion: _Suspicion, now_s: float) -> None:
         self._last.append(_Ended(now_s, suspicion.until_s, ino, suspicion.names))
         if len(self._last) > _SETTLED_MAX:
             self.lost_until_s = max(self.lost_until_s, self._last.popleft().until_s)
 
-    def since(self, since_s: float) -> dict[InodeId | None, set[Name]]:
+    def since(self, since_s: float) -> dict[InodeId, set[Name]]:
         """What was suspect behind that time, and by which names."""
-        found: dict[InodeId | None, set[Name]] = {}
+        found: dict[InodeId, set[Name]] = {}
         for _, until_s, ino, names in takewhile(lambda one: one.added_s > since_s, reversed(self._last)):
             if until_s > since_s:
                 found[ino] = found[ino] | names if ino in found else names
@@ -107,8 +109,8 @@ class _Forgotten:
         self._monotonic = monotonic
         self._led_to: dict[Name, InodeId] = {}
         self._names: dict[InodeId, tuple[Name, ...]] = {}
-        self._untold: Counter[Name] = Counter()
-        """How many notifications of each are under way."""
+        self._pending: dict[InodeId, Counter[bytes]] = {}
+        """By directory, the names that the kernel may still use, and how many expiries of each are in progress."""
         self._until_s: OrderedDict[Name, float] = OrderedDict()
         """How long the others count; the first ones first."""
         self._last_until_s = 0.0
@@ -121,20 +123,38 @@ class _Forgotten:
             self._take(name)
             self._led_to[name] = ino
             self._names[ino] = (*self._names.get(ino, ()), name)
-        names = Counter(led_to.keys())
-        self._untold += names
+            if name[0] not in self._pending:
+                self._pending[name[0]] = Counter()
+            self._pending[name[0]][name[1]] += 1
         try:
             yield
         finally:
-            self._untold -= names
             self._last_until_s = self._monotonic() + _FORGOTTEN_S
-            for name in names:
-                if name in self._led_to and name not in self._untold:
+            for name in led_to:
+                if self._finish(*name) and name in self._led_to:
                     self._until_s[name] = self._last_until_s
+
+    def _finish(self, directory: InodeId, name: bytes) -> bool:
+        """Count one expiry of the name as finished. Return whether it was the last one."""
+        pending = self._pending[directory]
+        pending[name] -= 1
+        if pending[name]:
+            return False
+        del pending[name]
+        if not pending:
+            del self._pending[directory]
+        return True
+
+    def pending(self, directory: InodeId | None = None) -> Iterator[tuple[Name, InodeId]]:
+        """Yield the names that the kernel may still use, in one directory or in all."""
+        for parent in self._pending if directory is None else [directory]:
+            for name in self._pending.get(parent, ()):
+                if (ino := self._led_to.get((parent, name))) is not None:
+                    yield (parent, name), ino
 
     def were_any(self, since_s: float) -> bool:
         """Whether there are such names, or may have been since that time."""
-        return bool(self._untold) or min(self._monotonic(), since_s) < self._last_until_s
+        return bool(self._pending) or min(self._monotonic(), since_s) < self._last_until_s
 
     def pop(self, name: Name) -> InodeId | None:
         """Where it led."""
@@ -166,7 +186,8 @@ class _Forgotten:
 class Names:
     """`monotonic`: seconds. `is_directory`: one that the kernel may know. `limit`: of names; those of such directories
     are kept beyond it, so that the ways to them are known. `on_forgotten` is told of each name that goes though it has
-    not changed: the kernel must not be given it again unless it is learnt anew."""
+    not changed: the kernel must not be given it again unless it is learnt anew. `on_full` is called when `evicting` is
+    due."""
 
     def __init__(
         self,
@@ -174,18 +195,19 @@ class Names:
         is_directory: Callable[[InodeId], bool],
         limit: int = 0,
         on_forgotten: Callable[[InodeId, bytes], None] = lambda parent, name: None,
+        on_full: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_forgotten = on_forgotten
+        self._on_full = on_full
         self._limit = max(_KEPT, limit)
         self._monotonic = monotonic
         self._is_directory = is_directory
         self._leads_to: OrderedDict[Name, InodeId] = OrderedDict()
         self._names: dict[InodeId, tuple[Name, ...]] = {}
         self._below: dict[InodeId, set[bytes]] = {}
-        self._evicted = False
-        """The kernel may know names that are not here."""
-        self._suspicions: dict[InodeId | None, _Suspicion] = {}
-        """Under None: others have changed a name that is not here, and that may be one of the evicted ones."""
+        self._excess = 0
+        """Names added beyond the limit since the last eviction."""
+        self._suspicions: dict[InodeId, _Suspicion] = {}
         self._pending_drops: dict[Name, list[PendingDrop]] = {}
         """Of the dentries that the kernel may have by each name still."""
         self._settled = _Settled()
@@ -201,26 +223,54 @@ class Names:
         key = (parent, name)
         if (before := self._leads_to.get(key)) != ino:
             if before is not None:
-                self.remove(parent, name)
+                if self.are_unverified():  # no invalidation came, and a program may have passed the old dentry
+                    self.dropped(self.changed(parent, name))
+                else:
+                    self.remove(parent, name)
             self._leads_to[key] = ino
             self._below.setdefault(parent, set()).add(name)
             self._names[ino] = (*self._names.get(ino, ()), key)
             if len(self._leads_to) > self._limit:
-                self._evict()
+                self._excess += 1
+                if self._excess == _EVICTION_BATCH:
+                    self._on_full()
         else:
             self._leads_to.move_to_end(key)
 
-    def _evict(self) -> None:
-        """The oldest ones that lead to no directory: all that lies in one is relied on by its name."""
+    @contextmanager
+    def evicting(self, is_known: Callable[[InodeId], bool]) -> Iterator[list[Name]]:
+        """Evict the oldest names, except those of directories, and yield the ones that the kernel may have cached.
+
+        The caller leaves the context when those have expired in the kernel. They are tracked until then, so the kernel
+        never uses a name that is unknown here. `is_known`: whether the kernel holds an inode."""
+        self._excess = 0
+        cached: dict[Name, InodeId] = {}
         for _ in range(_EVICTION_STEPS):
+            if len(self._leads_to) <= self._limit:
+                break
             oldest, ino = next(iter(self._leads_to.items()))
             if self._is_directory(ino):
                 self._leads_to.move_to_end(oldest)
                 continue
             self.remove(*oldest)
-            self._evicted = True
-            if len(self._leads_to) <= self._limit:
-                return
+            self._on_forgotten(*oldest)
+            if is_known(ino):
+                cached[oldest] = ino
+        with self._forgotten.telling(cached):
+            yield list(cached)
+
+    def cached(self, directory: InodeId | None = None) -> Iterator[tuple[Name, InodeId]]:
+        """Yield every name that the kernel may use without a lookup, with its inode: in one directory, or in all."""
+        if directory is None:
+            yield from reversed(self._leads_to.items())  # the most recently used first
+        else:
+            for name in self._below.get(directory, ()):
+                yield (directory, name), self._leads_to[directory, name]
+        yield from self._forgotten.pending(directory)
+
+    def above(self, ino: InodeId) -> list[tuple[Name, InodeId]]:
+        """Return the names on the paths by which the kernel may have reached the inode, each with its inode."""
+        return [(name, one) for one in self._on_ways_to(ino, _NONE_ASKED) for name in self._recent_names(one)]
 
     def find(self, parent: InodeId, name: bytes) -> InodeId | None:
         """Where the kernel has been told that it leads."""
@@ -235,7 +285,7 @@ class Names:
         (fuse_reverse_inval_entry in fs/fuse/dir.c), though a lookup may have found another inode by it since."""
         last = self.find_recent(*name)
         earlier = dict.fromkeys(drop.led_to for drop in self._pending_drops.get(name, ()) if drop.led_to != last)
-        return Dentry(last, list(filter(None, earlier)), is_sure=last is not None and not earlier)
+        return Dentry(last, list(earlier), is_sure=last is not None and not earlier)
 
     def of(self, ino: InodeId) -> Sequence[Name]:
         """By which the kernel came to it."""
@@ -278,7 +328,7 @@ class Names:
         passed: set[InodeId] = set()  # names that changed while nobody told of it may form a ring with new ones
         while ino != ROOT:
             names = self._names.get(ino, ())
-            if len(names) != 1 or ino in passed or ino in suspicions or None in suspicions:
+            if len(names) != 1 or ino in passed or ino in suspicions:
                 return False
             passed.add(ino)
             parent, name = names[0]
@@ -339,11 +389,6 @@ class Names:
         if not names:
             del self._below[parent]
 
-    @property
-    def are_all(self) -> bool:
-        """Whether the kernel knows no names but these."""
-        return not self._evicted
-
     # What this mount changes.
 
     @contextmanager
@@ -377,12 +422,11 @@ class Names:
         key = parent, name
         forgotten = self._forgotten.pop(key)
         ino = self.remove(parent, name) or forgotten
-        if ino is None and not self._evicted:
+        if ino is None:
             return None
         suspicion = self._suspicions.setdefault(ino, _Suspicion())
         suspicion.dropping += 1
-        if ino is not None:
-            suspicion.names.add(key)
+        suspicion.names.add(key)
         drop = PendingDrop(key, ino)
         self._pending_drops.setdefault(key, []).append(drop)
         return drop
@@ -399,9 +443,13 @@ class Names:
             if not pending:
                 del self._pending_drops[drop.name]
 
-    def everything_changed(self, until_s: float) -> None:
-        """Until then, on the monotonic clock, nothing that the kernel knows can be trusted."""
-        self._all_until_s = until_s
+    def disconnected(self) -> None:
+        """Distrust every name until further notice."""
+        self._all_until_s = math.inf
+
+    def reconnected(self, timeout_s: float) -> None:
+        """Distrust every name until `everything_dropped`, or until the kernel's dentries have timed out."""
+        self._all_until_s = self._monotonic() + timeout_s
 
     def everything_dropped(self) -> None:
         """The kernel has asked for all that it knows since others have changed it, or is going to."""
@@ -412,29 +460,38 @@ class Names:
         """Whether that is so for as long as nobody says otherwise."""
         return self._all_until_s == float("inf")
 
-    def are_suspect(self, ino: InodeId, links: int = 1, *, since_s: float = NOW, asked: Asked = _NONE_ASKED) -> bool:
-        """Whether a program may have come to this inode, which has so many links, by a name that others have changed:
-        its own, or one of a directory on the way."""
+    def are_current(self) -> bool:
+        """Return True only if no name is possibly stale now. This is the fast path of `are_suspect`."""
+        return not self._suspicions and self._monotonic() >= self._all_until_s
+
+    def are_unverified(self, since_s: float = NOW) -> bool:
+        """Return whether the kernel may have used names from before a lost connection, now or since that time."""
+        return min(self._monotonic(), since_s) < self._all_until_s
+
+    def are_suspect(self, ino: InodeId, *, since_s: float = NOW, asked: Asked = _NONE_ASKED) -> bool:
+        """Return whether a program may have reached the inode by a stale name: its own, or that of an ancestor."""
+        return ino != ROOT if self.are_unverified(since_s) else self.has_changed_path(ino, since_s, asked)
+
+    def has_changed_path(self, ino: InodeId, since_s: float = NOW, asked: Asked = _NONE_ASKED) -> bool:
+        """Like `are_suspect`, but count only the changes that have been reported."""
         now_s = self._monotonic()
         self._forget_settled(now_s)
-        if min(now_s, since_s) < max(self._all_until_s, self._settled.lost_until_s):
+        if min(now_s, since_s) < self._settled.lost_until_s:
             return ino != ROOT
         settled = self._settled.since(since_s)
         if not self._suspicions and not settled:
             return False
         if now_s - since_s > SETTLING_S and self.may_have_forgotten(ino, since_s):
             return True  # its way is not known any more
-        if self._evicted and ino != ROOT and not self._is_directory(ino) and len(self.of(ino)) < links:
-            return True  # any of the changed names may be on the way to the one that is not here
         suspects = (one for one in self._on_ways_to(ino, asked) if one in self._suspicions or one in settled)
         return any(one not in asked or not self._is_reached_only_by(one, asked[one], settled) for one in suspects)
 
-    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: Mapping[InodeId | None, set[Name]]) -> bool:
+    def _is_reached_only_by(self, suspect: InodeId, name: Name, settled: Mapping[InodeId, set[Name]]) -> bool:
         """Whether the kernel can have no other changed name of it. It has one dentry for a directory, and any number
         for a file."""
         return self._is_directory(suspect) or self._changed_names(suspect, settled) == {name}
 
-    def _changed_names(self, ino: InodeId, settled: Mapping[InodeId | None, set[Name]]) -> set[Name]:
+    def _changed_names(self, ino: InodeId, settled: Mapping[InodeId, set[Name]]) -> set[Name]:
         """Those for which it is suspect, or was."""
         pending = self._suspicions[ino].names if ino in self._suspicions else ()
         return {*pending, *settled.get(ino, ())}

@@ -99,8 +99,7 @@ class Opening:
         return number
 
     def _refuse(self, caller: Caller, asked: Asked, was_moving: bool, since_s: float, attr: Attr) -> bool:
-        links = 1 if attr.is_dir else attr.nlink
-        if not was_moving and not self._kernel.names.are_suspect(attr.ino, links, since_s=since_s, asked=asked):
+        if not was_moving and not self._kernel.names.are_suspect(attr.ino, since_s=since_s, asked=asked):
             return False
         return self._retries.refuse(caller, attr.ino, OPEN_S, is_open=self._files.is_open(attr.ino))
 

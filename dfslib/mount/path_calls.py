@@ -16,7 +16,6 @@ from dfslib.errors import NotFound, Stale
 from dfslib.model import FileType, InodeId
 from dfslib.mount.directories import OpenDirectories
 from dfslib.mount.filesystem import Caller
-from dfslib.mount.known_tree import KnownTree
 from dfslib.mount.leaves import Leaves
 from dfslib.mount.names import Names
 from dfslib.mount.open_files import OpenFiles
@@ -30,13 +29,12 @@ _KNOWN_OPENS: Final = (FileType.FILE, FileType.DIRECTORY, FileType.SYMLINK)
 
 class PathCalls:
     def __init__(
-        self, session: SessionClient, files: OpenFiles, directories: OpenDirectories, tree: KnownTree, leaves: Leaves,
+        self, session: SessionClient, files: OpenFiles, directories: OpenDirectories, leaves: Leaves,
         names: Names, retries: Retries,
     ) -> None:  # fmt: skip
         self._session = session
         self._files = files
         self._directories = directories
-        self._tree = tree
         self._leaves = leaves
         self._names = names
         self._retries = retries
@@ -63,10 +61,8 @@ class PathCalls:
         if self._leaves.are_for(ino):  # a read lease covers every name on the path
             return
         since_s, asked = self._retries.since_s(caller, ino), self._retries.resumed.asked(caller)
-        attr = self._tree.attr(ino)
-        links = 1 if attr is None or attr.is_dir else attr.nlink
         await self._session.call(wire.Forget([]))  # invalidations of earlier changes arrive before any answer
-        if not self._names.are_suspect(ino, links, since_s=since_s, asked=asked):
+        if not self._names.are_suspect(ino, since_s=since_s, asked=asked):
             return
         if (has_path or await self._opens_are_known(ino)) and self._retries.refuse(caller, ino, OPEN_S):
             raise Stale

@@ -59,6 +59,8 @@ class _Retry:
         self.missed: Name | None = None
         """That name, while the kernel may ask for it once more (resumed_ways.py)."""
         self.misses = 0
+        self.changes: tuple[Name, ...] = ()
+        """The names of a refused change. The same change by the same thread is the second attempt."""
 
     @property
     def is_expected(self) -> bool:
@@ -115,6 +117,21 @@ class Retries:
         self.end(caller)
         self._retries[caller] = _Retry(ino, self._monotonic() + life_s, opens=life_s == OPEN_S)
         return True
+
+    def refuse_change(self, caller: Caller, names: tuple[Name, ...]) -> bool:
+        """Like `refuse`, for a request that creates, removes or renames `names`."""
+        if (retry := self._find(caller)) is not None:
+            walked_again = {*retry.found, *(() if retry.changes else [retry.refused])}
+            if retry.changes == names or any(directory in walked_again for directory, _ in names):
+                return False
+        if is_refused := self.refuse(caller, names[0][0], OPEN_S, making=True):
+            self._retries[caller].changes = names
+        return is_refused
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no thread is expected to retry, and none has waited for long on its path walk."""
+        return not self._retries and not self._waited
 
     def _is_second(self, retry: _Retry, caller: Caller, ino: InodeId, *, is_open: bool, making: bool) -> bool:
         if retry.may_make_in is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from dfslib.errors import DfsError
+from dfslib.model import InodeId
 from dfslib.mount.invalidations import Invalidations
 from dfslib.mount.kernel_cache import KernelCache
 from dfslib.mount.known_tree import KnownTree
@@ -32,16 +33,22 @@ class StrangeDirectories:
         self._kernel = kernel
 
     async def forget(self, recall: wire.Recall) -> None:
-        """Say so when the kernel has, too. What programs are about to open there was there a moment ago."""
+        """Drop everything cached about the directories and acknowledge the recall, or refuse it without delay."""
+        is_forgotten = await self._forget(recall.directories)
+        try:
+            await self._session.ask(wire.GaveBack(recall.number, refused=not is_forgotten))
+        except DfsError as error:  # then it is given to nobody
+            log.info(event("directories not forgotten", reason=error))
+
+    async def _forget(self, directories: list[InodeId]) -> bool:
+        if not all(map(self._kernel.can_forget_directory, directories)):
+            return False
         self._files.states.names_changed_here()
         self._invalidations.recalled()
-        for directory in recall.directories:
+        for directory in directories:
             self._invalidations.changed_by_others(directory)
             self._files.states.attributes_changed(directory)
             self._tree.forget_names(directory)
             if not await self._kernel.forget_directory(directory):
-                return  # it is given to nobody
-        try:
-            await self._session.ask(wire.GaveBack(recall.number))
-        except DfsError as error:  # then it is given to nobody
-            log.info(event("directories not forgotten", reason=error))
+                return False
+        return True

@@ -61,6 +61,7 @@ from dfslib.mount.reader import Reader
 from dfslib.mount.reading_directories import ReadingDirectories
 from dfslib.mount.reserve import Reserve
 from dfslib.mount.retries import OPEN_S, Retries
+from dfslib.mount.revalidation import Revalidation
 from dfslib.mount.session import Call, SessionClient
 from dfslib.mount.sharing import Sharing
 from dfslib.mount.strange_directories import StrangeDirectories
@@ -152,6 +153,9 @@ class VFS:
             self._session, self._files, self._open_directories, self._tree, self._leaves, self._invalidations,
             self._kernel, self._retries, self._forgetting,
         )  # fmt: skip
+        self._revalidation = Revalidation(
+            self._session, self._kernel, self._lookups, self._retries, self._tasks, self.invalidated
+        )
         ahead = Ahead(self._tasks, self._names, self._invalidations, self._leaves, reader, self._lookups.files_behind)
         self._opening = Opening(
             self._session, self._files, self._tree, self._leaves, self._invalidations, self._kernel, self._retries,
@@ -164,7 +168,7 @@ class VFS:
         self._strange = StrangeDirectories(self._session, self._tree, self._files, self._invalidations, self._kernel)
         self._sharing = Sharing(self._session, self._files, self._locks, self._kernel)
         self._path_calls = PathCalls(
-            self._session, self._files, self._open_directories, self._tree, self._leaves, self._names, self._retries
+            self._session, self._files, self._open_directories, self._leaves, self._names, self._retries
         )
         self._xattrs = Xattrs(self._lookups.attribute)
         self._attributes = ChangingAttributes(
@@ -273,7 +277,7 @@ class VFS:
         self._tasks.spawn(self._sharing.answer(probe), "answer probe")
 
     def nodes_changed(self, nodes: list[wire.Node]) -> None:
-        self._kernel.connected()
+        self._revalidation.connected()
         self._tasks.spawn(self._completing.connected(), "give all back")
         self._reserve.renew(self._session.reserve)
         self._datanodes.use(nodes)
@@ -287,7 +291,7 @@ class VFS:
         self._tasks.spawn(self._files.untold.tell(), "tell opens")
         self._invalidations.all_changed()
         self._files.everything_changed()
-        self._kernel.drop_all()
+        self._revalidation.disconnected()
 
     def refused(self, refusal: DfsError) -> None:
         self._tell_refused(refusal)
@@ -366,29 +370,38 @@ class VFS:
         if kind is None:
             raise InvalidArgument("mknod makes files, FIFOs, devices and sockets")
         new = wire.Create(parent, name, kind, stat.S_IMODE(mode), caller.uid, caller.gid, rdev)
-        return await self._naming.make(new)
+        return await self._make(caller, new)
 
     async def mkdir(self, caller: Caller, parent: InodeId, name: bytes, mode: int) -> Attr:
         new = wire.Create(parent, name, FileType.DIRECTORY, stat.S_IMODE(mode), caller.uid, caller.gid)
-        return await self._naming.make(new)
+        return await self._make(caller, new)
 
     async def symlink(self, caller: Caller, parent: InodeId, name: bytes, target: bytes) -> Attr:
         new = wire.Create(parent, name, FileType.SYMLINK, 0o777, caller.uid, caller.gid, 0, target)
+        return await self._make(caller, new)
+
+    async def _make(self, caller: Caller, new: wire.Create) -> Attr:
+        await self._revalidation.check_path(caller, (new.parent, new.name))
         return await self._naming.make(new)
 
     async def link(self, caller: Caller, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
         async with self._path_calls.checked(caller, ino):
+            if not self._retries.is_retry(caller, ino):  # the kernel retries once for both paths
+                await self._revalidation.check_path(caller, (parent, name))
             return await self._naming.link(ino, parent, name)
 
     async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None:
+        await self._revalidation.check_path(caller, (parent, name))
         await self._naming.unlink(parent, name)
 
     async def rmdir(self, caller: Caller, parent: InodeId, name: bytes) -> None:
+        await self._revalidation.check_path(caller, (parent, name))
         await self._naming.rmdir(parent, name)
 
     async def rename(
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
     ) -> None:
+        await self._revalidation.check_path(caller, (parent, name), (new_parent, new_name))
         await self._naming.rename(parent, name, new_parent, new_name, flags)
 
     # ------------------------------------------------------------------------------------------------- files

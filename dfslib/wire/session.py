@@ -468,11 +468,12 @@ class GaveBack(msgspec.Struct, frozen=True, array_like=True, tag=33):
     """-> Done. The mount does not rely on what `Recall` number `number` was about, and has opened what it had open of
     it. `directories`: it completes nothing there any more, and has told all that it has done; ALL_OF_THEM stands for
     all that it had. `idle`: it has flushed these and changes nothing there without `Delegate.resume`, but goes on
-    relying on them as on a read lease."""
+    relying on them as on a read lease. `refused`: it cannot forget the recalled directories, and still caches them."""
 
     number: int
     directories: list[Inode] = []
     idle: list[Inode] = []
+    refused: bool = False
 
 
 class Delegate(msgspec.Struct, frozen=True, array_like=True, tag=34):

@@ -50,7 +50,6 @@ class Kernel:
         self._pages: dict[InodeId, bytes] = {}
         self._dropped: Counter[object] = Counter()
         """How often something was invalidated."""
-        self._epoch = 0
         self._directory_locks: defaultdict[InodeId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """A rename holds one, and notifications of names wait for it. Lookups do not: Linux checks a name that it has
         without (fuse_dentry_revalidate)."""
@@ -89,14 +88,6 @@ class Kernel:
     async def invalidate_all(self) -> None:
         for ino in list(self._pages):
             await self.invalidate_inode(ino)
-        await self.drop_names()
-
-    async def drop_names(self) -> bool:
-        """As FUSE_NOTIFY_INC_EPOCH, which waits for no directory."""
-        self._epoch += 1
-        for name in list(self._names):
-            self.unlinked(name)
-        return True
 
     def written(self, ino: InodeId) -> None:
         """What it has of the content is not right any more."""
@@ -109,7 +100,6 @@ class Kernel:
         old, new = (directory, name), (directory, new_name)
         moves = {old: new, new: old} if flags & EXCHANGE else {old: new}
         async with self._directory_locks[directory]:
-            epoch = self._epoch
             for source in moves:
                 with suppress(NotFound, Stale):  # the mount is to say so once more
                     await self.lookup(vfs, source)
@@ -117,8 +107,7 @@ class Kernel:
             await vfs.rename(caller(), *old, *new, flags)
             self.unlinked(old)
             self.unlinked(new)
-            if epoch == self._epoch:
-                self._names |= moved
+            self._names |= moved
 
     def unlinked(self, name: Name) -> None:
         """By a program here. A lookup that is under way does not bring it back: Linux has the two wait for each other,

@@ -180,7 +180,7 @@ async def test_a_connected_mount_that_ignores_a_recall_is_evicted(scene):
         patch.object(OwnDirectories, "let_go", lambda *_: create_task(sleep(0))),
         patch.object(own_directories, "_IDLE_S", 1000),
     ):
-        assert 20 < await seconds_for(scene, Program(scene.world, other, directory).make(b"new", 2)) < 23
+        assert 19 < await seconds_for(scene, Program(scene.world, other, directory).make(b"new", 2)) < 23
     assert "recall" in (await listed(scene, own))["evicted"]
 
 

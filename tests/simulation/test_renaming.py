@@ -194,8 +194,8 @@ async def rename_old_dentry(
     world, read, rename = scene.world, partial(read_on, scene, mount, directory), VFS.rename
     assert await read(b"a") == b"a"
     if is_evicted:
-        mount.vfs._names.remove(directory, b"a")
-        mount.vfs._names._evicted = True
+        with mount.vfs._names.forgetting_below(directory):
+            pass  # as if the expiry were still queued behind the rename
     turns = asyncio.Semaphore(0)
 
     async def held_up(*arguments: Any) -> None:

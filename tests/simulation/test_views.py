@@ -115,7 +115,10 @@ async def _mount_deep_in_a_tree(scene: Scene) -> tuple[Mount, InodeId]:
 async def _make_names(mount: Mount, directory: InodeId) -> None:
     """So many that the mount asks for the directory."""
     for name in (b"x", b"y", b"z"):
-        await mount.vfs.symlink(caller(), directory, name, b"f")
+        try:
+            await mount.vfs.symlink(caller(), directory, name, b"f")
+        except Stale:  # the path has changed, and the kernel repeats the request
+            await mount.vfs.symlink(caller(), directory, name, b"f")
         await sleep(0.1)
 
 

@@ -136,7 +136,7 @@ class Requests:
             self._sessions.delegations.gave_back(session, request.directories)
         if request.idle:
             self._sessions.delegations.downgrade(session, request.idle)
-        elif not session.gave_back(request.number):
+        elif not session.gave_back(request.number, refused=request.refused):
             self._sessions.unsure_opens.is_back(session)
         return self.done
 

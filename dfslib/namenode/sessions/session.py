@@ -100,7 +100,8 @@ class Session:
         """Steps that it is still to tell, and files with errors that nobody there knows of, as it said last."""
         self.following = 0
         """Its flushes that are being applied."""
-        self._recalls: dict[int, asyncio.Future[None]] = {}
+        self._recalls: dict[int, asyncio.Future[bool]] = {}
+        """By number. The result is False if the mount refused."""
         self._recalled = 0
         self.inodes: set[InodeId] = set()
         """Cached by the mount, as far as is known here."""
@@ -231,7 +232,7 @@ class Session:
         self._told_before = False
         for recall in self._recalls.values():
             if not recall.done():
-                recall.set_result(None)
+                recall.set_result(True)
 
     def relies_on(self, told: Told, *, is_new: bool) -> bool:
         """Whether it may, on what a file is, or where a name leads; `is_new`: or that it is not there."""
@@ -244,22 +245,22 @@ class Session:
 
     async def forget_directory(self, directory: InodeId) -> None:
         """Have it know nothing of a directory, nor of names there, but for what it is told from here on; return when it
-        has said so."""
+        has acknowledged or refused. After a refusal it still counts as caching the directory."""
         known = [one for one in (self.inodes, self.directories, self.listed, self.pages) if directory in one]
         pending = [self._forgetting, self._forgetting_listed] if directory in self.listed else [self._forgetting]
         for directories in pending:
             directories.append(directory)
         for cached in known:
             cached.discard(directory)
+        is_forgotten = False
         try:
             async with self._recalling() as (number, forgotten):
                 self.send(Recall(number, [], [], [directory]))
-                await forgotten
-        except BaseException:  # it may know all of that still
-            for cached in known:
-                cached.add(directory)
-            raise
+                is_forgotten = await forgotten
         finally:
+            if not is_forgotten:
+                for cached in known:
+                    cached.add(directory)
             for directories in pending:
                 directories.remove(directory)
 
@@ -284,7 +285,7 @@ class Session:
             self.pages.difference_update(parent for parent, _ in names)
 
     @asynccontextmanager
-    async def _recalling(self) -> AsyncIterator[tuple[int, asyncio.Future[None]]]:
+    async def _recalling(self) -> AsyncIterator[tuple[int, asyncio.Future[bool]]]:
         """A number for `Recall`, and what is done when the mount has said that it has heard."""
         self._recalled = number = self._recalled + 1
         self._recalls[number] = heard = asyncio.get_running_loop().create_future()
@@ -293,12 +294,12 @@ class Session:
         finally:
             del self._recalls[number]
 
-    def gave_back(self, number: int) -> bool:
+    def gave_back(self, number: int, *, refused: bool = False) -> bool:
         """It has said so. False where nobody waits for that any more."""
         if (recall := self._recalls.get(number)) is None:
             return False
         if not recall.done():
-            recall.set_result(None)
+            recall.set_result(not refused)
         return True
 
     def changed_itself(self, writes: Writes) -> None:

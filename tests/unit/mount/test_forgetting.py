@@ -28,7 +28,7 @@ def test_changes_in_the_top_directory_are_told_also_when_the_kernel_alone_has_na
 
     async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
         ino = await write(other, b"x", b"old")
-        notifier = KernelNotifier(device, 45, [ino], EXECUTOR)
+        notifier = KernelNotifier(device, [ino], EXECUTOR)
         one.attach(notifier)
         try:
             await one.lookup(PROGRAM, ROOT, b"x")

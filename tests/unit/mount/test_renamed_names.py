@@ -12,8 +12,7 @@ from tests.unit.mount.test_leaves import PROGRAM, with_two_mounts, write
 class OlderKernel(Silent):
     """It cannot be told to drop its names when a mount comes back, and looks up none that it has before a rename."""
 
-    async def drop_names(self) -> bool:
-        return False
+    can_expire = False
 
 
 def test_a_name_that_others_have_changed_while_the_mount_was_away() -> None:

@@ -199,18 +199,18 @@ def test_a_name_that_the_kernel_never_had_makes_nothing_suspect(clock: Clock) ->
     assert not names.are_suspect(X)
 
 
-def test_of_names_that_were_too_many_the_forgotten_ones_are_reckoned_with(
-    clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_evicted_name_is_suspect_if_it_changes_before_the_kernel_has_expired_it(clock, monkeypatch):
     monkeypatch.setattr("dfslib.mount.names._KEPT", 2)
     names = Names(clock, is_directory)
     names.learn(ROOT, b"x", X)
     names.learn(ROOT, b"y", Y)
     names.learn(ROOT, b"d", D)
-    names.changed(ROOT, b"x")
+    with names.evicting(lambda ino: True) as evicted:
+        assert evicted == [(ROOT, b"x")]
+        clock.now_s += 30
+        names.changed(ROOT, b"x")
     assert names.are_suspect(X)
     assert not names.are_suspect(Y)
-    assert names.are_suspect(Y, links=2)
 
 
 def test_of_names_that_are_too_many_those_of_directories_stay(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -219,7 +219,8 @@ def test_of_names_that_are_too_many_those_of_directories_stay(clock: Clock, monk
     names.learn(ROOT, b"d", D)
     names.learn(D, b"e", E)
     names.learn(E, b"x", X)
-    assert not names.of(X)
+    with names.evicting(lambda ino: False):
+        assert not names.of(X)
     names.changed(ROOT, b"made by others")
     assert not names.are_suspect(E)
     names.changed(ROOT, b"d")
@@ -255,7 +256,8 @@ def test_the_way_to_a_directory_is_kept_however_many_names_are_in_it() -> None:
     names.learn(ROOT, b"d", D)
     for number in range(100, 70_000):
         names.learn(D, b"%d" % number, InodeId(number))
-    assert not names.are_all
+    with names.evicting(lambda ino: False):
+        assert names.find(D, b"100") is None
     assert names.leads_to(InodeId(number), names.find)
 
 

@@ -54,6 +54,21 @@ def test_a_chmod_cuts_off_who_has_listed_until_he_has_forgotten(has_listed: bool
     assert asyncio.run(is_cut_off()) == (has_listed and not has_forgotten)
 
 
+@pytest.mark.parametrize("refused", [False, True])
+def test_a_refusal_ends_the_recall_and_the_mount_keeps_getting_invalidations(refused):
+    async def may_know():
+        session, connection = Session("id", "name", 0), FakeConnection()
+        session.begins_anew(connection)
+        session.lists(DIRECTORY)
+        forgetting = asyncio.create_task(session.forget_directory(DIRECTORY))
+        await connection.has_sent.wait()
+        session.gave_back(1, refused=refused)
+        await forgetting
+        return session.may_know(DIRECTORY)
+
+    assert asyncio.run(may_know()) == refused
+
+
 def test_of_answers_that_a_mount_never_gives_up_the_oldest_are_forgotten() -> None:
     session, count = Session("id", "name", 0), 100
     for seq in range(count):
