@@ -105,6 +105,19 @@ def test_a_crash_at_any_step_loses_nothing(name, tmp_path):
             lose_namenode_after_a_write(cluster)
 
 
+def test_the_next_leader_finishes_the_migration_of_a_group(tmp_path):
+    with contextlib.closing(every_step("level1-raft", tmp_path)) as steps:
+        for cluster, step in steps:
+            leader = start_and_pause(cluster, step)
+            leader.kill()
+            cluster.url = next(one.url for one in cluster.namenodes if one is not leader)
+            cluster.wait_serving()
+            leader.start()
+            cluster.wait_all_ready()
+            assert cluster.differences() == []
+            assert not list(cluster.folder.glob("namenode*/damaged-*"))
+
+
 @contextlib.contextmanager
 def on_a_small_disk(cluster):
     """Move the namenode's folder to a file system of its own. Yields a file there that can take the free space."""
@@ -139,6 +152,25 @@ def test_a_migration_waits_for_free_space(tmp_path):
         cluster.wait_serving()
         assert cluster.differences() == []
         cluster.wait_healthy()
+
+
+def test_a_disk_that_fills_at_any_step_loses_nothing(tmp_path):
+    with contextlib.closing(every_step("format1", tmp_path)) as steps:
+        for cluster, step in steps:
+            with on_a_small_disk(cluster) as ballast:
+                namenode = start_and_pause(cluster, step)
+                fill(ballast)
+                namenode.resume()
+                wait_until(
+                    lambda: not namenode.running() or re.search("(?i)space|full", namenode.log.read_text()),  # noqa: B023
+                    "it meets the full disk",
+                )
+                ballast.unlink()
+                cluster.start()  # only if it has ended
+                assert cluster.status()["metadata"]["restored_until"] is None
+                assert cluster.differences() == []
+                with cluster.client() as dfs:
+                    dfs.tee("/after", AFTER)
 
 
 def contents(folder):
