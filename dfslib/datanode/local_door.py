@@ -178,8 +178,8 @@ class Guest:
         self._connection = connection
         self._loop = asyncio.get_running_loop()
         self._under_way = 0
-        self._hears = False
-        """It has shown its pass, and knows `Withdrawn`."""
+        self._has_asked = False
+        """It has asked for a block with a valid pass, so it is notified of withdrawn ones."""
 
     def begin(self) -> None:
         self._connection.setblocking(False)
@@ -193,7 +193,7 @@ class Guest:
             self._door.left(self)
 
     def withdraw(self, block: BlockId) -> None:
-        if self._hears:
+        if self._has_asked:
             self._send(local.encode(local.Withdrawn(block)))
 
     def _is_here(self) -> bool:
@@ -255,7 +255,7 @@ class Guest:
         except AccessDenied as error:
             self._refuse(question, error)
             return
-        self._hears |= isinstance(question, local.Get) and question.hears
+        self._has_asked |= isinstance(question, local.Get)
         self._begin()
         self._door.begin(question, self._is_here).add_done_callback(partial(self._answer, question))
 

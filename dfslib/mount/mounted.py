@@ -75,8 +75,7 @@ class Mounted(NamedTuple):
         return Life.FAILS if code else Life.ANSWERS
 
     def flush(self, answer_s: float = _FLUSH_S) -> Flushed:
-        """Blocks for up to `answer_s` seconds. Of one that is dead, or of an older version, nothing more is to be
-        had."""
+        """Blocks for up to `answer_s` seconds. A dead mount has nothing more to flush."""
         code = self._ask(f"os.getxattr({self.path()!r}, {FLUSH_XATTR!r})", answer_s)
         if code in (_SILENT, errno.ETXTBSY):
             return Flushed.NOT_YET

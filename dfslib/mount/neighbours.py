@@ -101,7 +101,7 @@ class Neighbours:
         self._here[node].ask(partial(self._get(node, first.block), plain=first.size, behind=behind), given, _COPY_S)
 
     def _get(self, node: NodeId, block: BlockId) -> partial[local.Get]:
-        return partial(local.Get, block=block, reading=self._known[node], hears=True)
+        return partial(local.Get, block=block, reading=self._known[node])
 
     def put(self, node: NodeId, question: Callable[[int], local.Put], memory: int, stored: Stored) -> None:
         """Have a block stored that is in `memory`, a descriptor. `stored` is called later, and once, however long that

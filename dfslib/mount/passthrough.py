@@ -258,7 +258,7 @@ class Passthrough:
             log.debug(event("no copy for the kernel", inode=content.ino, reason=descriptor))
             return
         try:
-            if os.fstat(descriptor).st_size == size:  # else a datanode of before has given something else
+            if os.fstat(descriptor).st_size == size:
                 self._add(content, size, source, descriptor)
         finally:
             os.close(descriptor)

@@ -6,7 +6,7 @@
       │ ◄──── Given(number), with the block's file    │   in any order
       │       or Refused(number, ...)                 │
       │ Suspect(block, start, end) ─────────────────► │   without an answer
-      │ ◄─────────────────────────── Withdrawn(block) │   at any time, to who `hears` it
+      │ ◄─────────────────────────── Withdrawn(block) │   at any time after a Get
       │ Put(number, grant), with a block's bytes ───► │
       │ ◄──────────────────── Stored(number) / Refused│
 
@@ -47,16 +47,13 @@ class WholeBlock(msgspec.Struct, frozen=True, array_like=True):
 
 class Get(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """`reading`: the pass for blocks, as with requests over HTTP. `plain`: where that is not 0, a copy is asked for, of
-    a block of so many bytes, with nothing behind them but the bytes of `behind`, in their order. Datanodes of before
-    give the block's own file, or a copy of the first block alone: its length tells. `hears`: the mount knows
-    `Withdrawn`."""
+    a block of so many bytes, with nothing behind them but the bytes of `behind`, in their order."""
 
     number: _Number
     block: _Block
     reading: _Shown = ""
     plain: _Position = 0
     behind: Annotated[list[WholeBlock], msgspec.Meta(max_length=BLOCKS_MAX - 1)] = []
-    hears: bool = False
 
 
 class Suspect(msgspec.Struct, frozen=True, array_like=True, tag=2):

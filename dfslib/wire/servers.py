@@ -17,8 +17,6 @@ from dfslib.wire.versions import Role
 
 _OF_ALL: Final = frozenset({416, 500, 502, 503, 504})
 """Refusals that say nothing about a file: a server is ill, or a proxy while the one behind it is away."""
-_OF_NAMENODES: Final = frozenset({HTTPStatus.NO_CONTENT, HTTPStatus.TEMPORARY_REDIRECT})
-"""Answers without a body, which hardly any other server gives."""
 NEEDS_TLS: Final = HTTPStatus.UPGRADE_REQUIRED
 """What a server that speaks HTTPS answers to plain HTTP (RFC 2817, 4.2)."""
 SPEAKS_HTTPS: Final = "speaks HTTPS: its URL begins with https://"
@@ -33,9 +31,7 @@ def identity(role: Role) -> str:
 
 def wrong_server(status: int, headers: Mapping[str, str], wanted: Role) -> str:
     """What is wrong where the answer is not that of a `wanted`, as the rest of a sentence that begins with its URL, or
-    "". Names of `headers` are found in any case. Servers of a version before do not say who they are: they are believed
-    unless another server names itself, or refuses without one of our codes. A proxy names itself, too: behind it they
-    are known by their headers, and files by what they are to be saved as."""
+    "". Names of `headers` are found in any case."""
     if status == NEEDS_TLS:
         return SPEAKS_HTTPS
     if server := headers.get(routes.HEADER_SERVER):
@@ -45,15 +41,7 @@ def wrong_server(status: int, headers: Mapping[str, str], wanted: Role) -> str:
         if headers.get(routes.HEADER_ERROR) == NoSuchAddress.code:
             return f"is no address of a {wanted}: its URL has no path, as http://host:8180/"
         return ""
-    if headers.get("Content-Type", "").startswith("application/json"):
-        return ""  # its body tells
-    if status >= HTTPStatus.BAD_REQUEST:
-        ours = routes.HEADER_ERROR in headers or status in _OF_ALL
-    else:
-        ours = "aiohttp" in headers.get("Server", "aiohttp") or status in _OF_NAMENODES
-        ours = ours or any(name.lower().startswith("x-dfs-") for name in headers)
-        ours = ours or headers.get("Content-Disposition", "").startswith("inline; filename*=")
-    return "" if ours else another_server(status, headers, wanted)
+    return "" if status in _OF_ALL else another_server(status, headers, wanted)
 
 
 def another_server(status: int, headers: Mapping[str, str], wanted: Role) -> str:

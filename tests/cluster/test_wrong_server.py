@@ -17,23 +17,11 @@ import pytest
 
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.main import main
-from dfslib.wire import routes
 from http_client import HttpDataNode, HttpNameNode
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports
 
 LONG_S = 3600
 """Nothing here is to be waited for."""
-
-
-class OldNamenode(http.server.BaseHTTPRequestHandler):
-    """Its errors have a code, and nothing says who it is."""
-
-    def do_HEAD(self) -> None:
-        self.send_response(404)
-        self.send_header(routes.HEADER_ERROR, "ENOENT")
-        self.end_headers()
-
-    def log_message(self, *_: object) -> None: ...
 
 
 class Quiet(http.server.SimpleHTTPRequestHandler):
@@ -108,11 +96,6 @@ def test_a_python_program_is_not_told_that_a_file_is_missing(cluster: Cluster) -
         HttpNameNode(url, LONG_S).exists("/f")
     with pytest.raises(ConnectionError, match="is a namenode"):
         HttpDataNode(cluster.url, LONG_S).metrics()
-
-
-def test_a_namenode_of_the_version_before(cluster: Cluster) -> None:
-    with serving(OldNamenode) as url:
-        assert not HttpNameNode(url, LONG_S).exists("/f")
 
 
 def test_every_answer_says_who_gives_it(make_cluster: MakeCluster) -> None:

@@ -22,8 +22,8 @@ def serve() -> Iterator[Serve]:
     """All servers are closed at the end."""
     servers: list[FakeServer] = []
 
-    def start(handler: Handler, port: int = 0) -> FakeServer:
-        server = FakeServer(handler, port)
+    def start(handler: Handler, port: int = 0, role: str = "namenode") -> FakeServer:
+        server = FakeServer(handler, port, role)
         servers.append(server)
         return server
 

@@ -33,7 +33,7 @@ class FakeCluster:
         self.administer: Administer = lambda _path, _query: Reply(404)
         self._next = 100
         self.namenode = serve(lambda seen: self._faulty("namenode", seen, self._namenode))
-        self.datanode = serve(lambda seen: self._faulty("datanode", seen, self._datanode))
+        self.datanode = serve(lambda seen: self._faulty("datanode", seen, self._datanode), role="datanode")
         self.datanode_url = self.datanode.url
 
     def put(self, path: str | bytes, data: bytes, **fields: Any) -> Attr:

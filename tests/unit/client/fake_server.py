@@ -32,6 +32,7 @@ class Reply:
     headers: dict[str, str] = field(default_factory=dict)
     cut: int | None = None
     drop: bool = False
+    of_proxy: bool = False
 
 
 Handler = Callable[[Seen], Reply]
@@ -40,7 +41,8 @@ Handler = Callable[[Seen], Reply]
 class FakeServer:
     """Serves until `close`. `seen` has every request, in order of arrival."""
 
-    def __init__(self, handler: Handler, port: int = 0) -> None:
+    def __init__(self, handler: Handler, port: int = 0, role: str = "namenode") -> None:
+        self._role = role
         self.handler = handler
         self.seen: list[Seen] = []
         self._listener = socket.create_server(("127.0.0.1", port))
@@ -83,7 +85,7 @@ class FakeServer:
                 if reply.drop:
                     break
                 body = b"" if method == "HEAD" or reply.status == 204 else reply.body[: reply.cut]
-                connection.sendall(_head(reply) + body)
+                connection.sendall(_head(reply, self._role) + body)
                 if reply.cut is not None:
                     break
         self._open.discard(connection)
@@ -92,7 +94,7 @@ class FakeServer:
 class Serve(Protocol):
     """Starts a fake server for a handler."""
 
-    def __call__(self, handler: Handler, port: int = 0) -> FakeServer: ...
+    def __call__(self, handler: Handler, port: int = 0, role: str = "namenode") -> FakeServer: ...
 
 
 def _read_body(stream: BinaryIO, headers: dict[str, str]) -> bytes:
@@ -106,8 +108,10 @@ def _read_body(stream: BinaryIO, headers: dict[str, str]) -> bytes:
     return stream.read(int(headers.get("content-length", "0")))
 
 
-def _head(reply: Reply) -> bytes:
+def _head(reply: Reply, role: str) -> bytes:
     headers = {"Content-Length": str(len(reply.body)), **reply.headers}
+    if not reply.of_proxy:
+        headers["X-DFS-Server"] = f"{role}/0"
     if reply.status == 204:
         del headers["Content-Length"]
     lines = [f"HTTP/1.1 {reply.status} x", *(f"{name}: {value}" for name, value in headers.items())]

@@ -115,7 +115,7 @@ def test_a_datanode_that_the_namenode_keeps_naming_is_passed_by(
     cluster.put("/f", DATA)
     nodes = [
         NodeBody(str(number), "alive", url, url, 1, 0, 1, 0, 0.0, True)
-        for number, url in enumerate((cluster.datanode_url, serve(cluster.datanode.handler).url))
+        for number, url in enumerate((cluster.datanode_url, serve(cluster.datanode.handler, role="datanode").url))
     ]
     status = Reply(body=encode(ClusterBody("c", "1", 1, "all", 1, 1.0, 0, nodes)))
     named = cluster.namenode.handler

@@ -220,7 +220,7 @@ def test_an_answer_that_says_nothing_has_changed_allows_everything_again(
 
 
 def test_a_proxys_error_page_says_nothing_about_the_request(dfs: HttpNameNode, cluster: FakeCluster) -> None:
-    page = Reply(502, b"<html>", {"Content-Type": "text/html"})
+    page = Reply(502, b"<html>", {"Content-Type": "text/html"}, of_proxy=True)
     cluster.faults[("namenode", "POST")] = [page] * 1000
     with pytest.raises(ConnectionError, match="502"):
         dfs.mkdir("/d")

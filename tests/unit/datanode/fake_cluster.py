@@ -37,11 +37,17 @@ from dfslib.wire.messages import (
     ReportAnswer,
     ReportRequest,
 )
+from dfslib.wire.servers import identity
+from dfslib.wire.versions import Role
 from tests.deadline import DEADLINE_S
 from tests.keyed_volume import KEY, WITH_PASS, make_keyed_volume
 
 READING = ReadingKey("3" * 16, b"r" * 32)
 """The key with which the datanodes read from each other."""
+
+
+async def name_role(_, response):
+    response.headers[routes.HEADER_SERVER] = identity(Role.NAMENODE)
 
 
 @web.middleware
@@ -86,6 +92,7 @@ class FakeNamenode:
 
     def app(self) -> web.Application:
         app = web.Application(middlewares=[_signing])
+        app.on_response_prepare.append(name_role)
         app.add_routes(
             [
                 web.post(routes.CLUSTER_JOIN, self._join),

@@ -26,6 +26,7 @@ from dfslib.transfer.block_file import BadBlock
 from dfslib.wire import routes
 from dfslib.wire.messages import CopyOrder
 from tests.deadline import DEADLINE_S
+from tests.keyed_volume import PASS
 from tests.unit.datanode.fake_cluster import Cluster, block_file_bytes, block_path, cluster
 from tests.unit.datanode.test_datanode_http import assert_error, fetch, metric, on_cluster
 from tests.unit.datanode.test_registration import running
@@ -190,7 +191,7 @@ async def damage_while_it_is_sent(c: Cluster, damage: Callable[[Path], object], 
     sock.setblocking(False)
     await asyncio.get_running_loop().sock_connect(sock, (host, int(port)))
     reader, writer = await asyncio.open_connection(sock=sock, limit=1 << 16)
-    writer.write(f"GET {routes.block(BLOCK)} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+    writer.write(f"GET {routes.block(BLOCK)} HTTP/1.1\r\nHost: x\r\nX-DFS-Pass: {PASS}\r\n\r\n".encode())
     head = await reader.readuntil(b"\r\n\r\n")
     assert b" 200 " in head
     received = await reader.readexactly(1 << 16)

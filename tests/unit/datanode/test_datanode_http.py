@@ -22,6 +22,7 @@ from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import messages, routes
 from dfslib.wire.messages import BlockBody
 from tests.deadline import DEADLINE_S
+from tests.keyed_volume import PASS
 from tests.unit.datanode.fake_cluster import Cluster, cluster
 
 Answer = tuple[int, bytes, Mapping[str, str]]
@@ -151,7 +152,8 @@ async def test_bad_puts_store_nothing(c: Cluster) -> None:
 async def test_cut_off_and_stalled_bodies_store_nothing(c: Cluster) -> None:
     host, port = c.urls[0].removeprefix("http://").split(":")
     for length, sent in ((1000, 400), (3_000_000, 2_500_000)):
-        head = f"PUT /blocks/0000000000000001 HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n".encode()
+        head = f"PUT /blocks/0000000000000001 HTTP/1.1\r\nHost: x\r\nX-DFS-Pass: {PASS}\r\n".encode()
+        head += f"Content-Length: {length}\r\n\r\n".encode()
         for end in ("eof", "close", "stall"):
             reader, writer = await asyncio.open_connection(host, int(port))
             writer.write(head + b"x" * sent)
@@ -288,7 +290,7 @@ async def test_keep_alive_survives_large_answers(c: Cluster) -> None:
     host, port = c.urls[0].removeprefix("http://").split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     for _ in range(3):
-        writer.write(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+        writer.write(f"GET {path} HTTP/1.1\r\nHost: x\r\nX-DFS-Pass: {PASS}\r\n\r\n".encode())
         head = await reader.readuntil(b"\r\n\r\n")
         assert f"Content-Length: {len(content)}".encode() in head
         assert await reader.readexactly(len(content)) == content
@@ -412,7 +414,7 @@ async def test_a_client_that_goes_away_leaves_nothing_open(c: Cluster) -> None:
     host, port = c.urls[0].removeprefix("http://").split(":")
     for _ in range(3):
         reader, writer = await asyncio.open_connection(host, int(port))
-        writer.write(b"GET /blocks/0000000000000001 HTTP/1.1\r\nHost: x\r\n\r\n")
+        writer.write(f"GET /blocks/0000000000000001 HTTP/1.1\r\nHost: x\r\nX-DFS-Pass: {PASS}\r\n\r\n".encode())
         await reader.readexactly(100_000)
         writer.transport.abort()
     assert (await fetch(c, routes.block(BlockId(1)), "DELETE"))[0] == 204

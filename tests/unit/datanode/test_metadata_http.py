@@ -12,6 +12,7 @@ from dfslib.wire import messages, routes
 from dfslib.wire.messages import MetadataFileBody, MetadataListBody
 from dfslib.wire.positions import Position
 from tests.deadline import DEADLINE_S
+from tests.keyed_volume import PASS
 from tests.unit.datanode.fake_cluster import Cluster
 from tests.unit.datanode.test_datanode_http import Answer, assert_error, fetch, metric, on_cluster
 
@@ -89,7 +90,8 @@ async def test_the_position_that_a_copy_leads_to_is_remembered(c: Cluster) -> No
 async def test_a_body_that_stalls_stores_nothing(c: Cluster) -> None:
     host, port = c.urls[0].removeprefix("http://").split(":")
     _, writer = await asyncio.open_connection(host, int(port))
-    head = "PUT /metadata/x HTTP/1.1\r\nHost: x\r\nX-DFS-CRC32C: 00000000\r\nContent-Length: 9000000\r\n\r\n"
+    head = f"PUT /metadata/x HTTP/1.1\r\nHost: x\r\nX-DFS-Pass: {PASS}\r\n"
+    head += "X-DFS-CRC32C: 00000000\r\nContent-Length: 9000000\r\n\r\n"
     writer.write(head.encode() + b"x" * 5_000_000)
     await writer.drain()
     writer.close()

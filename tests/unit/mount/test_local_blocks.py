@@ -29,13 +29,14 @@ from dfslib.mount.local_writes import LocalWrites
 from dfslib.runtime import local_sockets
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.runtime.system import DISK, EXECUTOR
+from dfslib.security import passes
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import local
 from dfslib.wire.session import Grant, Node, Target
 from tests.deadline import DEADLINE_S, until
 from tests.keyed_volume import PASS
 from tests.unit.datanode.conftest import seed
-from tests.unit.datanode.fake_cluster import Cluster, block_file_bytes, cluster
+from tests.unit.datanode.fake_cluster import READING, Cluster, block_file_bytes, cluster
 
 __all__ = ["seed"]
 
@@ -235,12 +236,12 @@ def test_a_file_is_closed_when_somebody_else_finds_it_bad(tmp_path: Path) -> Non
             assert await here.read(0, 5, SMALL) == OTHER
             with made.path(BLOCK).open("r+b") as file:
                 os.pwrite(file.fileno(), b"rotten", 1_000_000)
-            with local_sockets.connect(tmp_path / "sockets", here.holders[0]) as older:
-                older.send(local.encode(local.Suspect(BLOCK, 0, len(DATA))))
+            with local_sockets.connect(tmp_path / "sockets", here.holders[0]) as other:
+                other.send(local.encode(local.Suspect(BLOCK, 0, len(DATA), PASS)))
                 await until(lambda: here.blocks.find(BLOCK, 0, 10) is None)
-                assert isinstance(local.decode_from_datanode(older.recv(local.PACKET_MAX)), local.Here)
-                with pytest.raises(BlockingIOError):  # who has not said that he hears of it is told nothing
-                    older.recv(local.PACKET_MAX)
+                assert isinstance(local.decode_from_datanode(other.recv(local.PACKET_MAX)), local.Here)
+                with pytest.raises(BlockingIOError):  # a mount that has asked for no block is not notified
+                    other.recv(local.PACKET_MAX)
             assert await here.read(0, 10) is None
             assert here.blocks.find(SMALL, 0, 5) is not None
 
@@ -412,7 +413,9 @@ def test_one_user_has_half_of_the_places_at_most(tmp_path: Path) -> None:
 
 
 def granted(made: Cluster, here: Here, block: int) -> Grant:
-    return Grant(BlockId(block), [Target(here.holders[0], made.urls[0])], 1)
+    what = passes.of_grant(BlockId(block), 1, [(here.holders[0], made.urls[0])])
+    sending = passes.make_pass(READING.key, what, time.monotonic())
+    return Grant(BlockId(block), [Target(here.holders[0], made.urls[0], PASS)], 1, sending)
 
 
 def test_a_block_is_stored_from_memory(tmp_path: Path, seed: int) -> None:

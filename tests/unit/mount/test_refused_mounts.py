@@ -21,6 +21,7 @@ from dfslib.runtime.system import CHANCE, CLOCK
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S
+from tests.unit.datanode.fake_cluster import name_role
 from tests.unit.mount.test_session import Listener, Namenode, look
 
 
@@ -29,6 +30,7 @@ async def session_with(namenode: Namenode, listener: Listener, token: TokenSourc
     """Not started yet."""
     app = web.Application()
     app.add_routes([web.get(routes.SESSION, namenode.session)])
+    app.on_response_prepare.append(name_role)
     async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
         session = SessionClient(
             str(server.make_url("/")), "test", listener, DEADLINE_S, CHANCE, CLOCK.monotonic_s, token

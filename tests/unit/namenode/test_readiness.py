@@ -12,6 +12,7 @@ STARTING = Other(NodeState.ALIVE, leaving=False, ready=False)
 AWAY = Other(NodeState.SUSPECT, leaving=False, ready=True)
 LEAVING = Other(NodeState.DRAINING, leaving=True, ready=True)
 DRAINED = Other(NodeState.DRAINING, leaving=False, ready=True)
+REFUSED = Other(NodeState.SUSPECT, leaving=False, ready=False, refused=True)
 DEAD = Other(NodeState.DEAD, leaving=False, ready=True)
 
 
@@ -32,6 +33,7 @@ DEAD = Other(NodeState.DEAD, leaving=False, ready=True)
         ([STARTING, AWAY], True, 9, False),  # the namenode was restarted, too: others may come back that are ready
         ([STARTING, AWAY], True, 10, True),
         ([DEAD], True, 0, True),
+        ([READY, REFUSED], True, 0, True),  # it is updated only after this one is ready
     ],
 )
 def test_ready(others: list[Other], repairing: bool, up_s: float, expected: bool) -> None:

@@ -174,3 +174,13 @@ def test_a_datanode_stays_avoided_when_it_joins_anew() -> None:
         node = joined(registry, SUSPECT_S)
         assert not registry.is_writable(node, SUSPECT_S)
     assert registry.is_writable(node, SUSPECT_S)
+
+
+def test_a_datanode_that_is_refused_for_its_version_is_not_dead_while_it_asks():
+    registry = Registry(SUSPECT_S, DEAD_S)
+    node = joined(registry, 100.0)
+    assert not registry.refused(NODE, "0.2.0", "update it", 101.0), "another process serves as this datanode"
+    assert registry.refused(NODE, "0.2.0", "update it", 150.0)
+    assert not registry.refused(NODE, "0.2.0", "update it", 1000.0)
+    assert (registry.state(node, 1001.0), node.refusal_at(1001.0)) == (NodeState.SUSPECT, "update it")
+    assert (registry.state(node, 1000.0 + DEAD_S), node.refusal_at(1000.0 + DEAD_S)) == (NodeState.DEAD, "")

@@ -12,14 +12,13 @@ from dfslib.wire.versions import Role
 @pytest.mark.parametrize(
     ("status", "headers", "is_wrong"),
     [
-        (206, {"Content-Type": "text/plain", "Content-Disposition": "inline; filename*=UTF-8''a.txt"}, False),
+        (200, {"X-DFS-Server": "datanode/0.2.0"}, False),
+        (200, {"X-DFS-Server": "namenode/0.2.0"}, True),
         (200, {"Content-Type": "text/html", "ETag": '"5f3c-1a2b"'}, True),
         (404, {"Content-Type": "text/html"}, True),
-        (404, {"Content-Type": "application/json"}, False),
+        (404, {"Content-Type": "application/json"}, True),
         (502, {"Content-Type": "text/html"}, False),
     ],
 )
-def test_a_release_that_does_not_say_who_it_is_is_known_behind_a_proxy(
-    status: int, headers: dict[str, str], is_wrong: bool
-) -> None:
+def test_behind_a_proxy_only_a_server_that_names_its_role_is_believed(status, headers, is_wrong):
     assert bool(wrong_server(status, CIMultiDict(headers, Server="nginx"), Role.DATANODE)) == is_wrong

@@ -49,7 +49,7 @@ function accessOf(auth) {
   return auth === "required" ? ["Everybody needs a token here. To see whose there are: ", element("code", "dfs token ls")] : [];
 }
 
-/** What the namenode says, or null where this user's token does not reach so far, or one of before leads. */
+/** What the namenode says, or null where this user's token does not reach so far. */
 async function askIfAllowed(address) {
   try {
     return await ask("GET", address);
