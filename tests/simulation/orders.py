@@ -111,12 +111,14 @@ class Orders:
         working = await self._begin(mount, program)
         self._world.tell(f"{mount.name} is cut off")
         self._cluster.cut_off(mount)
-        self._world.later(self._chance.uniform(_ARRIVED_S, self._cluster.grace_s / 2), self._world.network.mend)
+        away_s = self._chance.uniform(_ARRIVED_S, self._cluster.grace_s / 2)
+        mending = self._world.loop.call_later(away_s, self._world.network.mend)
         if self._chance.random() < 0.5:
             (namenode := self._chance.choice(self._cluster.namenodes)).kill()
             namenode.process.end()
         await asyncio.sleep(_ARRIVED_S)
         await self._look_meanwhile(mount, program, working)
+        mending.cancel()  # nobody may have had to wait, and it must not end the cut of a later turn
 
     async def _paused(self, mount: Mount, program: Program) -> None:
         working = await self._begin(mount, program)

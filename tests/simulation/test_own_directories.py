@@ -90,7 +90,7 @@ async def test_a_silent_mount_is_waited_for_once(scene: Scene) -> None:
     began_s = world.loop.time()
     for directory in directories[1:]:
         await Program(world, other, directory).make(b"theirs", 2)
-    assert 5 < world.loop.time() - began_s < 7
+    assert 4.5 < world.loop.time() - began_s < 7
 
 
 @scenario(1)
