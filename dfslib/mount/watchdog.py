@@ -47,16 +47,20 @@ class Watchdog:
     def __init__(self, url: str) -> None:
         self._url = url
         self._line = ""
-        self._process = subprocess.Popen(
-            ["/bin/sh", "-c", _SCRIPT, "dfs-mount-watchdog", *command_of(__name__)],
-            stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, cwd="/",
-            start_new_session=True,
-        )  # fmt: skip
+        self._process: subprocess.Popen[bytes] | None = None
+        try:
+            self._process = subprocess.Popen(
+                ["/bin/sh", "-c", _SCRIPT, "dfs-mount-watchdog", *command_of(__name__)],
+                stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, cwd="/",
+                start_new_session=True,
+            )  # fmt: skip
+        except OSError as error:  # as in an image without a shell
+            log.warning(event("cannot start the watchdog: others will wait for this mount if it dies", reason=error))
 
     def watch(self, session: str, token: str) -> None:
         """Report this session if the process dies."""
         line = json.dumps([self._url, session, token])
-        if line == self._line:
+        if self._process is None or line == self._line:
             return
         self._line = line
         assert self._process.stdin is not None
@@ -67,8 +71,9 @@ class Watchdog:
 
     def close(self) -> None:
         """The mount ends in an orderly way, so there is nothing to report."""
-        with self._process:
-            self._process.kill()
+        if self._process is not None:
+            with self._process:
+                self._process.kill()
 
 
 async def report_death(url: str, session: str, token: str) -> bool:
