@@ -98,7 +98,10 @@ async def accept(
             if hello.to != greeting.name:
                 raise Unproven("it wants to speak to another member")
             await raw.send_bytes(secret.proof("answers"))
-    except (Unproven, VersionMismatch, TimeoutError, TypeError, *UNDECODABLE, ConnectionError) as error:
+    except VersionMismatch:  # logged once by our own connection to that member; it retries ten times a second
+        await raw.close()
+        return raw, None
+    except (Unproven, TimeoutError, TypeError, *UNDECODABLE, ConnectionError) as error:
         tell("refused", request, reason=str(error) or type(error).__name__)
         await raw.close()
         return raw, None
