@@ -30,7 +30,7 @@ PYTHON_VERSION = $(shell sed -n 's/^ARG BASE_IMAGE=python:\([0-9.]*\).*/\1/p' Do
 OTHER_PYTHON = $(CURDIR)/build/python-$(PYTHON_VERSION)
 
 # Every test belongs to exactly one of these targets (tests/suites.py). test-python repeats some with another Python.
-ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-faults test-database test-mount test-python test-dist test-swarm test-mesh
+ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount test-python test-dist test-swarm test-mesh
 PYTEST := $(BIN)/python -m pytest
 SUITE = -m $(@:test-%=%) $(TESTS)
 
@@ -54,10 +54,11 @@ test-seeds: ## every trial of the simulator with new seeds
 test-plants: PARALLEL += -raP # shows the seeds to record
 test-plants: ## check that the simulator finds every planted fault
 test-cluster: ## clusters of real processes
+test-upgrade: ## stored clusters of every format, crashes during migrations, and the previous release: needs root
 test-faults: ## real servers under load that are killed, cut off and given failing disks: needs root
 test-database: ## namenodes on Redis and PostgreSQL
 test-mount: ## mounts, POSIX behaviour and programs on a mount: needs /dev/fuse and root
-test-unit test-simulation test-seeds test-plants test-cluster test-faults test-database test-mount: $(DEV)
+test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount: $(DEV)
 	$(PYTEST) $(PARALLEL) $(SUITE)
 
 test-python: TESTS = $(addprefix tests/unit/,runtime transfer mount namenode/group datanode/test_damage.py) tests/cluster/test_group.py

@@ -14,6 +14,9 @@ import pytest
 _TESTS = Path(__file__).parent
 _IN_PROCESS = {"arch": "unit", "contract": "unit", "model": "unit", "unit": "unit", "simulation": "simulation"}
 _WITH_SERVERS = {
+    "cluster/test_migration.py": "upgrade",
+    "cluster/test_stored_clusters.py": "upgrade",
+    "cluster/test_upgrade.py": "upgrade",
     "cluster": "cluster",
     "faults": "faults",
     "mount": "mount",
@@ -22,7 +25,7 @@ _WITH_SERVERS = {
     "swarm": "swarm",
 }
 _DIRECTORIES = _IN_PROCESS | _WITH_SERVERS
-"""The suite of each directory's slow tests. The first match counts."""
+"""The suite of the slow tests in each directory or file. The first match counts."""
 _EXPLICIT = ("database", "plants", "seeds")
 """Suites that a test joins by its own marker, in any directory."""
 SUITES = sorted({*_DIRECTORIES.values(), *_EXPLICIT})

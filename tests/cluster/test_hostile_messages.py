@@ -151,7 +151,9 @@ BAD_URLS = [
 )
 def test_a_datanode_that_cannot_be_right_is_refused_by_the_field(cluster: Cluster, field: str, value: Any) -> None:
     before = call(cluster.url, "GET", "/cluster").json()["nodes"]
-    answer = call(cluster.url, "POST", "/cluster/join", msgspec.json.encode(JOIN | {field: value}))
+    stranger = Stranger(cluster.url, JOIN["node_id"])
+    assert stranger.enrol().status == 200
+    answer = stranger.ask("POST", "/cluster/join", msgspec.json.encode(JOIN | {field: value}))
     assert (answer.status, answer.error) == (400, "EINVAL")
     assert f"`{field}`" in answer.json()["message"] or f"`$.{field}`" in answer.json()["message"]
     assert [node["id"] for node in call(cluster.url, "GET", "/cluster").json()["nodes"]] == [
