@@ -60,7 +60,7 @@ class Delivered(NamedTuple):
     mark: int
 
 
-class _OutcomeUnknown(Exception):
+class OutcomeUnknown(Exception):
     """An append of which nobody can tell whether it was done: done again, it might be there twice."""
 
 
@@ -98,13 +98,11 @@ class Delivery:
 
     async def deliver(self, batch: Batch, before: asyncio.Future[DfsError | None] | None) -> Delivered:
         """`before`: the outcome of the batch before this one. Raises what cannot pass; then, and when it is cancelled,
-        the batch is not part of the file, and its block is given up."""
+        the batch is not part of the file, and its block is given up. Raises OutcomeUnknown."""
         delay_s, unforeseen = _RETRY_FIRST_S, 0
         while True:
             try:
                 return await self._try(batch, before)
-            except _OutcomeUnknown:
-                raise InputOutput("the session was lost, and whether bytes were appended is not known") from None
             except BlockGone as error:
                 self.last_error = error
                 if not batch.attempts.lost:
@@ -195,7 +193,7 @@ class Delivery:
                     batch.attempts.lost.append(lost.request)
                 raise
             except (ConditionFailed, TimeoutError):
-                raise _OutcomeUnknown from None
+                raise OutcomeUnknown from None
             assert isinstance(answer, wire.Attributes)
             return answer
 
@@ -229,11 +227,11 @@ class Delivery:
     def _condition(self, batch: Batch) -> tuple[int, float | None]:
         """The version that the file must have, 0 for any, and how long the attempt may take. What was appended in a
         session that is over must not be appended twice: the namenode knows for some minutes whether it was, and after
-        that by the file being as it was before. Raises _OutcomeUnknown after too many lost attempts."""
+        that by the file being as it was before. Raises OutcomeUnknown after too many lost attempts."""
         attempts = batch.attempts
         if not attempts.lost:
             return 0, None
         if len(attempts.lost) > _ATTEMPTS_MOST:
-            raise _OutcomeUnknown
+            raise OutcomeUnknown
         left_s = _KNOWN_S - attempts.age_s(self._clock.monotonic_s(), self._clock.wall_ns())
         return (0, left_s) if left_s > _ATTEMPT_S else (attempts.version, None)

@@ -435,20 +435,18 @@ class OpenFiles:
             return answer
 
     def fence(self, ino: InodeId) -> None:
-        """A lock under which programs used it is lost. What they wrote and is not committed goes, and nothing more goes
-        through what they have open: whoever has the lock now must not find their bytes among his. Who opens the file
-        from here on is not concerned.
+        """Fence a file whose lock is lost, so that the new holder's bytes are not overwritten. Uncommitted writes go to
+        /lost+found, and its open descriptors fail from now on. Later opens are not affected.
 
         A lock often guards other files too, as SQLite's guards its WAL. So if it is lost during a recovery, the files
         that another host has taken over in the meantime are fenced with it."""
         taken_over, self._taken_over = self._taken_over, set()
         for one in (ino, *sorted(taken_over - {ino})):
-            self._fence(one)
+            self._fence(one, LockLost("a lock that guarded this file was lost; open the file again"))
 
-    def _fence(self, ino: InodeId) -> None:
-        error = LockLost("a lock that guarded this file was lost; open the file again")
+    def _fence(self, ino: InodeId, error: DfsError) -> None:
         if (writer := self._writers.get(ino)) is not None:
-            writer.lose(error)
+            writer.lose(error, salvage=True)
         if (file := self._files.get(ino)) is None:
             return
         log.error(event("open file fenced", inode=ino, handles=len(file.handles)))
@@ -516,6 +514,6 @@ class OpenFiles:
         except DfsError as error:
             if error.retryable:
                 raise
-            if (still_open := self._files.get(ino)) is not None:
+            if ino in self._files:
                 log.error(event("open file lost", inode=ino, reason=error))  # noqa: TRY400
-                still_open.fail(Stale("the file went while the namenode was away"))
+                self._fence(ino, Stale("the file went while the namenode was away"))

@@ -24,18 +24,17 @@ from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, DfsError, Exists, InputOutput, NotFound
-from dfslib.model import LOST_FOUND, NAME_MAX, ROOT, Attr, FileType, InodeId, numbered
+from dfslib.errors import AccessDenied, DfsError, InputOutput
+from dfslib.model import Attr, InodeId
+from dfslib.mount.lost_found import LostFound, look
+from dfslib.mount.names import Name
 from dfslib.runtime.logs import event
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.delegation")
 
 _PAGE: Final = 256
-_ATTEMPTS: Final = 3
-"""For a place in /lost+found: another mount may remove an empty directory there, or take the name."""
 
-Name = tuple[InodeId, bytes]
 _Naming = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
 
 
@@ -64,7 +63,6 @@ class Replay:
         conflict: Callable[[wire.Step, DfsError], None],
     ) -> None:  # fmt: skip
         self._channel = channel
-        self._mount = mount
         self._paths = paths
         self._written = written
         self._conflict = conflict
@@ -73,8 +71,7 @@ class Replay:
         self._copies: dict[InodeId, InodeId] = {}
         """The files in /lost+found that take the writes to these."""
         self._made: set[InodeId] = set()
-        self._folders: list[Name] = []
-        """The directories that this replay has created in /lost+found, parents first."""
+        self._lost_found = LostFound(channel.request, mount, self._made)
 
     async def apply(self, step: wire.Step) -> None:
         """Raises DfsError if the step can be neither applied nor stored elsewhere."""
@@ -100,9 +97,7 @@ class Replay:
                 is_merged = False
             if not is_merged:
                 self._report(step, error, stored)
-        for folder in self._folders[::-1]:
-            with suppress(DfsError):  # it is not empty
-                await self._channel.request(wire.Rmdir(*folder))
+        await self._lost_found.remove_empty_folders()
 
     # ------------------------------------------------------------------------------------------------ conflicts
 
@@ -164,28 +159,18 @@ class Replay:
         self, step: wire.Step, operation: wire.Create | wire.Link | wire.Rename, error: DfsError
     ) -> None:
         """Give the step's inode a name in /lost+found instead of its new one."""
+
+        async def put(place: Name) -> Name:
+            await self._follow(replace(step, operation=_with_new_name(operation, place)))
+            return place
+
         name = _new_name(operation)
-        for attempts_left in reversed(range(_ATTEMPTS)):
-            try:
-                place, stored = await self._free_place(self._path(name))
-                await self._follow(replace(step, operation=_with_new_name(operation, place)))
-                break
-            except DfsError:
-                if not attempts_left:
-                    raise
+        place, stored = await self._lost_found.store(self._path(name), put)
         self._displaced[name] = _Displaced(place, stored, step, error)
 
     async def _copy(self, step: wire.Step, error: DfsError) -> None:
         """Write to a new file instead. It has the unflushed bytes only: the earlier ones went with the original."""
-        file = self._written[step.ino]
-        for attempts_left in reversed(range(_ATTEMPTS)):
-            try:
-                place, stored = await self._free_place(self._paths[step.ino])
-                copy = await self._create(wire.Create(*place, FileType.FILE, file.mode, file.uid, file.gid))
-                break
-            except DfsError:
-                if not attempts_left:
-                    raise
+        copy, stored = await self._lost_found.new_file(self._paths[step.ino], self._written[step.ino])
         self._copies[step.ino] = copy
         await self._apply_to_copy(step)
         self._report(step, error, stored)
@@ -243,53 +228,16 @@ class Replay:
             if not page.more:
                 return found
 
-    # ----------------------------------------------------------------------------------------------- lost+found
-
-    async def _free_place(self, path: str) -> tuple[Name, str]:
-        """An unused name for `path` below this mount's directory in /lost+found, and its own path."""
-        parts = os.fsencode(f"{self._mount}/{path}").split(b"/")
-        *folders, last = [LOST_FOUND, *(part[:NAME_MAX] for part in parts if part not in (b"", b".", b".."))]
-        here, stored = ROOT, b""
-        for folder in folders:
-            here, name = await self._folder(here, folder)
-            stored += b"/" + name
-        for name in numbered(last):
-            if await self._find((here, name)) is None:
-                return (here, name), os.fsdecode(stored + b"/" + name)
-        raise Exists("no name is left in /lost+found")
-
-    async def _folder(self, parent: InodeId, wanted: bytes) -> tuple[InodeId, bytes]:
-        """Find or create a directory. The files may have been private, so another user's directory is not used."""
-        for name in numbered(wanted):
-            if (found := await self._find((parent, name))) is None:
-                new = wire.Create(parent, name, FileType.DIRECTORY, 0o700, os.geteuid(), os.getegid())
-                self._folders.append((parent, name))
-                return await self._create(new), name
-            if found.is_dir and found.uid in (0, os.geteuid()) and found.ino not in self._made:
-                return found.ino, name
-        raise Exists("no name is left in /lost+found")
-
-    async def _create(self, request: wire.Create) -> InodeId:
-        answer = await self._channel.request(request)
-        assert isinstance(answer, wire.Attributes)
-        return answer.attr.ino
+    # -------------------------------------------------------------------------------------------------- lookups
 
     async def _leads_to(self, name: Name, ino: InodeId) -> bool:
         return (found := await self._find(name)) is not None and found.ino == ino
 
     async def _find(self, name: Name) -> Attr | None:
-        return await self._look(wire.Lookup(*name))
+        return await look(self._channel.request, wire.Lookup(*name))
 
     async def _attr(self, ino: InodeId) -> Attr | None:
-        return await self._look(wire.GetAttr(ino))
-
-    async def _look(self, request: wire.Lookup | wire.GetAttr) -> Attr | None:
-        try:
-            answer = await self._channel.request(request)
-        except NotFound:
-            return None
-        assert isinstance(answer, wire.Attributes)
-        return answer.attr
+        return await look(self._channel.request, wire.GetAttr(ino))
 
     def _path(self, name: Name) -> str:
         return _joined(self._paths, name)

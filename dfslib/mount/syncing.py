@@ -11,6 +11,7 @@ from dfslib.errors import DfsError, InputOutput, InUse, NotFound, Unavailable
 from dfslib.model import InodeId
 from dfslib.mount.completing import Completing
 from dfslib.mount.open_files import OpenFiles
+from dfslib.mount.salvage import Salvage
 from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import sync_blocks
 from dfslib.runtime.tasks import Tasks
@@ -25,11 +26,13 @@ class Syncing:
     """`timeout_s`: how long a program waits for a cluster that is away."""
 
     def __init__(
-        self, session: SessionClient, files: OpenFiles, completing: Completing, tasks: Tasks, timeout_s: float
-    ) -> None:
+        self, session: SessionClient, files: OpenFiles, completing: Completing, salvage: Salvage, tasks: Tasks,
+        timeout_s: float,
+    ) -> None:  # fmt: skip
         self._session = session
         self._files = files
         self._completing = completing
+        self._salvage = salvage
         self._tasks = tasks
         self._timeout_s = timeout_s
         self._unsynced: dict[InodeId, int] = {}
@@ -43,7 +46,7 @@ class Syncing:
     async def flush(self) -> bytes:
         """See mounted.FLUSH_XATTR."""
         failed = await self._files.flush_all()
-        if self._files.are_being_written or not await self._completing.flush(self._timeout_s):
+        if not await self._flush_changes() or self._files.are_being_written:
             raise InUse("not all is written yet")
         if failed or self._completing.lost:
             raise InputOutput("something is lost")
@@ -64,7 +67,7 @@ class Syncing:
     async def sync(self) -> None:
         """Raises Unavailable in an outage or where the namenode is full, and once why something is lost."""
         failures = await self._files.flush_all()
-        if not await self._completing.flush(self._timeout_s):
+        if not await self._flush_changes():
             raise Unavailable("the namenode does not take what was done")
         await self._sync_files(list(self._unsynced))
         lost, self._lost = self._lost, None
@@ -73,6 +76,10 @@ class Syncing:
             lost = InputOutput("something that was done is lost: the mount's log tells what")
         if (error := lost or next(iter(failures), None)) is not None:
             raise error.again()
+
+    async def _flush_changes(self) -> bool:
+        """Return whether salvaged writes and local changes have reached the namenode in time."""
+        return not await self._salvage.flush(self._timeout_s) and await self._completing.flush(self._timeout_s)
 
     async def _trim(self) -> None:
         try:

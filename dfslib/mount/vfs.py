@@ -62,6 +62,7 @@ from dfslib.mount.reading_directories import ReadingDirectories
 from dfslib.mount.reserve import Reserve
 from dfslib.mount.retries import OPEN_S, Retries
 from dfslib.mount.revalidation import Revalidation
+from dfslib.mount.salvage import Salvage
 from dfslib.mount.session import Call, SessionClient
 from dfslib.mount.sharing import Sharing
 from dfslib.mount.strange_directories import StrangeDirectories
@@ -134,9 +135,10 @@ class VFS:
         self._locks = Locks(self._session, self._files, self._tasks, options.timeout_s)
         budget = Budget(half, options.timeout_s, self._files.seal, self._leave_to_reads)
         self._reserve = Reserve(self._session, self._files, budget)
+        self._salvage = Salvage(self._session, self._files, self._tasks, self._names.path_to, name)
         outlets = Outlets(
             self._session, self._datanodes, budget, options.timeout_s, clock, self._invalidations, self._committed,
-            self._files.states.content_is_off, self._locks, lambda error: self._syncing.lost(error),
+            self._files.states.content_is_off, self._locks, lambda error: self._syncing.lost(error), self._salvage.add,
         )  # fmt: skip
         self._files.use(outlets)
         self._allocation = Allocation(self._session, self._files, self._invalidations, self._kernel)
@@ -187,7 +189,9 @@ class VFS:
             self._session, self._files, self._tree, self._kernel, self._invalidations, self._lookups, self._completing,
             self._has_changed,
         )  # fmt: skip
-        self._syncing = Syncing(self._session, self._files, self._completing, self._tasks, options.timeout_s)
+        self._syncing = Syncing(
+            self._session, self._files, self._completing, self._salvage, self._tasks, options.timeout_s
+        )
         self._tell_refused: Callable[[DfsError], None] = lambda _: None
 
     def _has_changed(self) -> None:
@@ -210,7 +214,7 @@ class VFS:
 
     async def close(self) -> int:
         """Write what is to be written, end the session. How many files, and changes of names, could not be in time."""
-        late = len(await self._files.flush_all())
+        late = len(await self._files.flush_all()) + await self._salvage.flush(self._options.timeout_s)
         if late:
             log.error(event("files not written", count=late))
         if self._session.connected:

@@ -23,16 +23,16 @@ import asyncio
 import logging
 import mmap
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import dropwhile
 from typing import Any, Final, NamedTuple
 
 from dfslib.errors import DfsError, FileTooLarge, InputOutput, Unavailable
-from dfslib.model import FILE_SIZE_MAX, Extent, InodeId
+from dfslib.model import FILE_SIZE_MAX, Attr, Extent, InodeId
 from dfslib.mount.batch import Attempts, Batch
 from dfslib.mount.budget import Budget
 from dfslib.mount.datanodes import Datanodes
-from dfslib.mount.delivery import Delivered, Delivery, Generations
+from dfslib.mount.delivery import Delivered, Delivery, Generations, OutcomeUnknown
 from dfslib.mount.file import File, Loss, OpenFile
 from dfslib.mount.filesystem import Buffer
 from dfslib.mount.invalidations import Invalidations
@@ -74,7 +74,7 @@ async def sync_blocks(session: SessionClient, ino: InodeId, timeout_s: float) ->
 
 class Outlets(NamedTuple):
     """What all writers of a mount share. `committed` is told after the fact; `content_is_off`: the file is other than
-    was believed; `lost`: why bytes that were taken are given up."""
+    was believed; `lost`: why bytes that were taken are given up; `salvage`: see `Salvage.add`."""
 
     session: SessionClient
     datanodes: Datanodes
@@ -86,6 +86,7 @@ class Outlets(NamedTuple):
     content_is_off: Callable[[File], None]
     locks: Generations
     lost: Callable[[DfsError], None]
+    salvage: Callable[[Attr, Sequence[Batch], DfsError], None]
 
 
 class Writer:
@@ -340,6 +341,10 @@ class Writer:
         except DfsError as error:
             self.lose(error, batch)
             return
+        except OutcomeUnknown:
+            unknown = InputOutput("the session was lost, and whether bytes were appended is not known")
+            self.lose(unknown, batch, salvage=True)
+            return
         except Exception as error:
             log.exception(event("writing failed unexpectedly", inode=self.file.ino))
             self.lose(InputOutput(f"unforeseen {type(error).__name__}; the mount's log tells more"), batch)
@@ -350,14 +355,17 @@ class Writer:
         batch.outcome.set_result(None)
         self._send_if_full()
 
-    def lose(self, error: DfsError, since: Batch | None = None) -> None:
+    def lose(self, error: DfsError, since: Batch | None = None, *, salvage: bool = False) -> None:
         """Give up what is not committed, from one batch on: what came behind it would otherwise be in the file without
-        it. Does nothing where there is nothing."""
+        it. Does nothing where there is nothing. `salvage`: store the bytes in /lost+found."""
         lost = list(dropwhile(lambda batch: since not in (None, batch), self._batches()))
         if not lost:
             return
         size_bytes = sum(batch.size_bytes for batch in lost)
-        log.error(event("writes lost", inode=self.file.ino, bytes=size_bytes, batches=len(lost), reason=error))
+        if salvage:
+            self._out.salvage(self.file.attr, lost, error)
+        else:
+            log.error(event("writes lost", inode=self.file.ino, bytes=size_bytes, batches=len(lost), reason=error))
         self._current = None
         for batch in lost:
             if (task := self._tasks.get(batch)) is not None:  # all but the current one

@@ -73,7 +73,21 @@ def open_files(session: Any, tasks: Tasks) -> OpenFiles:
     budget = Budget(1 << 20, 60, files.seal, lambda used: None)
     datanodes: Any = None
     committed, off = files.states.committed, files.states.content_is_off
-    files.use(Outlets(session, datanodes, budget, 60, clock, invalidations, committed, off, NoLocks(), lambda _: None))
+    files.use(
+        Outlets(
+            session,
+            datanodes,
+            budget,
+            60,
+            clock,
+            invalidations,
+            committed,
+            off,
+            NoLocks(),
+            lambda _: None,
+            lambda *_: None,
+        )
+    )
     return files
 
 

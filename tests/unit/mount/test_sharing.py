@@ -8,12 +8,14 @@ import struct
 
 import pytest
 
-from dfslib.errors import InUse, LockLost, WouldBlock
+from dfslib.errors import InUse, LockLost, Stale, WouldBlock
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import Caller, Lock, LockKind, LockOwner
+from dfslib.namenode.namespace.unlink import free_orphans
 from dfslib.wire import session as wire
 from tests.stale import again_where_stale
 from tests.unit.mount.test_leaves import with_two_mounts
+from tests.unit.mount.test_replay import Shell, tree
 
 PROGRAM, OWNER = Caller(0, 0, 7), LockOwner(1)
 EXECUTE = 0x20
@@ -89,6 +91,7 @@ def test_a_mount_that_lost_a_lock_cannot_write_the_files_that_another_host_took_
         await namenode.cut(0)
         await namenode.give_up(0)
         await here.write(PROGRAM, log.handle, 0, b"zombie", append=False)
+        await here.write(PROGRAM, index.handle, 2, b"locked", append=False)
         await lock(there, await open_file(there, b"index"))
         theirs = await open_file(there, b"log")
         await write(there, theirs, b"commit")
@@ -97,7 +100,31 @@ def test_a_mount_that_lost_a_lock_cannot_write_the_files_that_another_host_took_
         with pytest.raises(LockLost):
             await here.fsync(log.handle, data_only=False)
         await write(here, unrelated, b"fine")
-        assert namenode.content((await there.lookup(PROGRAM, ROOT, b"log")).ino) == b"commit"
+        with pytest.raises(LockLost):
+            await here.syncfs()
+        assert tree(namenode) == {
+            "/index": "", "/log": "commit", "/unrelated": "fine",
+            "/lost+found/m0/index": "\0\0locked", "/lost+found/m0/log": "zombie",
+        }  # fmt: skip
+
+    with_two_mounts(run)
+
+
+def test_buffered_writes_to_a_file_that_was_removed_during_an_eviction_are_stored_before_the_mount_ends():
+    async def run(namenode, here, there):
+        _, mine = await here.create(Caller(1234, 99, 7), ROOT, b"f", 0o4750, os.O_WRONLY | os.O_CREAT)
+        await namenode.evict(0)
+        await here.write(PROGRAM, mine.handle, 0, b"the only copy", append=False)
+        await there.unlink(PROGRAM, ROOT, b"f")
+        await namenode.engine.transact(lambda txn: free_orphans(txn, 100, ()))
+        await come_back(namenode, 0)
+        for _ in range(2):
+            with pytest.raises(Stale):
+                await here.write(PROGRAM, mine.handle, 0, b"more", append=False)
+        await namenode.mounts.pop(0).close()
+        assert tree(namenode) == {"/lost+found/m0/f": "the only copy"}
+        attr = await there.getattr(PROGRAM, await Shell(there, ROOT).ino("lost+found/m0/f"), None)
+        assert (attr.uid, attr.gid, attr.mode) == (1234, 99, 0o750)
 
     with_two_mounts(run)
 

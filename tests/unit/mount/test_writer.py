@@ -82,7 +82,17 @@ class Opened:
         committed, off = self.files.states.committed, self.files.states.content_is_off
         self.files.use(
             Outlets(
-                session, datanodes, self.budget, 60.0, clock, invalidations, committed, off, NoLocks(), lambda _: None
+                session,
+                datanodes,
+                self.budget,
+                60.0,
+                clock,
+                invalidations,
+                committed,
+                off,
+                NoLocks(),
+                lambda _: None,
+                lambda *_: None,
             )
         )
         self.handles: list[Handle] = []
