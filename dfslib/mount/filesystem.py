@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, NewType, Protocol
 
 from msgspec import Struct
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, Unavailable
 from dfslib.model import Attr, InodeId
 
 Handle = NewType("Handle", int)
@@ -114,6 +114,10 @@ class Backings(Protocol):
     def remove(self, number: int) -> None:
         """What is open with it goes on with it."""
         ...
+
+
+class NotRevalidated(Unavailable):
+    """A lookup failed in an outage. The kernel has that name cached, and it may still be correct."""
 
 
 class Notifier(Protocol):

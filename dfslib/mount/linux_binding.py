@@ -23,7 +23,7 @@ from dfslib.errors import DfsError
 from dfslib.model import InodeId
 from dfslib.mount import fuse_protocol as fuse
 from dfslib.mount.capabilities import is_killed
-from dfslib.mount.filesystem import Buffer, Caller, FileSystem, Handle
+from dfslib.mount.filesystem import Buffer, Caller, FileSystem, Handle, NotRevalidated
 from dfslib.mount.fuse_mounting import READ_AHEAD_KIB, MountOptions, attach, unmount
 from dfslib.mount.fuse_notify import KernelBackings, KernelNotifier
 from dfslib.mount.fuse_protocol import Init, Op
@@ -60,6 +60,9 @@ _TAKEN_OFF_S: Final = 2.0
 """The kernel tells at once that a mount is gone, but not while a mount namespace that was made meanwhile has it."""
 _HEAD: Final = fuse.IN_HEADER.size
 _WRITE_HEAD: Final = _HEAD + fuse.WRITE_IN.size
+_KEEPS_DENTRY: Final = errno.ENOMEM
+"""Linux 5.4 answers any other error of a LOOKUP by dropping the dentry that it was revalidating, and with it the mounts
+below it (fuse_dentry_revalidate). Linux 6 also spares it after EINTR, but not after EIO."""
 _ENDED: Final = (errno.ENODEV, errno.EBADF)
 _TRY_AGAIN: Final = (errno.EAGAIN, errno.EINTR, errno.ENOENT)
 """ENOENT: the request was interrupted before it could be read."""
@@ -378,6 +381,8 @@ class LinuxBinding:
             # no await between the call's return and the answer: the kernel hears of later changes after it
             answer = await self._requests.handle(request)
             self._answer(unique, answer)
+        except NotRevalidated:
+            self._reply_error(unique, _KEEPS_DENTRY)
         except DfsError as error:
             self._reply_error(unique, error.errno)
         except (Malformed, struct.error) as error:
@@ -392,10 +397,8 @@ class LinuxBinding:
         self._running.pop(unique, None)
         op, _ = self._waits.get(unique, (0, 0))
         self._is_over(unique)
-        if task.cancelled():
-            # Only a killed program's LOOKUP is interrupted. Linux 5.4 answers any error but ENOMEM by dropping the
-            # dentry that it was revalidating, and with it the mounts below it (fuse_dentry_revalidate).
-            self._reply_error(unique, errno.ENOMEM if op == Op.LOOKUP else errno.EINTR)
+        if task.cancelled():  # only a killed program's LOOKUP is interrupted, so nobody sees that error
+            self._reply_error(unique, _KEEPS_DENTRY if op == Op.LOOKUP else errno.EINTR)
 
     def _is_over(self, unique: int) -> None:
         """Nothing waits for this request from here on."""

@@ -35,6 +35,7 @@ from dfslib.mount.filesystem import (
     Lock,
     LockOwner,
     Notifier,
+    NotRevalidated,
     Opened,
     ReadDone,
     Space,
@@ -334,7 +335,13 @@ class VFS:
     async def lookup(self, caller: Caller, parent: InodeId, name: bytes) -> Attr:
         check_name(name)
         with self._retries.waiting(caller):
-            return await self._lookups.lookup(caller, parent, name)
+            try:
+                return await self._lookups.lookup(caller, parent, name)
+            except Unavailable as error:
+                ino = self._names.find_recent(parent, name)
+                if ino is not None and self._kernel.knows(ino) and self.refusal() is None:
+                    raise NotRevalidated(error.message) from error
+                raise
 
     def find_name(self, caller: Caller, parent: InodeId, name: bytes) -> Attr | None:
         return self._lookups.find_name(caller, parent, name)

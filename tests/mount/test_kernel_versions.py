@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -102,6 +103,26 @@ def test_nested_mounts_and_working_directories_survive(cluster, make_mount, top,
         worker.kill()
         worker.wait()
         attempt("umount app/cache app/conf", here)
+
+
+@as_root
+def test_a_lookup_that_times_out_leaves_the_nested_mount_attached(cluster, make_mount, top, minor):
+    if minor < 38:
+        pytest.skip("without FUSE_EXPIRE_ONLY the dentry stays valid for a minute")
+    here = make_mount(cluster.url, "-o", "timeout=2").path / top
+    run("mkdir cache; sync .; mount -t tmpfs -o size=1m tmpfs cache; echo cached > cache/item", here)
+    try:
+        restart_namenode(cluster)  # expires the dentry
+        wait_until(lambda: attempt(f"stat {here}").returncode == 0, "the mount back")
+        cluster.namenode.pause()
+        try:
+            failed = attempt(f"stat {here}/cache/item", LC_ALL="C")
+        finally:
+            cluster.namenode.resume()
+        assert "Cannot allocate memory" in failed.stderr  # the only error that detaches nothing on any kernel
+        assert f" {here}/cache " in Path("/proc/self/mountinfo").read_text()
+    finally:
+        attempt(f"umount -c {here}/cache")
 
 
 def test_privileges_are_cleared_and_appends_of_others_are_seen(cluster, make_mount, top):
