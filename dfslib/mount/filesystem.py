@@ -142,7 +142,9 @@ class Notifier(Protocol):
         ...
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> Awaitable[None]:
-        """Drop a name, which also detaches the mounts at and below it. Unknown names are ignored."""
+        """Drop a name, which also detaches the mounts at and below it. Unknown names are ignored.
+
+        The order is kept only within a directory, so that one which a waiting program has locked delays no other."""
         ...
 
     @property
@@ -152,7 +154,9 @@ class Notifier(Protocol):
 
     def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> Awaitable[None]:
         """Have names, each in its directory, and attributes of inodes asked for again before they are used. Who works
-        below such a name goes on there, which `invalidate_entry` does not promise."""
+        below such a name goes on there, which `invalidate_entry` does not promise.
+
+        This also waits for earlier calls of `invalidate_entry` in these directories; if none is given, in all."""
         ...
 
     def invalidate_all(self) -> Awaitable[None]:

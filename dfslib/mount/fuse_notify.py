@@ -2,9 +2,12 @@
 
 Writing one blocks while the kernel holds a lock that it needs: the directory's while one of its names is being looked
 up, a page's while it is being read. Both end when the event loop has answered those requests, so the loop must never
-wait here. Those of single inodes are written in the order in which they were asked for, and so are all others, but
-apart: a request that holds an inode waits for the first kind, and a rename that waits for the inode holds a directory.
-Sizes go apart from both: an open that waits for a size alone is not to wait for all pages of other files.
+wait here. Those of single inodes are written in the order in which they were asked for, and so are expiries, but apart:
+a request that holds an inode waits for the first kind, and a rename that waits for the inode holds a directory. Sizes
+go apart from both: an open that waits for a size alone is not to wait for all pages of other files.
+
+Changed names are dropped by several threads, one directory each. A program that waits for another mount's lease can
+hold a directory's lock for a minute, and the names of other directories must not stay stale meanwhile.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ import mmap
 import os
 import queue
 import struct
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -33,6 +36,9 @@ log = logging.getLogger("dfs.fuse")
 
 _GONE = (errno.ENOENT, errno.ENODEV, errno.ENOTCONN, errno.EBADF)
 """The kernel does not know the inode or name (any more), or the mount is no more: nothing is left to drop."""
+
+_DROPPING_THREADS: Final = 8
+"""Names are still dropped while fewer directories than this are locked."""
 
 _Message = Sequence[bytes | mmap.mmap]
 """The pieces of one notification."""
@@ -64,6 +70,37 @@ class KernelBackings:
         self._device = -1
 
 
+class _Drops:
+    """Passes the notifications of each directory to the threads in batches, one batch at a time."""
+
+    def __init__(self, threads: _Queue) -> None:
+        self._threads = threads
+        self._writing: dict[InodeId, asyncio.Future[None]] = {}
+        self._next: dict[InodeId, tuple[list[_Message], asyncio.Future[None]]] = {}
+
+    def put(self, directory: InodeId, message: _Message) -> asyncio.Future[None]:
+        if directory not in self._next:
+            self._next[directory] = [], asyncio.get_running_loop().create_future()
+        messages, done = self._next[directory]
+        messages.append(message)
+        if directory not in self._writing:
+            self._advance(directory)
+        return asyncio.shield(done)
+
+    def pending(self, directories: Collection[InodeId]) -> list[asyncio.Future[None]]:
+        """Return what to wait for until the drops in these directories are written; if there are none, in all."""
+        busy = [one for one in directories or self._writing if one in self._writing]
+        return [asyncio.shield(self._next[one][1] if one in self._next else self._writing[one]) for one in busy]
+
+    def _advance(self, directory: InodeId) -> None:
+        if (batch := self._next.pop(directory, None)) is None:
+            del self._writing[directory]
+            return
+        self._writing[directory] = done = batch[1]
+        done.add_done_callback(lambda _: self._advance(directory))
+        self._threads.put(batch)
+
+
 class KernelNotifier:
     """Implements `filesystem.Notifier`. `known`: the inodes that the kernel knows."""
 
@@ -86,7 +123,12 @@ class KernelNotifier:
         self._of_inodes: _Queue = executor.queue()
         self._of_names: _Queue = executor.queue()
         self._of_sizes: _Queue = executor.queue()
-        for waiting, expected in (self._of_inodes, ()), (self._of_names, ()), (self._of_sizes, (errno.EFAULT,)):
+        of_drops: _Queue = executor.queue()
+        self._drops = _Drops(of_drops)
+        self._queues = [self._of_inodes, self._of_names, self._of_sizes, *[of_drops] * _DROPPING_THREADS]
+        """One entry for each thread."""
+        for waiting in self._queues:
+            expected = (errno.EFAULT,) if waiting is self._of_sizes else ()
             executor.thread(partial(self._run, waiting, _GONE + expected), "fuse-notify", daemon=True).start()
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
@@ -104,11 +146,12 @@ class KernelNotifier:
         return self._put(self._of_sizes, stores())
 
     def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
-        return self._put(self._of_names, [_entry(parent, name, 0)])
+        return self._drops.put(parent, _entry(parent, name, 0))
 
-    def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> asyncio.Future[None]:
+    def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> Awaitable[None]:
         expired = (_entry(*name, fuse.EXPIRE_ONLY) for name in (tuple(names) if self.can_expire else ()))
-        return self._put(self._of_names, chain(expired, [_inode(ino, attributes_only=True) for ino in inodes]))
+        written = self._put(self._of_names, chain(expired, [_inode(ino, attributes_only=True) for ino in inodes]))
+        return _until_all([written, *self._drops.pending({*inodes, *(parent for parent, _ in names)})])
 
     def invalidate_all(self) -> asyncio.Future[None]:
         inodes = (ROOT, *self._known)  # the kernel never looks up the root
@@ -121,7 +164,7 @@ class KernelNotifier:
         """What is queued is dropped; one that is being written ends with the mount."""
         if self.backings is not None:
             self.backings.close()
-        for waiting in self._of_inodes, self._of_names, self._of_sizes:
+        for waiting in self._queues:
             waiting.put(None)
 
     def _put(self, waiting: _Queue, messages: Iterable[_Message]) -> asyncio.Future[None]:
@@ -142,6 +185,10 @@ class KernelNotifier:
                 self._loop.call_soon_threadsafe(settle, done, None)
             except RuntimeError:  # the loop has ended
                 return
+
+
+async def _until_all(futures: Sequence[asyncio.Future[None]]) -> None:
+    await asyncio.wait(futures)
 
 
 def _entry(parent: InodeId, name: bytes, flags: int) -> _Message:

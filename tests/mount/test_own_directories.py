@@ -18,7 +18,7 @@ from dfslib.client.namenode import HttpNameNode
 from tests.cluster.plain_http import call, read_file
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, attempt
+from tests.mount.real_mount import MakeMount, MakeSharedMount, Mount, attempt, run
 
 
 def make(folder: Path, count: int, first: int = 0) -> None:
@@ -199,3 +199,29 @@ def test_nothing_is_lost_with_the_namenode_or_at_the_end(make_cluster: MakeClust
     assert mount.stop() == 0
     wait_until(lambda: read_file(cluster.url, "/fs/own/99").body == b"99", "all of it is there")
     assert all(read_file(cluster.url, f"/fs/own/{number}").body == str(number).encode() for number in range(100))
+
+
+@pytest.mark.slow
+def test_a_program_that_waits_for_a_paused_mount_does_not_delay_changes_elsewhere(
+    make_cluster: MakeCluster, make_mount: MakeMount
+) -> None:
+    cluster = make_cluster(1)
+    holder, waiter = make_mount(cluster.url), make_mount(cluster.url)
+    with HttpNameNode(cluster.url) as dfs:
+        for path in ("/parent", "/parent/a", "/elsewhere", "/elsewhere/a"):
+            dfs.mkdir(path)
+        run("stat parent/a elsewhere/a", waiter.path)
+        (held := holder.path / "parent/held").mkdir()
+        wait_until(lambda: make(held, 5) or any(one.directories for one in dfs.mounts()), "an exclusive lease")
+        make(held, 5)
+        holder.pause()
+        program = subprocess.Popen(["stat", waiter.path / "parent/held"], stdout=subprocess.DEVNULL)
+        try:
+            wait_until(lambda: any(one.recalls for one in dfs.mounts()), "the lookup waiting")
+            for directory in ("parent", "elsewhere"):
+                dfs.rename(f"/{directory}/a", f"/{directory}/b")
+            wait_until(lambda: attempt("stat elsewhere/a", waiter.path).returncode != 0, "the old name gone", 10)
+            assert program.poll() is None
+        finally:
+            holder.resume()
+            assert program.wait(DEADLINE_S) == 0
