@@ -480,8 +480,9 @@ class OpenFiles:
         for writer in list(self._writers.values()):
             await writer.close()
 
-    async def recover(self, call: Call) -> None:
-        """Open again, with a namenode that does not know of it, what is open here, or is going to be closed."""
+    async def recover(self, call: Call, *, lost: bool) -> None:
+        """Open again, with a namenode that does not know of it, what is open here, or is going to be closed.
+        `lost`: the mount was evicted."""
         counts = self.loose.counts.copy()  # all in one step: an open goes from one count to another meanwhile
         new = set() if self.completing is None else self.completing.untold_files()
         for file in self._files.values():
@@ -494,13 +495,13 @@ class OpenFiles:
             counts.subtract(self.completing.untold_opens)
             await self.completing.keep_removed(call)
         for ino, count in counts.items():
-            await self._open_again(call, ino, count, files.get(ino))
+            await self._open_again(call, ino, count, files.get(ino), lost=lost)
 
     def recovered(self) -> None:
         """Note that the locks are reclaimed, too."""
         self._taken_over.clear()
 
-    async def _open_again(self, call: Call, ino: InodeId, count: int, file: File | None) -> None:
+    async def _open_again(self, call: Call, ino: InodeId, count: int, file: File | None, *, lost: bool) -> None:
         held = self.modes(ino) or ([OpenMode.WRITE] if self.has_closed_writer(ino) else [])
         reads_and_writes = OpenMode.MAP in held or OpenMode.DIRECT in held
         try:
@@ -511,6 +512,8 @@ class OpenFiles:
                     file.keep_receipt(answer.receipt, self._clock.monotonic_s())
                     if reads_and_writes and (answer.direct or answer.attr.version != file.attr.version):
                         self._taken_over.add(ino)
+                if lost and (writer := self._writers.get(ino)) is not None and writer.overwrites_others(answer.attr):
+                    writer.lose(InputOutput("another client changed the file during an eviction"), salvage=True)
         except DfsError as error:
             if error.retryable:
                 raise

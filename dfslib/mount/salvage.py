@@ -1,7 +1,7 @@
 """Stores buffered writes in /lost+found when an eviction keeps them from going to their file.
 
-That happens if the lock that guarded the file went to another host, if the file was removed, or if it is unknown
-whether an append was committed. The new file has only those bytes, at their offsets.
+That happens if the lock that guarded the file went to another host, if others have rewritten or removed the file, or if
+it is unknown whether an append was committed. The new file has only those bytes, at their offsets.
 """
 
 from __future__ import annotations

@@ -304,7 +304,7 @@ class VFS:
     async def recover(self, call: Call, *, lost: bool) -> None:
         if lost:
             self._locks.doubt()
-        await self._files.recover(call)
+        await self._files.recover(call, lost=lost)
         await self._locks.reclaim(call, lost=lost)
         self._files.recovered()
         await call(wire.Forget([]))  # the first request of another kind says that this was all

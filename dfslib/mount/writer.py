@@ -164,6 +164,13 @@ class Writer:
             end = max(end, batch.overlay.end)
         return False
 
+    def overwrites_others(self, now: Attr) -> bool:
+        """Whether others have changed the file, which has these attributes, and uncommitted writes would overwrite some
+        of it. A commit of this mount whose answer was lost is recognised by its time."""
+        if now.version <= self.file.attr.version or any(batch.mtime_ns == now.mtime_ns for batch in self._queue):
+            return False
+        return any(not batch.append and batch.overlay.start < now.size for batch in self._batches())
+
     def find(self, start: int, end: int) -> Iterator[tuple[int, memoryview]]:
         """What was written of [start, end) and is not committed, in order."""
         gaps = [(start, end)]

@@ -8,11 +8,12 @@ import struct
 
 import pytest
 
-from dfslib.errors import InUse, LockLost, Stale, WouldBlock
+from dfslib.errors import InputOutput, InUse, LockLost, Stale, WouldBlock
 from dfslib.model import ROOT
 from dfslib.mount.filesystem import Caller, Lock, LockKind, LockOwner
 from dfslib.namenode.namespace.unlink import free_orphans
 from dfslib.wire import session as wire
+from tests.deadline import until
 from tests.stale import again_where_stale
 from tests.unit.mount.test_leaves import with_two_mounts
 from tests.unit.mount.test_replay import Shell, tree
@@ -139,6 +140,39 @@ def test_an_evicted_mount_that_lost_no_lock_keeps_its_writes():
         await come_back(namenode, 0)
         await here.fsync(mine.handle, data_only=False)
         assert namenode.content((await there.lookup(PROGRAM, ROOT, b"f")).ino) == b"theirs and mine"
+
+    with_two_mounts(run)
+
+
+def test_an_evicted_mount_does_not_overwrite_what_others_wrote_later():
+    async def run(namenode, here, there):
+        mine = await create(here, b"f", os.O_WRONLY)
+        await namenode.evict(0)
+        await here.write(PROGRAM, mine.handle, 0, b"earlier", append=False)
+        await write(there, await open_file(there, b"f"), b"later")
+        await come_back(namenode, 0)
+        with pytest.raises(InputOutput):
+            await here.fsync(mine.handle, data_only=False)
+        with pytest.raises(InputOutput):
+            await here.syncfs()
+        assert tree(namenode) == {"/f": "later", "/lost+found/m0/f": "earlier"}
+
+    with_two_mounts(run)
+
+
+def test_a_commit_whose_answer_was_lost_in_an_eviction_is_no_conflict(monkeypatch):
+    async def run(namenode, here, _):
+        mine = await create(here, b"f", os.O_WRONLY)
+        await here.write(PROGRAM, mine.handle, 0, b"mine", append=False)
+        with monkeypatch.context() as patch:
+            patch.setattr(here._session, "_take", lambda message: None)
+            syncing = asyncio.create_task(here.fsync(mine.handle, data_only=False))
+            await until(lambda: tree(namenode) == {"/f": "mine"})
+            await namenode.evict(0)
+            await until(lambda: not here._session.connected)
+        await come_back(namenode, 0)
+        await syncing
+        assert tree(namenode) == {"/f": "mine"}
 
     with_two_mounts(run)
 
