@@ -44,7 +44,7 @@ class LostFound:
         )
 
     async def remove_empty_folders(self) -> None:
-        for folder in reversed(self._folders):
+        for folder in self._folders[::-1]:
             with suppress(DfsError):  # it is not empty
                 await self._request(wire.Rmdir(*folder))
 

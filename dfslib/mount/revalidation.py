@@ -95,7 +95,7 @@ class Revalidation:
         now_s = asyncio.get_running_loop().time()
         if not self._session.has_leave and (self._session.gives_leave or now_s >= self._current_until_s):
             await self._session.call(Forget([]))  # changes nothing, and is answered after them
-            self._current_until_s = now_s + _CURRENT_S
+            self._current_until_s = max(self._current_until_s, now_s + _CURRENT_S)
 
     async def _revalidate(self) -> None:
         try:

@@ -64,13 +64,12 @@ class Salvage:
         """Wait up to `limit_s` until everything is stored. Return how many files are left."""
         if self._storing is not None:
             await asyncio.wait([self._storing], timeout=limit_s)
-        return len(self._queue)
+        return len(self._queue) + (self._storing is not None)
 
     async def _store_all(self) -> None:
         try:
             while self._queue:
-                await self._store(self._queue[0])
-                self._queue.popleft()
+                await self._store(self._queue.popleft())
         finally:
             self._storing = None
         self._session.begin_anew()  # drops the caches: the namenode does not notify a mount of its own changes

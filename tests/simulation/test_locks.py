@@ -135,9 +135,9 @@ async def test_a_lock_of_a_lost_session_is_not_claimed_from_the_next_namenode(sc
     files, is_opening = away.mount.vfs._files, Event()
     recover = files.recover
 
-    async def watched(call: Call) -> None:
+    async def watched(call: Call, *, lost: bool) -> None:
         is_opening.set()
-        await recover(call)
+        await recover(call, lost=lost)
 
     files.recover = watched  # type: ignore[method-assign]
     scene.world.network.mend()
