@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Container
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from dfslib.errors import DfsError, Exists, NotFound
+from dfslib.errors import AccessDenied, DfsError, Exists, NotFound, NotPermitted
 from dfslib.model import LOST_FOUND, NAME_MAX, ROOT, Attr, FileType, InodeId, numbered
 from dfslib.mount.names import Name
 from dfslib.mount.session import Call
@@ -49,9 +49,22 @@ class LostFound:
                 await self._request(wire.Rmdir(*folder))
 
     async def _store(self, path: str, put: Callable[[Name], Awaitable[T]]) -> tuple[T, str]:
-        parts = os.fsencode(f"{self._mount}/{path}").split(b"/")
-        *folders, last = [LOST_FOUND, *(part[:NAME_MAX] for part in parts if part not in (b"", b".", b".."))]
-        here, stored = ROOT, b""
+        """If the mount's token may not write to the root, use the highest directory on the path that it may."""
+        top, top_path = ROOT, b""
+        for name in _names(path)[:-1]:
+            try:
+                return await self._store_below(top, top_path, path, put)
+            except (AccessDenied, NotPermitted):
+                found = await look(self._request, wire.Lookup(top, name))
+                if found is None or not found.is_dir:
+                    raise
+                top, top_path = found.ino, top_path + b"/" + name
+        return await self._store_below(top, top_path, path, put)
+
+    async def _store_below(
+        self, here: InodeId, stored: bytes, path: str, put: Callable[[Name], Awaitable[T]]
+    ) -> tuple[T, str]:
+        *folders, last = [LOST_FOUND, *_names(f"{self._mount}/{path}")]
         for folder in folders:
             here, name = await self._folder(here, folder)
             stored += b"/" + name
@@ -75,6 +88,10 @@ class LostFound:
         answer = await self._request(request)
         assert isinstance(answer, wire.Attributes)
         return answer.attr.ino
+
+
+def _names(path: str) -> list[bytes]:
+    return [part[:NAME_MAX] for part in os.fsencode(path).split(b"/") if part not in (b"", b".", b"..")]
 
 
 async def look(request: Call, query: wire.Lookup | wire.GetAttr) -> Attr | None:

@@ -21,10 +21,11 @@ import requests
 
 from dfslib.cli.root_key import shown_by_secret
 from dfslib.client.namenode import HttpNameNode
-from dfslib.errors import NotFound
+from dfslib.errors import NotFound, from_code
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId
 from dfslib.mount import receipts
 from dfslib.mount.filesystem import LockKind
+from dfslib.mount.lost_found import LostFound, look
 from dfslib.mount.options import Options
 from dfslib.mount.vfs import VFS
 from dfslib.runtime import local_sockets
@@ -69,6 +70,7 @@ def operations(own: list[InodeId], others: list[InodeId], blocks: list[BlockId])
         "inodes": lambda: others,
         "times": lambda: [(ino, 1) for ino in others],
         "blocks": list,
+        "modes": list,
         "block": lambda: chance.choice(blocks),
         "extents": lambda: [Extent(0, 5, chance.choice(blocks), 0)],
         "pieces": lambda: [wire.Piece(0, b"mine")],
@@ -443,3 +445,32 @@ def test_what_is_open_outlives_the_secret(tmp_path: Path, monkeypatch: pytest.Mo
 
 def names(push: Push) -> list[bytes]:
     return [name for _, name in push.names] if isinstance(push, wire.Invalidate) else []
+
+
+@pytest.mark.parametrize("limit", [{"path": "/homes/mine"}, {"uid": 1000}], ids=["directory", "user"])
+def test_conflicting_writes_are_stored_where_the_token_may_write(make_cluster, limit):
+    cluster = make_cluster(1)
+    with HttpNameNode(cluster.url, token=make_admin(cluster)) as dfs:
+        dfs.mkdir("/homes/mine/work", parents=True)
+        dfs.write_bytes("/homes/mine/work/f", SMALL)
+        for path in ("/homes/mine", "/homes/mine/work", "/homes/mine/work/f"):
+            dfs.chown(path, 1000, 1000)
+        token = dfs.create_token(**limit).token
+
+        async def store():
+            async with session(cluster.url, token) as client:
+
+                async def request(operation):
+                    if isinstance(outcome := await client(operation), str):
+                        raise from_code(outcome, "refused")
+                    return outcome
+
+                file = await look(request, wire.GetAttr(ROOT))
+                for name in (b"homes", b"mine", b"work", b"f"):
+                    file = await look(request, wire.Lookup(file.ino, name))
+                return [await LostFound(request, "host").new_file("/homes/mine/work/f", file) for _ in range(2)]
+
+        (first, path), (second, other_path) = asyncio.run(store())
+        assert path == "/homes/mine/lost+found/host/homes/mine/work/f"
+        assert (dfs.stat(path).ino, dfs.stat(other_path).ino) == (first, second)
+        assert other_path.startswith("/homes/mine/lost+found")

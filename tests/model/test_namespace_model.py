@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path as FolderPath
 from typing import Any, NamedTuple, TypeVar
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -549,4 +550,12 @@ NamespaceModel.TestCase.settings = settings(
     print_blob=True,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
-TestNamespaceModel = NamespaceModel.TestCase
+TestNamespaceModel = pytest.mark.slow(NamespaceModel.TestCase)
+
+
+class ShortRun(NamespaceModel):
+    """The same model with few examples, for `make test`."""
+
+
+ShortRun.TestCase.settings = settings(NamespaceModel.TestCase.settings, max_examples=25)
+TestShortRun = ShortRun.TestCase

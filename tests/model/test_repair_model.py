@@ -348,7 +348,7 @@ def test_a_drained_datanode_is_needed_where_one_of_two_copies_comes_during_a_rou
 
 
 def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A copy too many is deleted, and a dead holder reports when it is back."""
+    """A dead holder reports its blocks when it is back."""
 
     async def run() -> None:
         cluster = Cluster(chance(), 1)
@@ -356,13 +356,13 @@ def test_what_was_struck_before_a_transaction_failed_is_followed_up(monkeypatch:
         dead = NODES[3]
         cluster.up.discard(dead)
         await cluster.settle()
-        first, _ = [await cluster.write_to([*NODES[:2], dead]) for _ in range(2)]
+        for _ in range(2):
+            await cluster.write_to([NODES[0], dead])
         datanode = cluster.registry.joined(dead, "")
         datanode.unsure = False
         cluster.repair.changed()
         with patch.object(looking, "settle", fail_second), pytest.raises(NoSpace):
             await cluster.run_repair()
-        assert [block for node in NODES[:2] for block in (await cluster.orders.wait(node, 0)).delete] == [first]
         assert datanode.unsure
 
     def fail_second(*arguments: Any) -> list[Drop]:

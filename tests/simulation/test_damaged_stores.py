@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+import pytest
+
 from dfslib.namenode.verification import guard
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.store_check import Verdict
@@ -16,6 +18,8 @@ from tests.cluster.store_harms import HARMS, Harm, hide_last_entries, lower_the_
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
+
+pytestmark = pytest.mark.slow
 
 _FILES = {f"/d{number % 5}/f{number}": b"content of %d " % number * (number + 1) for number in range(40)}
 

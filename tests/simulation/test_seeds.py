@@ -25,6 +25,8 @@ from tests.simulation.trial import TRIALS
 _NEW_SEEDS_S: Final = {"any": 120, "group": 40}
 """How long a trial tries new seeds. The narrow trials, whose seeds are short, get `_NARROW_S`."""
 _NARROW_S: Final = 15
+_QUICK: Final = ("any", "orders", "locks", "opens", "reads")
+"""The trials whose fixed seeds `make test` runs."""
 
 
 def trace(seed: int) -> str:
@@ -37,6 +39,7 @@ def trace(seed: int) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     first = trace(1)
     assert "everything is mended" in first
@@ -50,7 +53,9 @@ def require_no_finding(trial: str, *options: str) -> None:
     assert done.returncode == 0, done.stdout[-10_000:] + done.stderr
 
 
-@pytest.mark.parametrize("trial", TRIALS)
+@pytest.mark.parametrize(
+    "trial", [pytest.param(trial, marks=() if trial in _QUICK else pytest.mark.slow) for trial in TRIALS]
+)
 def test_fixed_seeds_find_nothing(trial: str) -> None:
     require_no_finding(trial, "--first", "2", "--seeds", "2")
 
@@ -61,6 +66,7 @@ def test_new_seeds_find_nothing(trial: str) -> None:
     require_no_finding(trial, "--seeds", "1000", "--seconds", str(_NEW_SEEDS_S.get(trial, _NARROW_S)))
 
 
+@pytest.mark.plants
 def test_a_planted_fault_is_found(tmp_path: Path) -> None:
     """Seeds that find nothing mean something only while they can fail. This ends at the first one that does."""
     command = [*command_of("tests.simulation"), "--plant", "second-clone", "--first", "1", "--jobs", "1"]

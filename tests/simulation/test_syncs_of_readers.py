@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable
 from random import Random
 from unittest.mock import patch
 
+import pytest
+
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.filesystem import AttrUpdate, Handle, LockOwner
 from dfslib.mount.vfs import VFS
@@ -105,6 +107,7 @@ async def take_a_step(vfs: VFS, ino: InodeId, handle: Handle, chance: Random) ->
             await vfs.flush(handle, LockOwner(1))
 
 
+@pytest.mark.slow
 @scenario()
 async def test_whatever_two_mounts_have_done_before_one_after_the_other_or_together(scene: Scene) -> None:
     """A power cut tries one fsync. So this asks the namenode, behind each of hundreds, what is in memory only."""

@@ -102,6 +102,7 @@ class SecondLog:
         """Hold clients' changes until a datanode follows, and call `ship` to get there. For a store that opens with
         commits that are neither archived nor in the files beside it: no datanode can follow without a checkpoint."""
         self._ship = ship
+        self._was_followed.clear()
 
     def await_first_follower(self) -> None:
         """Have answers wait for a copy from now on, if a datanode can follow for the first time."""
@@ -116,11 +117,10 @@ class SecondLog:
     async def before_change(self) -> None:
         """For a client's request. Clients are back sooner than datanodes when the metadata is opened, and commits
         cannot wait for those: they join by commits."""
-        if self._ship is not None and self.is_wanted:
+        if self._ship is not None and self.is_wanted and (left_s := self._hold_left_s()) > 0:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._opened_s + _FIRST_CHECKPOINT_S - self._monotonic()):
+                async with asyncio.timeout(left_s):
                     await self._was_followed.wait()
-            self._ship = None
         if self._may_change.is_set():
             return
         if self.is_wanted and self._registry.count:
@@ -130,6 +130,9 @@ class SecondLog:
             if not self._may_change.is_set():
                 self._go_alone("no datanode has come that can follow its log")
         self._may_change.set()
+
+    def _hold_left_s(self) -> float:
+        return self._opened_s + _FIRST_CHECKPOINT_S - self._monotonic()
 
     def when_copied(self, number: int, answer: Callable[[], object]) -> None:
         """Call `answer` once a datanode has this commit and all before it, or none follows. On the event loop, once the
@@ -170,7 +173,7 @@ class SecondLog:
             self._end_waiting()
 
     async def _wait_out_gap(self) -> None:
-        if self._ship is None or self._was_followed.is_set():
+        if self._ship is None or self._hold_left_s() <= 0:
             if self._is_awaited:
                 self._go_alone("commits are missing beside the store, until the next copy")
         else:
@@ -263,6 +266,7 @@ class SecondLog:
             return
         self.node = node.id
         self._was_followed.set()
+        self._ship = None
         self._failed_s.pop(node.id, None)
         self._stop_timer()
         log.info(event("datanode follows the log", node=node.id, url=node.url))

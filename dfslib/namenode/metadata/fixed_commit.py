@@ -62,9 +62,10 @@ class FixedCommit:
     def number(self) -> int:
         return self._fixed.number
 
-    def committed(self, commits: int, size: int) -> None:
-        """The store has so many more, which write so many bytes."""
-        self._commits += commits
+    def committed(self, commits: int, size: int, *, sets_format: bool = False) -> None:
+        """The store has so many more, which write so many bytes. `sets_format`: fix them with the next commit, so that
+        an older release does not find the folder in its previous format."""
+        self._commits += max(commits, _COMMITS) if sets_format else commits
         self._bytes += size
 
     def go_on(self, *, waits: bool = False) -> None:

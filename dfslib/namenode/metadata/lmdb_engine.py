@@ -529,7 +529,9 @@ class LmdbEngine:
         self._memtable, self._full = EMPTY, False
         self._log.rewind()
         if self._fixed is not None:
-            self._fixed.committed(memtable.last - memtable.first + 1, memtable.size)
+            self._fixed.committed(
+                memtable.last - memtable.first + 1, memtable.size, sets_format=FORMAT in memtable.writes
+            )
 
     def _require_room(self, memtable: Memtable, *, converts: bool) -> None:
         """Raise NoSpace where the disk may be too small for a commit: before others have it, and before it fills the

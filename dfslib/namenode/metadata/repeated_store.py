@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 import lmdb
 
 from dfslib.errors import InputOutput, NoSpace, Unavailable
-from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn, Writes
+from dfslib.namenode.metadata.engine import FORMAT, DamagedMetadata, ReadTxn, Writes
 from dfslib.namenode.metadata.environment import DATA, Syncs, absorb_log, open_durably, own_folder
 from dfslib.namenode.metadata.fixed_commit import LOCKS, FixedCommit
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, place_of, place_of_unknown
@@ -104,7 +104,9 @@ class RepeatedStore:
                 raise InputOutput(self._failure, str(self._path)) from error
             self._recorder.adopted(step)
             if self._fixed is not None:
-                self._fixed.committed(1, sum(len(value or b"") for value in writes.values()))
+                self._fixed.committed(
+                    1, sum(len(value or b"") for value in writes.values()), sets_format=FORMAT in writes
+                )
 
     def require_head(self) -> None:
         """Raise DamagedMetadata unless the file still ends with the last commit that was repeated; Unavailable where

@@ -72,7 +72,9 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     yield from _check_requests(txn)
     if (index := find_index(txn)) is not None and index.is_kept:
         yield from check_indexes(txn, index)
-    if not FIRST_FORMAT <= (format := records.get_format(txn)) <= FORMAT_VERSION:
+    if txn.get(keys.CLUSTER) is None and txn.get(CHECKSUMS) is not None:
+        yield Problem("the cluster record is missing")
+    elif not FIRST_FORMAT <= (format := records.get_format(txn)) <= FORMAT_VERSION:
         yield Problem(f"the store has format {format}; known formats are {FIRST_FORMAT} to {FORMAT_VERSION}")
     elif format == FORMAT_VERSION and txn.get(CHECKSUMS) is None:
         yield Problem(f"the store has format {format}, but its values have no checksums")

@@ -13,8 +13,6 @@ from tests.deadline import DEADLINE_S
 from tests.mount.posix import scenarios
 from tests.mount.real_mount import MakeSharedMount, run
 
-pytestmark = pytest.mark.smoke
-
 Results = dict[str, list[object]]
 SCRIPT = str(Path(scenarios.__file__))
 ALL_S = 5 * DEADLINE_S
