@@ -64,13 +64,14 @@ class PathCalls:
         await self._session.call(wire.Forget([]))  # invalidations of earlier changes arrive before any answer
         if not self._names.are_suspect(ino, since_s=since_s, asked=asked):
             return
-        if (has_path or await self._opens_are_known(ino)) and self._retries.refuse(caller, ino, OPEN_S):
+        if (has_path or await self._may_refuse(ino)) and self._retries.refuse(caller, ino, OPEN_S):
             raise Stale
 
-    async def _opens_are_known(self, ino: InodeId) -> bool:
+    async def _may_refuse(self, ino: InodeId) -> bool:
+        """Return whether ESTALE is harmless: the call must have had a path, or it would fail anyway."""
         try:
             answer = await self._session.call(wire.GetAttr(ino))
         except NotFound:
-            return False  # the call itself finds that out, and changes nothing
+            return True  # its name may lead to another file by now
         assert isinstance(answer, wire.Attributes)
         return answer.attr.type in _KNOWN_OPENS
