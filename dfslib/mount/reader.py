@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound, Unavailable
+from dfslib.errors import DfsError, InputOutput, NotEnoughDatanodes, NotFound, SessionLost, Unavailable
 from dfslib.model import Extent, InodeId
 from dfslib.mount.block_cache import PAGE, UNIT, BlockCache, CachedPiece
 from dfslib.mount.file import File, OpenFile
@@ -246,8 +246,12 @@ class Reader:
     async def _ask(self, file: File, start: int) -> tuple[KnownExtents, range]:
         """The layout from `start` on, and of which bytes it is. It is kept unless the file has changed meanwhile."""
         mark, end = self._invalidations.now(), window_of(start) + WINDOW
+        request = wire.GetLayout(file.ino, start, end, may_cut=True)
         with self._asking(file.ino, start):
-            answer = await self._session.call(wire.GetLayout(file.ino, start, end, may_cut=True))
+            try:
+                answer = await self._session.call(request)
+            except SessionLost:  # the request changes nothing, so the new session can repeat it
+                answer = await self._session.call(request)
         assert isinstance(answer, wire.Layout)
         layout, told = self._parts.layout(answer), range(start, answer.cut_at or end)
         if answer.version > file.attr.version:  # perhaps by this mount's own change, of which only its answer tells

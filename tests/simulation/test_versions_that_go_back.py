@@ -157,7 +157,8 @@ async def own_file(scene: Scene) -> Program:
 
 
 async def refused_beside(scene: Scene, program: Program, call: Coroutine[Any, Any, T]) -> T:
-    """The mount is cut off and has completed a write. The namenode refuses that while the call waits."""
+    """The mount is cut off and has completed a write. It is evicted, and the write is refused while the call waits."""
+    assert (await scene.call("POST", f"/cluster/evict?mount={program.mount.name}")).status < 300
     assert (await scene.call("POST", "/fs/own/f?op=setxattr&name=trusted.dfs.immutable", b"1")).status < 300
     calling = asyncio.create_task(call)
     await sleep(0.1)
