@@ -196,13 +196,14 @@ async def open_beside_a_change(scene: Scene) -> tuple[Mount, Task[tuple[OpenFile
     world, vfs = scene.world, mount.vfs
     ino, handle = await world.run(mount.process, write_new(vfs, directory, b"new"))
     await world.run(mount.process, close(vfs, handle))
-    await sleep(2)  # its leave ends, so it asks
-    with answers_held_back():
-        opening = world.start(mount.process, vfs._files.open(ino, os.O_RDWR, kill_privileges=False))
-        await sleep(0.1)
-        await world.run(mount.process, vfs.statfs(ROOT))  # any answer renews its leave
-        world.network.cut(mount.process, scene.namenode.process)
-        await world.run(mount.process, vfs.setattr(caller(), ino, AttrUpdate(mode=0o600), None))
+    with patch("dfslib.mount.own_directories._IDLE_S", 60):  # only an exclusive lease lets it complete the chmod
+        await sleep(2)  # its read lease expires, so the open goes to the namenode
+        with answers_held_back():
+            opening = world.start(mount.process, vfs._files.open(ino, os.O_RDWR, kill_privileges=False))
+            await sleep(0.1)
+            await world.run(mount.process, vfs.statfs(ROOT))  # any answer renews its leave
+            world.network.cut(mount.process, scene.namenode.process)
+            await world.run(mount.process, vfs.setattr(caller(), ino, AttrUpdate(mode=0o600), None))
     await sleep(0.1)
     assert not opening.done()
     return mount, opening

@@ -1,15 +1,18 @@
 """Programs on several mounts make the same directories, as `mkdir -p` does, while nobody renames or removes any.
 
-The kernel does not repeat mkdir(2) where the lookup of its last name is answered ESTALE: the program would see it.
+The kernel repeats mkdir(2) once if the MKDIR request is answered ESTALE (do_mkdirat in fs/namei.c). The program sees an
+ESTALE from the lookup of the last name, or from the second attempt.
 """
 
 from __future__ import annotations
 
 from asyncio import gather, sleep
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from random import Random
 
-from dfslib.errors import Exists, NotFound
+from dfslib.errors import Exists, NotFound, Stale
 from dfslib.model import ROOT, InodeId
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import caller
@@ -19,19 +22,33 @@ from tests.simulation.scene import Scene
 TREES = 30
 
 
-async def directory_in(mount: Mount, parent: InodeId, name: bytes) -> InodeId:
-    """It is made where it is missing."""
+async def walk_again(mount: Mount, directory: InodeId, names: list[bytes]) -> InodeId:
+    """Resolve a path without the kernel's cache, as LOOKUP_REVAL does."""
+    for name in names:
+        mount.kernel.unlinked((directory, name))
+        directory = await mount.kernel.lookup(mount.vfs, (directory, name))
+    return directory
+
+
+async def directory_in(mount: Mount, parent: InodeId, name: bytes, retry: Callable[[], Awaitable[InodeId]]) -> InodeId:
+    """Return the directory, and create it if it is missing. `retry` resolves the parent's path again."""
     with suppress(NotFound):
         return await mount.kernel.lookup(mount.vfs, (parent, name))
     with suppress(Exists):
+        with suppress(Stale):
+            return (await mount.vfs.mkdir(caller(), parent, name, 0o755)).ino
+        assert await retry() == parent
+        with suppress(NotFound):
+            return await walk_again(mount, parent, [name])
         return (await mount.vfs.mkdir(caller(), parent, name, 0o755)).ino
     return await mount.kernel.lookup(mount.vfs, (parent, name))
 
 
-async def make_path(mount: Mount, directory: InodeId, path: str, chance: Random, step_s: float) -> InodeId:
-    for name in path.encode().split(b"/"):
+async def make_path(mount: Mount, start: InodeId, path: str, chance: Random, step_s: float) -> InodeId:
+    directory, names = start, path.encode().split(b"/")
+    for depth, name in enumerate(names):
         await sleep(chance.choice((0, 0, 1, 5, 20)) * chance.random() * step_s)
-        directory = await directory_in(mount, directory, name)
+        directory = await directory_in(mount, directory, name, partial(walk_again, mount, start, names[:depth]))
     return directory
 
 
