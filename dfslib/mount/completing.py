@@ -94,7 +94,7 @@ class Completing:
                 return answer
         if isinstance(operation, _Naming):
             self._directories.expect(operation)
-            self._directories.resume(_directories(operation))
+            self._directories.resume(self._leases_for(operation))
         if isinstance(operation, wire.Forget):  # what is this mount's, and still there, is known here
             operation = wire.Forget(self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
@@ -157,9 +157,19 @@ class Completing:
         if self._steps.losses != losses and _may_destroy(operation):
             raise InputOutput("something that was done before is lost, and may have been a copy of this")
 
+    def _leases_for(self, operation: _Naming) -> list[InodeId]:
+        """Return the directories that must be held to complete it here: the parents, and any that it moves or removes.
+        If the namenode has to move one instead, the mount must first return every lease below the parents."""
+        directories = _directories(operation)
+        if isinstance(operation, wire.Rmdir | wire.Rename) and all(map(self._given.has_names, directories)):
+            with suppress(NotGiven):
+                named = [self._given.find(*name) for name in _names(operation)]
+                directories += [ino for ino in named if ino is not None and self._given.has_names(ino)]
+        return directories
+
     async def _prepare(self, operation: _Naming, ask: Call, limit_s: float | None) -> bool:
         """Get what it takes to complete it here, as far as that is to be had. Whether anything was waited for."""
-        has_waited = await self._until_given(_directories(operation), limit_s)
+        has_waited = await self._until_given(self._leases_for(operation), limit_s)
         unknown = [one for one in _names(operation) if self._given.is_unknown(*one)]
         for parent, name in unknown:
             with suppress(NotFound):

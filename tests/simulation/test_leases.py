@@ -2,6 +2,7 @@
 
 import os
 from asyncio import create_task, sleep
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -258,3 +259,19 @@ async def test_a_resumed_lease_survives_a_restart(scene):
     restart(scene)
     await scene.until(scene.all_alive, "the namenode is back")
     await require_that_only_its_directory_waits(scene, own, scene.namenode)
+
+
+@scenario(1)
+async def test_an_idle_subdirectory_is_removed_and_renamed_locally(scene):
+    own, _, directory = await own_directory(scene)
+    run, vfs = partial(scene.world.run, own.process), own.vfs
+    for name in (b"removed", b"renamed"):
+        await run(vfs.mkdir(caller(), directory, name, 0o755))
+    await sleep(3)
+    assert (await listed(scene, own))["directories"] == 0
+    completed = vfs._completing.completed
+    await run(vfs.rmdir(caller(), directory, b"removed"))
+    await run(vfs.rename(caller(), directory, b"renamed", directory, b"new", 0))
+    assert vfs._completing.completed == completed + 2
+    for name, status in (("removed", 404), ("renamed", 404), ("new", 200)):
+        assert (await scene.call("GET", f"/fs/own/{name}")).status == status
