@@ -184,7 +184,8 @@ def test_programs_wait_for_a_paused_mount_until_it_is_evicted(make_cluster: Make
     finally:
         mount.resume()
     assert f"{name} was evicted (by an operator)" in dfs("status")
-    wait_until(lambda: read_file(cluster.url, "/fs/own/today/scan").body == b"the only copy", "it has replayed")
+    wait_until(lambda: call(cluster.url, "GET", "/fs/own/today/scan").status != 404, "it has replayed the name")
+    wait_until(lambda: read_file(cluster.url, "/fs/own/today/scan").body == b"the only copy", "and the content")
     assert sorted(one.name for one in (other.path / "own" / "today").iterdir()) == ["scan", "theirs"]
 
 
