@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
-from dfslib.model import BLOCK_SIZE, Attr, BlockId, Extent, NodeId
+from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, Attr, BlockId, Extent, NodeId
 
 Holders = Mapping[BlockId, Sequence[NodeId]]
 
@@ -18,8 +18,6 @@ they do not, the window is told in several spans."""
 _SPANS_MAX: Final = 64
 _EXTENTS_MAX: Final = 4096
 """More are not kept up to date here, but asked for again."""
-_WORK_MAX: Final = 1 << 16
-"""Comparisons that bringing a layout up to date may cost; asking for it again is cheaper than more."""
 
 
 class KnownExtents:
@@ -60,11 +58,11 @@ class KnownExtents:
     def with_changes(self, attr: Attr, extents: Sequence[Extent], holders: Holders) -> KnownExtents:
         """This layout with `extents` laid over it, by which the file has these attributes."""
         kept: list[Extent] = []
-        for old in self._extents:
-            parts = [old]
-            for new in extents:
-                parts = [left for part in parts for left in _without(part, new.offset, new.end)]
-            kept += parts
+        position = 0
+        for new in sorted(extents, key=lambda extent: extent.offset):
+            kept += self.find(position, new.offset)
+            position = max(position, new.end)
+        kept += self.find(position, FILE_SIZE_MAX)
         return KnownExtents(attr.size, attr.version, [*kept, *extents], {**self._holders, **holders}, self._deferred)
 
 
@@ -113,7 +111,7 @@ class Layouts:
     def committed(self, attr: Attr, extents: Sequence[Extent], holders: Holders) -> None:
         """These extents lie over what was there, and the file has these attributes."""
         whole = self._whole
-        if whole is None or len(whole) > _EXTENTS_MAX or len(whole) * len(extents) > _WORK_MAX:
+        if whole is None or len(whole) > _EXTENTS_MAX:
             self.forget()
         else:
             self._whole = whole.with_changes(attr, extents, holders)
@@ -127,13 +125,3 @@ def start_behind(told: range, position: int) -> int:
     """From where to ask for a position behind a span that was cut. It takes the following spans to be as long as
     that one, so that they lie side by side in whatever order the file is read."""
     return position - (position - told.stop) % len(told)
-
-
-def _without(extent: Extent, start: int, end: int) -> Iterator[Extent]:
-    if end <= extent.offset or extent.end <= start:
-        yield extent
-        return
-    if extent.offset < start:
-        yield Extent(extent.offset, start - extent.offset, extent.block, extent.block_offset)
-    if end < extent.end:
-        yield Extent(end, extent.end - end, extent.block, extent.block_offset + end - extent.offset)
