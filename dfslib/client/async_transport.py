@@ -73,6 +73,7 @@ class AsyncTransport(Transport):
         timing: Timing | None = None,
         role: Role = Role.NAMENODE,
         token: TokenSource | None = None,
+        session: None = None,
     ) -> None:
         super().__init__(url, timeout_s, timing or Timing(sleep=self._sleep), role, token)
         self._loop: asyncio.AbstractEventLoop | None = None

@@ -83,6 +83,8 @@ class Body:
         return True
 
     def __iter__(self) -> Iterator[memoryview | bytes]:
+        if self._started and not self.rewind():  # an adapter with retries of its own
+            raise SourceFailed(OSError(errno.ESPIPE, "cannot send the request again: its source cannot seek"))
         self._started = True
         for piece in self._pieces():
             yield piece

@@ -1,37 +1,50 @@
-"""Pools of kept connections, with patience for sending, and without faith in halves of answers.
+"""Guards for the connections of urllib3, which `requests` has no settings for.
 
-urllib3 sends a body with the timeout that it connects with. That one is short; a namenode, though, may take
-nothing for as long as a datanode that stalls holds it up. And http.client takes the end of the connection for the
-end of an answer's headers: a size would be believed that lacks its last digits. No cookies, no proxies, no `.netrc`.
+- http.client takes the end of the connection for the end of the headers, so it would accept a size without its last
+  digits.
+- urllib3 sends a body with the short connect timeout, but a namenode may read nothing while a datanode stalls.
+- With several namenodes, one that hangs is left after seconds and not after the read timeout.
+
+The guards act only inside `guarded`, so a pool that the user shares with other code behaves as before for that code.
 """
 
 from __future__ import annotations
 
 import http.client
 import io
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final
 
 import msgspec
-from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, PoolManager
-from urllib3.connection import HTTPConnection, HTTPSConnection
 
-from dfslib.runtime.tls import ClientTls
-
-POOL_CONNECTIONS: Final = 32
-"""Connections kept to each server; more threads than this work too, and then open one each time."""
 SEND_TIMEOUT_S: Final = 30.0
-"""For one piece of a body. Longer than DFS_STALL_TIMEOUT (10 s), in which a datanode that stalls is given up."""
+"""For one piece of a body. Longer than DFS_STALL_TIMEOUT (10 s), after which a stalled datanode is given up."""
 QUIET_S: Final = 1.5
-"""So long a server of several may be silent before it is asked for a sign of life, and so long that is waited for."""
+"""How long one of several servers may be silent before its health is checked, and the timeout of that check."""
 _LAST_LOOK_S: Final = 0.01
-"""The answer may have come while a sign of life was waited for."""
-IS_ALIVE: Final[ContextVar[Callable[[], bool] | None]] = ContextVar("is_alive", default=None)
-"""Asks for that sign, until the head of an answer is there; None where the server is waited for in any case. urllib3
-hands nothing of a request's own down to its connection."""
+"""The answer may have arrived during the health check."""
+_IS_GUARDED: Final = ContextVar("is_guarded", default=False)
+_IS_ALIVE: Final[ContextVar[Callable[[], bool] | None]] = ContextVar("is_alive", default=None)
+"""Context variables, because neither library passes anything of a request down to its connection."""
+
+
+@contextmanager
+def guarded(pool: Any, is_alive: Callable[[], bool] | None) -> Iterator[None]:
+    """Guard the request that is sent inside, through `pool` of urllib3 (None: the adapter has no such pool).
+
+    `is_alive` checks the health of a silent server until the response's headers are there; None: wait in any case.
+    """
+    if pool is not None:
+        pool.ConnectionCls = _with_guards(pool.ConnectionCls)
+    was_guarded, was_alive = _IS_GUARDED.set(True), _IS_ALIVE.set(is_alive)
+    try:
+        yield
+    finally:
+        _IS_ALIVE.reset(was_alive)
+        _IS_GUARDED.reset(was_guarded)
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -86,10 +99,13 @@ class _Watched(io.RawIOBase):
 class _Response(http.client.HTTPResponse):
     def __init__(self, socket: Any, *arguments: Any, **named: Any) -> None:
         super().__init__(socket, *arguments, **named)
-        if IS_ALIVE.get() is not None:
+        if _IS_ALIVE.get() is not None:
             self.fp = io.BufferedReader(_Watched(socket, self.fp))
 
     def begin(self) -> None:
+        if not _IS_GUARDED.get():
+            super().begin()
+            return
         stream = self.fp
         lines = _Lines(stream)
         self.fp = lines  # type: ignore[assignment]  # only these two methods are used before the body
@@ -100,25 +116,25 @@ class _Response(http.client.HTTPResponse):
                 self.fp = stream
 
 
-class _Connection(HTTPConnection):
-    response_class = _Response
+@cache
+def _with_guards(base: Any) -> Any:
+    """Return a guarded subclass of a connection class: plain, TLS, SOCKS or the user's."""
+    if getattr(base, "response_class", None) is not http.client.HTTPResponse:
+        return base  # guarded already, or not built on http.client
 
-    def send(self, data: Any) -> None:
-        _send(self, data, super().send)
+    class Connection(base):  # type: ignore[misc]
+        response_class = _Response
+
+        def send(self, data: Any) -> None:
+            _send(self.sock if _IS_GUARDED.get() else None, data, super().send)
+
+    return Connection
 
 
-class _TlsConnection(HTTPSConnection):
-    response_class = _Response
-
-    def send(self, data: Any) -> None:
-        _send(self, data, super().send)
-
-
-def _send(connection: HTTPConnection, data: Any, send_all: Callable[[Any], None]) -> None:
-    socket = connection.sock
-    if socket is not None:  # else the headers are sent, and it connects now
+def _send(socket: Any, data: Any, send_all: Callable[[Any], None]) -> None:
+    if socket is not None:  # else these are the headers, and it connects now
         socket.settimeout(SEND_TIMEOUT_S)
-    if socket is None or IS_ALIVE.get() is None:
+    if socket is None or _IS_ALIVE.get() is None:
         send_all(data)
         return
     rest = memoryview(data)
@@ -128,7 +144,7 @@ def _send(connection: HTTPConnection, data: Any, send_all: Callable[[Any], None]
 
 def _while_alive(socket: Any, call: Callable[[], int], timeout_s: float) -> int:
     """What a call of the socket gives. Raises TimeoutError after that time, or once there is no sign of life."""
-    is_alive = IS_ALIVE.get()
+    is_alive = _IS_ALIVE.get()
     while is_alive is not None and timeout_s > QUIET_S:
         socket.settimeout(QUIET_S)
         with suppress(TimeoutError):
@@ -136,22 +152,3 @@ def _while_alive(socket: Any, call: Callable[[], int], timeout_s: float) -> int:
         timeout_s = timeout_s - QUIET_S if is_alive() else _LAST_LOOK_S
     socket.settimeout(timeout_s)
     return call()
-
-
-class _Pool(HTTPConnectionPool):
-    ConnectionCls = _Connection
-
-
-class _TlsPool(HTTPSConnectionPool):
-    ConnectionCls = _TlsConnection
-
-
-def new_pools(tls: ClientTls) -> PoolManager:
-    """Without connections yet. Proxies named in the environment are not used."""
-
-    def encrypted(host: str, port: int, **options: Any) -> _TlsPool:
-        return _TlsPool(host, port, ssl_context=tls.context, **options)
-
-    pools = PoolManager(num_pools=POOL_CONNECTIONS, maxsize=POOL_CONNECTIONS)
-    pools.pool_classes_by_scheme = {"http": _Pool, "https": encrypted}  # type: ignore[dict-item]  # called, no more
-    return pools

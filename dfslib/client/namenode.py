@@ -34,6 +34,8 @@ from dfslib.client.watching import Watch
 from dfslib.runtime.shown_token import TokenSource
 
 if TYPE_CHECKING:
+    import requests
+
     from dfslib.client.checking import Checker
 
 LocalPath = str | os.PathLike[str]
@@ -59,8 +61,7 @@ class HttpNameNode(Administration):
     also tells of a namenode that asks for a token.
 
     An object may be used by several threads, and as a context manager; it pickles, for a pool of processes, and
-    works on both sides of a fork. It follows no proxy of the
-    environment (`http_proxy`).
+    works on both sides of a fork. Without `session` it ignores the environment's proxies (`http_proxy`).
     """
 
     transport_kind: ClassVar[type[Transport]] = Transport
@@ -71,12 +72,14 @@ class HttpNameNode(Administration):
         timeout_s: float = 30.0,
         timing: Timing | None = None,
         token: TokenSource | None = None,
+        session: requests.Session | None = None,
     ):
         """`url`: such as http://host:8180/ or host:8180; of several, with commas between them, the first that answers
         is used. `token`: what the namenode is shown, or a function that gives it; else it is what DFS_TOKEN holds, or
-        the file that DFS_TOKEN_FILE names. Raises ValueError for what is no URL, or no token. Connects to nothing
-        yet."""
-        super().__init__(self.transport_kind(url, timeout_s, timing, token=token))
+        the file that DFS_TOKEN_FILE names. `session`: a `requests.Session` whose adapters, proxies, certificates,
+        headers and hooks are used; `close` leaves it open. Raises ValueError for an invalid URL or token. Does not
+        connect yet."""
+        super().__init__(self.transport_kind(url, timeout_s, timing, token=token, session=session))
         self._operations = Operations(self.transport)
 
     def __repr__(self) -> str:

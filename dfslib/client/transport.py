@@ -1,8 +1,6 @@
 """Requests to one server: pooled connections, errors as OSError, and what may be repeated.
 
-URLs reach the server byte for byte. Proxies and `.netrc` of the environment are not used: `http_proxy` would send
-requests for localhost and for the cluster's own names astray. This is urllib3 alone: to import `requests` as well takes
-longer than most commands do.
+URLs reach the server byte for byte (sessions.py).
 
 A request that changes something gets an id, the same one whenever it is sent again, by which the namenode does
 it once; past the time in which the namenode knows it, it is not sent again.
@@ -21,16 +19,17 @@ import uuid
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, TypeVar
-from urllib.parse import urlsplit, urlunsplit
+from urllib.parse import urlsplit
 
 import msgspec
+import requests
 import urllib3.exceptions
-from urllib3 import Retry, Timeout
 
 from dfslib import errors
 from dfslib.client.bodies import Body, SourceFailed
-from dfslib.client.connections import IS_ALIVE, QUIET_S, Response, new_pools
+from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.retrying import Retries, Timing
+from dfslib.client.sessions import NETWORK_ERRORS, Sender
 from dfslib.errors import DfsError, NoToken
 from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization, why_refused
 from dfslib.runtime.tls import ClientTls, why_no_tls
@@ -127,8 +126,15 @@ def os_error(
 
 
 def failure_of(error: Exception, url: str) -> NoAnswer:
-    """What an exception of urllib3 means for the request."""
-    cause = error.reason if isinstance(error, urllib3.exceptions.MaxRetryError) and error.reason else error
+    """Return what an exception of requests or urllib3 means for the request."""
+    cause: BaseException = error
+    if isinstance(cause, requests.RequestException) and cause.args and isinstance(cause.args[0], Exception):
+        cause = cause.args[0]
+    if isinstance(cause, urllib3.exceptions.MaxRetryError) and cause.reason:
+        cause = cause.reason
+    if isinstance(cause, urllib3.exceptions.ProxyError):
+        cause = cause.original_error
+    via = "the session's proxy: " if isinstance(error, requests.exceptions.ProxyError) else ""
     never_sent = isinstance(cause, urllib3.exceptions.ConnectTimeoutError)
     refused = isinstance(cause, urllib3.exceptions.NewConnectionError)  # which counts as a timeout there, too
     inner = _innermost(cause)
@@ -136,11 +142,11 @@ def failure_of(error: Exception, url: str) -> NoAnswer:
         parts = urlsplit(url)
         return WrongServer(f"{parts.scheme}://{parts.netloc}/", foreign)
     if (isinstance(cause, urllib3.exceptions.TimeoutError) and not refused) or isinstance(inner, TimeoutError):
-        return NoAnswer(url, "timed out", never_sent=never_sent, number=errno.ETIMEDOUT)
+        return NoAnswer(url, f"{via}timed out", never_sent=never_sent, number=errno.ETIMEDOUT)
     if isinstance(inner, OSError) and inner.strerror:
         number = inner.errno if isinstance(inner.errno, int) and inner.errno > 0 else errno.EHOSTUNREACH
-        return NoAnswer(url, inner.strerror, never_sent=never_sent, number=number)
-    return NoAnswer(url, str(inner) or type(inner).__name__, never_sent=never_sent, number=errno.ECONNRESET)
+        return NoAnswer(url, via + inner.strerror, never_sent=never_sent, number=number)
+    return NoAnswer(url, via + (str(inner) or type(inner).__name__), never_sent=never_sent, number=errno.ECONNRESET)
 
 
 def _foreign_protocol(error: BaseException) -> str:
@@ -217,6 +223,8 @@ class Transport:
 
     `token`: see ShownToken. Namenodes are shown it, with `ask`, and nobody else. Datanodes are shown the certificate in
     DFS_TLS_CERT, where they ask for one: who has their keys is one of the cluster.
+
+    `session`: the user's `requests.Session`. Its credentials go to these servers only.
     """
 
     def __init__(
@@ -226,6 +234,7 @@ class Transport:
         timing: Timing | None = None,
         role: Role = Role.NAMENODE,
         token: TokenSource | None = None,
+        session: requests.Session | None = None,
     ) -> None:
         self.urls = full_urls(url)
         for server in self.urls:
@@ -240,17 +249,24 @@ class Transport:
         self._given_token = token
         self._token = ShownToken(token) if role is Role.NAMENODE else None
         self._tls = ClientTls.of_environment(is_of_server=role is Role.DATANODE)
-        self._pools = new_pools(self._tls)
-        self._process = os.getpid()
+        self._given_session = session
+        self._sender = Sender(self._tls, session)
 
-    def __reduce__(self) -> tuple[type[Transport], tuple[str, float, Timing | None, Role, TokenSource | None]]:
+    def __reduce__(self) -> tuple[type[Transport], tuple[object, ...]]:
         """Pickled without connections: a copy opens its own. Nor with the environment's token: it has its own."""
         timing = None if self._timing == Timing() else self._timing
-        return type(self), (",".join(self.urls), self.timeout_s, timing, self._role, self._given_token)
+        return type(self), (
+            ",".join(self.urls),
+            self.timeout_s,
+            timing,
+            self._role,
+            self._given_token,
+            self._given_session,
+        )
 
     def close(self) -> None:
         """Close the connections that wait in the pool."""
-        self._pools.clear()
+        self._sender.close()
 
     def leave(self, server: str) -> str:
         """Have calls begin with the server after this one, and return it: the same where there is one only."""
@@ -259,7 +275,7 @@ class Transport:
 
     def renew_connections(self) -> None:
         """Open new connections from now on. Those in use are closed when their requests have ended."""
-        self._pools = new_pools(self._tls)
+        self._sender.renew_connections()
 
     def retries(self) -> Retries:
         return Retries(self.timeout_s, self._timing)
@@ -368,9 +384,6 @@ class Transport:
 
         Redirects are not followed. Raises NoAnswer, and WrongServer where something answers that is not of DFS.
         """
-        if self._process != os.getpid():  # after a fork the parent reads from the same connections
-            self._process = os.getpid()
-            self.renew_connections()
         sent = _headers(method, headers, body)
         ours = next((server for server in self.urls if url.startswith(server)), None)
         can_repeat = (may_repeat or method in routes.SAFE_METHODS) and (body is None or body.replayable)
@@ -407,28 +420,18 @@ class Transport:
         watched: str | None = None,
     ) -> Response:
         """`watched`: the server, if it is waited for only while it `_is_alive`. Raises NoAnswer, SourceFailed."""
-        parts = urlsplit(url)
-        target = urlunsplit(("", "", parts.path or "/", parts.query, ""))
-        before = IS_ALIVE.set(None if watched is None else partial(self._is_alive, watched))
         try:
-            raw = self._pools.connection_from_url(url).urlopen(
+            return self._sender.send(
                 method,
-                target,
-                body if body is not None and body.size != 0 else None,  # type: ignore[arg-type]  # any iterable of bytes
+                url,
                 headers,
-                retries=Retry(0, read=False),
-                redirect=False,
-                assert_same_host=False,
-                timeout=Timeout(connect=self._connect_s(answer_timeout_s), read=answer_timeout_s),
-                preload_content=False,
-                decode_content=False,
-                chunked=body is not None and body.size is None,
+                body,
+                timeouts_s=(self._connect_s(answer_timeout_s), answer_timeout_s),
+                with_credentials=url.startswith(tuple(self.urls)),
+                is_alive=None if watched is None else partial(self._is_alive, watched),
             )
-        except (urllib3.exceptions.HTTPError, OSError) as error:
+        except NETWORK_ERRORS as error:
             raise failure_of(error, url) from error
-        finally:
-            IS_ALIVE.reset(before)
-        return Response(raw.status, raw.headers, raw)
 
 
 def _headers(method: str, headers: Mapping[str, str], body: Body | None) -> dict[str, str]:

@@ -107,6 +107,11 @@ class ClientTls:
         return context
 
     @property
+    def ca_file(self) -> Path | None:
+        """The file of trusted CAs; None for those of the system."""
+        return self._files.ca
+
+    @property
     def for_aiohttp(self) -> ssl.SSLContext | bool:
         """It has a context of its own where no files are given."""
         return self.context if self._is_given else True

@@ -79,6 +79,17 @@ def test_python_programs(tls: TlsCluster) -> None:
     assert datanode.read_block(1) == b"block"  # type: ignore[arg-type]
 
 
+def test_a_session_brings_its_own_cas(tls: TlsCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    with requests.Session() as session:
+        session.trust_env = False
+        HttpNameNode(tls.url, session=session).tee("/session", CONTENT)  # DFS_TLS_CA, as it names none
+        monkeypatch.delenv("DFS_TLS_CA")
+        with pytest.raises(ConnectionError, match="not signed by a CA"):
+            HttpNameNode(tls.url, session=session).ls("/")
+        session.verify = str(tls.authority.file)
+        assert HttpNameNode(tls.url, session=session).cat("/session") == CONTENT
+
+
 def test_curl_follows_the_redirect(tls: TlsCluster, tmp_path: Path) -> None:
     curl = ["curl", "-sSfL", "--cacert", str(tls.authority.file)]
     (tmp_path / "there").write_bytes(CONTENT)

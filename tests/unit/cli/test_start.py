@@ -17,7 +17,7 @@ _SLOW = {
 if sys.version_info >= (3, 14):
     _SLOW.remove("dataclasses")  # argparse imports it for its colours
 _SETTINGS = {"json", "msgspec"}
-_CLIENT = _SETTINGS | {"socket", "urllib3"}
+_CLIENT = _SETTINGS | {"requests", "socket", "urllib3"}
 _SCRIPT = """
 import sys
 from dfslib.cli.main import main
