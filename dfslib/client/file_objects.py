@@ -16,7 +16,7 @@ import tempfile
 import warnings
 from collections.abc import Iterator
 from types import TracebackType
-from typing import IO, Any, Final, cast
+from typing import IO, Any, Final, SupportsIndex, cast
 
 from dfslib.client import remote_paths
 from dfslib.client.bodies import Body
@@ -45,8 +45,8 @@ def open_file(
     if binary and (encoding is not None or errors is not None or newline is not None):
         raise ValueError("binary mode takes no encoding, errors or newline argument")
     if kind == "r" and not updating:
-        reader = io.BufferedReader(RemoteReader(operations, path), BUFFER_BYTES)
-        return reader if binary else io.TextIOWrapper(reader, encoding or "utf-8", errors, newline)
+        reader = BinaryReader(operations, path)
+        return reader if binary else TextReader(reader, encoding or "utf-8", errors, newline)
     writer = RemoteUpdater(operations, path, kind) if updating else RemoteWriter(operations, path, kind)
     if binary:
         return cast(IO[bytes], writer)
@@ -64,11 +64,11 @@ def _parse_mode(mode: str) -> tuple[str, bool, bool]:
 class RemoteReader(io.RawIOBase):
     """A file's content, seekable. Always the same version: other content raises OSError(ESTALE)."""
 
-    def __init__(self, operations: Operations, path: RemotePath) -> None:
+    def __init__(self, operations: Operations, path: RemotePath, etag: str = "") -> None:
         super().__init__()
         self.name = os.fspath(path)
         self.mode = "rb"
-        self._content = RemoteContent(operations.transport, path)
+        self._content = RemoteContent(operations.transport, path, etag)
         self._content.locate()
         self._position = 0
         self._pieces: Iterator[bytes] | None = None
@@ -76,6 +76,11 @@ class RemoteReader(io.RawIOBase):
         self._ahead_at = 0
         self._window_end = 0
         self._window = WINDOW_MIN_BYTES
+
+    @property
+    def etag(self) -> str:
+        """The version that is being read; empty before the first read."""
+        return self._content.etag
 
     def readable(self) -> bool:
         return True
@@ -139,6 +144,39 @@ class RemoteReader(io.RawIOBase):
     def _check_open(self) -> None:
         if self.closed:
             raise ValueError("I/O operation on closed file")
+
+
+class BinaryReader(io.BufferedReader):
+    """A buffered RemoteReader. A pickled copy continues at the same position of the same version."""
+
+    def __init__(self, operations: Operations, path: RemotePath, etag: str = "") -> None:
+        self._operations = operations
+        self._reader = RemoteReader(operations, path, etag)
+        super().__init__(self._reader, BUFFER_BYTES)
+
+    @property
+    def etag(self) -> str:
+        return self._reader.etag
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> tuple[Any, ...]:
+        return type(self), (self._operations, self.name, self.etag), self.tell()
+
+    def __setstate__(self, position: int) -> None:
+        self.seek(position)
+
+
+class TextReader(io.TextIOWrapper):
+    """Text on top of a binary reader. A pickled copy continues at the same position."""
+
+    def __init__(self, reader: IO[bytes], encoding: str, errors: str | None, newline: str | None) -> None:
+        super().__init__(reader, encoding, errors, newline)
+        self._newline = newline
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> tuple[Any, ...]:
+        return type(self), (self.buffer, self.encoding, self.errors, self._newline), self.tell()
+
+    def __setstate__(self, position: int) -> None:
+        self.seek(position)
 
 
 class RemoteWriter(io.BufferedIOBase):
@@ -230,7 +268,9 @@ class RemoteWriter(io.BufferedIOBase):
     def __del__(self) -> None:
         if not self.closed and self._spool is not None:
             self.discard()
-            warnings.warn(f"unclosed file {self.name!r}: nothing was written", ResourceWarning, stacklevel=2)
+            # Python hides ResourceWarning by default, and this one means lost output.
+            message = f"unclosed file {self.name!r}: nothing was written; close it or open it in a `with` statement"
+            warnings.warn(message, RuntimeWarning, stacklevel=2)
 
     def _send(self, spool: IO[bytes]) -> None:
         body = Body(cast(Any, spool))

@@ -6,19 +6,33 @@ fsspec finds it by the entry point in pyproject.toml. Its interface: https://fil
 from __future__ import annotations
 
 import datetime
-import io
+import errno
+import glob
 import os
 import posixpath
-from typing import IO, Any, ClassVar
+from collections.abc import Callable, Iterator
+from pathlib import PurePosixPath
+from typing import Any, ClassVar, cast
 
 from fsspec import AbstractFileSystem
-from fsspec.utils import infer_storage_options
+from fsspec.callbacks import Callback
+from fsspec.compression import compr
+from fsspec.core import get_compression
+from fsspec.implementations.local import LocalFileSystem, make_path_posix
+from fsspec.utils import infer_storage_options, stringify_path
 
 from dfslib.client.copying import check_not_inside
-from dfslib.client.file_objects import BUFFER_BYTES
+from dfslib.client.file_objects import BinaryReader, RemoteTextWriter, RemoteWriter, TextReader
+from dfslib.client.fsspec_files import DfsReader, DfsWriter
+from dfslib.client.fsspec_patterns import looks_like_pattern, pattern_of, transfer_pairs
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.operations import Operations
 from dfslib.client.results import FileInfo
 from dfslib.server_urls import DEFAULT_PORT, server_url
+
+Details = dict[str, Any]
+OnError = str | Callable[[OSError], object] | None
+_NOTHING_THERE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 
 class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no types
@@ -46,7 +60,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
     def _strip_protocol(cls, path: Any) -> Any:
         if isinstance(path, list):
             return [cls._strip_protocol(one) for one in path]
-        text = str(path)
+        text = str(stringify_path(path))
         if text.startswith("dfs://"):
             text = "/" + text[len("dfs://") :].partition("/")[2]
         return "/" + text.strip("/")
@@ -59,16 +73,136 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         found = infer_storage_options(path)
         return {name: found[name] for name in ("host", "port") if found.get(name)}
 
-    def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
-        path = self._strip_protocol(path)
-        info = self._dfs.stat(path)
-        entries = [(entry.path, entry.info) for entry in self._dfs.ls(path)] if info.is_dir else [(path, info)]
-        found = [_about(*entry) for entry in entries]
-        return found if detail else [entry["name"] for entry in found]
+    # Listing
 
-    def info(self, path: str, **_: Any) -> dict[str, Any]:
+    def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
+        about = self.info(path)
+        if about["type"] != "directory":
+            return [about if detail else about["name"]]
+        entries = self._dfs.ls(about["name"])
+        return [self._resolved(entry.path, entry.info) if detail else entry.path for entry in entries]
+
+    def info(self, path: str, **_: Any) -> Details:
         path = self._strip_protocol(path)
-        return _about(path, self._dfs.stat(path))
+        info = self._dfs.lstat(path)
+        return _details(path, info, self._dfs.stat(path) if info.is_symlink else info)
+
+    def _resolved(self, path: str, info: FileInfo) -> Details:
+        """Describe a directory entry. A symlink has its target's type and size; a broken one has the type `other`."""
+        try:
+            return _details(path, info, self._dfs.stat(path) if info.is_symlink else info)
+        except OSError as error:
+            if error.errno not in (*_NOTHING_THERE, errno.EACCES, errno.EPERM):
+                raise
+            return _details(path, info, info)
+
+    # fsspec's versions of these tests answer False for every error, even if the cluster is unreachable.
+
+    def exists(self, path: str, **_: Any) -> bool:
+        return self._dfs.exists(self._strip_protocol(path))
+
+    def isdir(self, path: str) -> bool:
+        return self._dfs.isdir(self._strip_protocol(path))
+
+    def isfile(self, path: str) -> bool:
+        return self._dfs.isfile(self._strip_protocol(path))
+
+    def lexists(self, path: str, **_: Any) -> bool:
+        try:
+            self._dfs.lstat(self._strip_protocol(path))
+        except OSError as error:
+            if error.errno not in _NOTHING_THERE:
+                raise
+            return False
+        return True
+
+    def walk(
+        self,
+        path: str,
+        maxdepth: int | None = None,
+        topdown: bool = True,
+        on_error: OnError = None,
+        detail: bool = False,
+        follow_links: bool = False,
+        **_: Any,
+    ) -> Iterator[tuple[str, Any, Any]]:
+        """Walk a tree. Unlike fsspec's version, raise if a directory exists but cannot be listed, unless `on_error` is
+        "omit" or a function. A symlink to a directory counts as a file, unless `follow_links` (cycles excepted)."""
+        if maxdepth is not None and maxdepth < 1:
+            raise ValueError("maxdepth must be at least 1")
+
+        def visit(top: str, ancestors: tuple[int, ...]) -> Iterator[tuple[str, Any, Any]]:
+            try:
+                ancestors += (self._dfs.stat(top).ino if follow_links else 0,)
+                listing = self.ls(top)
+            except OSError as error:
+                if callable(on_error):
+                    on_error(error)
+                elif on_error == "raise" or (on_error is None and error.errno not in _NOTHING_THERE):
+                    raise
+                return
+            directories: Details = {}
+            files: Details = {}
+            for entry in listing:
+                enters = entry["type"] == "directory" and (
+                    entry["ino"] not in ancestors if follow_links else not entry["islink"]
+                )
+                (directories if enters else files)[entry["name"][len(top) :].lstrip("/")] = entry
+            step = (top, directories, files) if detail else (top, list(directories), list(files))
+            if topdown:
+                yield step
+            if maxdepth is None or len(ancestors) < maxdepth:
+                for name in step[1]:
+                    yield from visit(posixpath.join(top, name), ancestors)
+            if not topdown:
+                yield step
+
+        return visit(self._strip_protocol(path), ())
+
+    def find(
+        self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **options: Any
+    ) -> Any:
+        """List a tree. Symlinks to directories are entered only if the result shows them (`withdirs` and `detail`, as
+        pyarrow asks for datasets), so that `rm(find(path))` stays inside `path`."""
+        options.setdefault("follow_links", withdirs and detail)
+        return super().find(path, maxdepth=maxdepth, withdirs=withdirs, detail=detail, **options)
+
+    def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
+        """Match a pattern. As in a shell, `*` enters symlinks to directories and `**` does not."""
+        options.setdefault("follow_links", "**" not in path)
+        return super().glob(path, maxdepth=maxdepth, **options)
+
+    def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> list[str]:
+        """Expand the sources of `cat`, `copy` and `get`. A name that exists is never a pattern."""
+        if maxdepth is not None and maxdepth < 1:
+            raise ValueError("maxdepth must be at least 1")
+        found: set[str] = set()
+        for one in self._listed(path):
+            pattern = pattern_of(self, one)
+            if pattern is None:
+                roots, depth = [one] if not recursive or self.exists(one) else [], maxdepth
+            else:
+                roots, depth = self.glob(pattern, maxdepth), None if maxdepth is None else maxdepth - 1
+            found.update(roots)
+            for root in roots if recursive and depth != 0 else ():
+                found.update(self.find(root, depth, withdirs=True, follow_links=True))
+        if not found:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+        return sorted(found)
+
+    def _listed(self, paths: Any) -> list[str]:
+        return [self._strip_protocol(one) for one in ([paths] if isinstance(paths, str | os.PathLike) else paths)]
+
+    def _selected(self, path: str) -> list[str]:
+        """Return the paths that `rm` or `mv` acts on, sorted. Raises FileNotFoundError if there are none."""
+        pattern = pattern_of(self, path, destructive=True)
+        found = self.glob(pattern, follow_links=False) if pattern else [path] if self.lexists(path) else []
+        if not found:
+            hint = " (to use brackets as a pattern, pass fs.glob(pattern))" if "[" in path and not pattern else ""
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT) + hint, path)
+        return found
+
+    # Changing names
 
     def mkdir(self, path: str, create_parents: bool = True, **_: Any) -> None:
         self._dfs.mkdir(self._strip_protocol(path), parents=create_parents)
@@ -82,48 +216,114 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
     def rm_file(self, path: str) -> None:
         self._dfs.unlink(self._strip_protocol(path))
 
-    def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
-        if maxdepth is not None:
-            super().rm(path, recursive=recursive, maxdepth=maxdepth)
-            return
-        for one in [path] if isinstance(path, str) else path:
-            for found in self.expand_path(one):
+    def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
+        """Remove names or patterns. Symlinks are removed, never entered."""
+        for found in sorted({found for one in self._listed(path) for found in self._selected(one)}, reverse=True):
+            if maxdepth is None or not recursive or not self._dfs.lstat(found).is_dir:
                 self._dfs.rm(found, recursive=recursive)
+                continue
+            for directory, _, files in self.walk(found, maxdepth, topdown=False):
+                for name in files:
+                    self._dfs.unlink(posixpath.join(directory, name))
+                if not self._dfs.ls(directory):
+                    self._dfs.rmdir(directory)
+
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
+        """Move each source with one atomic rename. A pattern matches directories only with `recursive`."""
+        if maxdepth is not None:
+            raise ValueError("a tree is moved whole: maxdepth is not supported")
+        path2 = stringify_path(path2)
+        if isinstance(path1, str | os.PathLike):
+            moves = self._moves(stringify_path(path1), path2, recursive)
+        elif isinstance(path2, str):
+            sources = [found for one in self._listed(path1) for found in self._selected(one)]
+            moves = [(one, posixpath.join(self._strip_protocol(path2), posixpath.basename(one))) for one in sources]
+        else:
+            moves = list(zip(self._listed(path1), self._listed(path2), strict=True))
+        if len({target for _, target in moves}) != len(moves):
+            raise ValueError("two sources would move to the same path: each needs a place of its own")
+        moves = [(source, target) for source, target in moves if source != target]
+        for source, target in moves:
+            self._dfs.lstat(source)
+            check_not_inside(os.fsencode(source), os.fsencode(target))
+        for source, target in moves:
+            self._rename(source, target)
+
+    def _moves(self, path1: str, path2: str, recursive: bool) -> list[tuple[str, str]]:
+        """Pair each path that the name or pattern `path1` selects with its new path."""
+        source, target = self._strip_protocol(path1), self._strip_protocol(path2)
+        found = self._selected(source)
+        if found == [source]:
+            exact = source == target or (path1.endswith("/") and self.isdir(source))
+            into = not exact and (path2.endswith("/") or self.isdir(target))
+            return [(source, posixpath.join(target, posixpath.basename(source)) if into else target)]
+        matches = {one for one in found if one != source.removesuffix("/**") and (recursive or not self.isdir(one))}
+        tops = sorted(one for one in matches if matches.isdisjoint(map(str, PurePosixPath(one).parents)))
+        base = posixpath.commonpath([posixpath.dirname(one) for one in tops] or ["/"])
+        return [(one, posixpath.join(target, posixpath.relpath(one, base))) for one in tops]
+
+    def _rename(self, source: str, target: str) -> None:
+        self._dfs.makedirs(self._parent(target), exist_ok=True)
+        try:
+            self._dfs.rename(source, target)
+        except OSError as error:
+            if error.errno != errno.EXDEV:
+                raise
+            self._dfs.copy_tree(source, target)  # into or out of an export; any failure raises before the removal
+            self._dfs.rm(source, recursive=True)
+
+    # Copying
 
     def cp_file(self, path1: str, path2: str, **_: Any) -> None:
-        """No data moves."""
+        """Copy within the cluster; no data moves."""
         source, target = self._strip_protocol(path1), self._strip_protocol(path2)
-        if self._dfs.isdir(source):
+        if self._dfs.stat(source).is_dir:
             self._dfs.makedirs(target, exist_ok=True)
             return
         self._dfs.makedirs(self._parent(target), exist_ok=True)
         self._dfs.copy(source, target)
 
-    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any) -> None:
-        """fsspec's own removes whatever has the source's name afterwards: the copy, too, and what was not copied."""
-        if maxdepth is not None:
-            raise ValueError("a tree is moved whole: maxdepth is not supported")
-        if path1 == path2:
-            return
-        if isinstance(path1, list):
-            for source, target in self._paired(path1, path2):
-                self.mv(source, target, recursive, **options)
-            return
-        sources = self.expand_path(path1)
-        for source in sources:
-            check_not_inside(os.fsencode(source), os.fsencode(self._strip_protocol(path2)))
-        self.copy(path1, path2, recursive=recursive, on_error="raise", **options)
-        for source in reversed(sources):  # they are sorted: what is in a directory goes before it
-            self._dfs.rm(source, recursive=recursive)
+    def copy(
+        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, *more: Any, **options: Any
+    ) -> None:
+        if isinstance(path2, str) and looks_like_pattern(self, path1):
+            into = path2.endswith("/") or self.isdir(path2)
+            path1, path2 = transfer_pairs(self, path1, path2, into, recursive, maxdepth)
+        super().copy(path1, path2, recursive, maxdepth, *more, **options)
 
-    def _paired(self, sources: list[str], targets: str | list[str]) -> list[tuple[str, str]]:
-        """Each source with its place, or in the one directory. Raises ValueError where two would share a place."""
-        if isinstance(targets, str):
-            sources = [found for source in sources for found in self.expand_path(source)]
-            targets = [f"{targets.rstrip('/')}/{posixpath.basename(source)}" for source in sources]
-        if len(set(targets)) != len(sources) or len(targets) != len(sources):
-            raise ValueError("each source needs a place of its own")
-        return list(zip(sources, targets, strict=True))
+    def get(
+        self,
+        rpath: Any,
+        lpath: Any,
+        recursive: bool = False,
+        callback: Callback | None = None,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        lpath = stringify_path(lpath)
+        if isinstance(lpath, str) and looks_like_pattern(self, rpath):
+            into = lpath.endswith(("/", os.sep)) or LocalFileSystem().isdir(lpath)
+            rpath, lpath = transfer_pairs(self, rpath, make_path_posix(lpath), into, recursive, maxdepth)
+        super().get(rpath, lpath, recursive, Callback.as_callback(callback), maxdepth, **options)
+
+    def put(
+        self,
+        lpath: Any,
+        rpath: Any,
+        recursive: bool = False,
+        callback: Callback | None = None,
+        maxdepth: int | None = None,
+        **options: Any,
+    ) -> None:
+        local, lpath = LocalFileSystem(), stringify_path(lpath)
+        if isinstance(rpath, str) and looks_like_pattern(local, lpath):
+            into = rpath.endswith("/") or self.isdir(rpath)
+            lpath, rpath = transfer_pairs(local, lpath, self._strip_protocol(rpath), into, recursive, maxdepth)
+        elif isinstance(rpath, str) and isinstance(lpath, list):
+            lpath = [glob.escape(one) if looks_like_pattern(local, one) else one for one in map(stringify_path, lpath)]
+        super().put(lpath, rpath, recursive, Callback.as_callback(callback), maxdepth, **options)
+
+    # Content
 
     def created(self, path: str) -> datetime.datetime:
         return self.modified(path)
@@ -137,58 +337,75 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         return f"{info.ino}-{info.version}"
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
-        path = self._strip_protocol(path)
-        if (start or 0) < 0 or (end or 0) < 0:
-            size = self._dfs.stat(path).size
-            start = max(0, size + start) if start is not None and start < 0 else start
-            end = max(0, size + end) if end is not None and end < 0 else end
-        return self._dfs.cat(path, start=start or 0, end=end)
+        return self._dfs.cat(self._strip_protocol(path), start=start or 0, end=end)
 
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **_: Any) -> None:
-        path = self._strip_protocol(path)
-        if mode == "create":
-            with self._dfs.open(path, "xb") as file:
+        if self._intrans:
+            with self.open(path, "xb" if mode == "create" else "wb") as file:
                 file.write(value)
         else:
-            self._dfs.tee(path, value, parents=True)
+            self._dfs.tee(self._strip_protocol(path), value, parents=True, exclusive=mode == "create")
 
     def touch(self, path: str, truncate: bool = True, **_: Any) -> None:
-        path = self._strip_protocol(path)
-        if truncate or not self._dfs.exists(path):
-            self._dfs.tee(path, b"", parents=True)
+        if truncate or not self.exists(path):
+            self.pipe_file(path, b"")
         else:
-            self._dfs.touch(path)
+            self._dfs.touch(self._strip_protocol(path))
 
-    def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **_: Any) -> IO[bytes]:
-        if not autocommit:
-            raise NotImplementedError("DFS has no transactions over several files")
-        if mode != "rb":
-            self._dfs.makedirs(self._parent(path), exist_ok=True)
-        file: IO[bytes] = self._dfs.open(path, mode)
-        return _Reader(file.detach(), BUFFER_BYTES) if isinstance(file, io.BufferedReader) else file
-
-
-class _Reader(io.BufferedReader):
-    @property
-    def size(self) -> int:
-        """Which `read_block` and others ask of a file."""
-        position = self.tell()
+    def open(
+        self,
+        path: str,
+        mode: str = "rb",
+        block_size: int | None = None,
+        cache_options: dict[str, Any] | None = None,
+        compression: str | None = None,
+        **options: Any,
+    ) -> Any:
+        """Open a file. fsspec's text and compression layers would pass neither `close` nor an exception on to it."""
+        encoding, errors, newline = (options.pop(name, None) for name in ("encoding", "errors", "newline"))
+        binary_mode = mode if "b" in mode else mode.replace("t", "") + "b"
+        if set(binary_mode) == set("rb"):
+            reader = super().open(path, "rb", block_size, cache_options, compression, **options)
+            return reader if "b" in mode else TextReader(reader, encoding or "utf-8", errors, newline)
+        codec = get_compression(self._strip_protocol(path), compression)
+        writer = super().open(path, binary_mode, block_size, cache_options, **options)
         try:
-            return self.seek(0, io.SEEK_END)
-        finally:
-            self.seek(position)
+            if codec is not None:
+                writer = DfsWriter(writer, compress=compr[codec])
+            if "b" in mode:
+                return writer
+            text = RemoteTextWriter(writer, encoding or "utf-8", errors, newline)
+        except BaseException:
+            writer.discard()
+            raise
+        text.reconfigure(write_through=True)  # a dropped file is stored without this layer's buffer
+        return text
+
+    def _open(
+        self, path: str, mode: str = "rb", autocommit: bool = True, etag: str = "", **options: Any
+    ) -> DfsReader | DfsWriter:
+        if mode == "rb":
+            options.pop("size", None)  # a cache's or a caller's size may be that of an older version
+            return DfsReader(self, path, BinaryReader(Operations(self._dfs.transport), path, etag), **options)
+        if "r" not in mode:
+            self._dfs.makedirs(self._parent(path), exist_ok=True)
+        writer = DfsWriter(cast(RemoteWriter, self._dfs.open(path, mode)), autocommit)
+        if "r" in mode and not autocommit:  # fsspec registers the other modes itself
+            self.transaction.files.append(writer)
+        return writer
 
 
-def _about(path: str, info: FileInfo) -> dict[str, Any]:
+def _details(path: str, entry: FileInfo, target: FileInfo) -> Details:
+    """Describe `entry` for fsspec. `target` is what it points to if it is a symlink, and otherwise the same."""
     return {
         "name": path,
-        "size": info.size if not info.is_dir else 0,
-        "type": "directory" if info.is_dir else "file" if info.is_file else "other",
-        "islink": info.is_symlink,
-        "mtime": info.mtime,
-        "mode": info.st_mode,
-        "uid": info.uid,
-        "gid": info.gid,
-        "ino": info.ino,
-        "nlink": info.nlink,
-    }
+        "size": target.size if not target.is_dir else 0,
+        "type": "directory" if target.is_dir else "file" if target.is_file else "other",
+        "islink": entry.is_symlink,
+        "mtime": target.mtime,
+        "mode": target.st_mode,
+        "uid": target.uid,
+        "gid": target.gid,
+        "ino": target.ino,
+        "nlink": target.nlink,
+    } | ({"destination": entry.target} if entry.is_symlink else {})

@@ -254,7 +254,7 @@ def test_an_object_that_is_dropped_writes_nothing_and_says_so(
 ) -> None:
     file = dfs.open("/f", mode)
     file.write(b"x" if mode == "wb" else "x")
-    with pytest.warns(ResourceWarning, match="nothing was written"):
+    with pytest.warns(RuntimeWarning, match="nothing was written"):
         del file
     assert b"f" not in cluster.data
 
