@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import argparse
 import errno
 from importlib import import_module
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from dfslib.cli.command import Command
+
+if TYPE_CHECKING:
+    from dfslib.cli.invocation import Invocation
 
 _PACKAGES: Final = {"server": ("crc32c", "lmdb", "prometheus_client"), "mount": ("crc32c",), "ca": ("cryptography",)}
 """By extra, what a client has no use for: pyproject.toml has them all."""
@@ -34,18 +38,22 @@ class Listed(NamedTuple):
     extra: str = ""
 
     def load(self) -> Command:
-        """Raises OSError where packages of its extra are missing."""
-        require_extra(self.name, self.extra)
+        """Import the command. Its help works without its extra; running it then raises OSError."""
         command = import_module(f"dfslib.cli.{self.module or self.name}").COMMAND
         assert isinstance(command, Command)
-        return command
+
+        def run(args: argparse.Namespace, invocation: Invocation) -> None:
+            require_extra(self.name, self.extra)
+            command.run(args, invocation)
+
+        return command._replace(run=run)
 
 
 COMMANDS: Final = (
     Listed("up", "start a namenode and datanodes on this machine, until Ctrl-C", extra="server"),
     Listed("datanode", "run a datanode, until Ctrl-C", extra="server"),
     Listed("export", "have others read folders of this machine, where they are, until Ctrl-C", extra="server"),
-    Listed("mount", "mount the tree at a local directory", extra="mount"),
+    Listed("mount", "mount the tree at a local directory", "mount_command", "mount"),
     Listed("umount", "take a mount off; what was closed is on the datanodes"),
     Listed("ls", "list directories"),
     Listed("put", "upload files and directories"),

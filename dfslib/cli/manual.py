@@ -31,11 +31,7 @@ def _lines() -> Iterator[str]:
             yield from _argument(main, action)
     yield ".SH COMMANDS"
     for listed in COMMANDS:
-        try:
-            parser = subparser(build_parser(listed.name), listed.name)
-        except OSError:  # packages of its extra are missing
-            yield from (f".SS {listed.name}", _text(f"{listed.summary}."))
-            continue
+        parser = subparser(build_parser(listed.name), listed.name)
         yield from (f".SS {listed.name}", ".nf", _text(_usage(parser)), ".fi", ".PP", _text(parser.description or ""))
         for action in parser._actions:
             if action.dest not in common and action.help is not argparse.SUPPRESS:

@@ -17,7 +17,6 @@ from urllib.parse import urlsplit
 
 from dfslib.cli import interruption
 from dfslib.cli.arguments import whole_number
-from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, describe
 from dfslib.cli.mount_arguments import configure
 from dfslib.cli.parsers import Parser
@@ -59,7 +58,7 @@ def build_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+def run(args: argparse.Namespace, invocation: Invocation) -> None:
     try:
         settings = parse_settings(args)
     except ValueError as error:
@@ -308,16 +307,3 @@ def _log_to(place: Path | None) -> None:
     else:
         handler = logging.NullHandler()
     root.addHandler(handler)
-
-
-COMMAND = Command(
-    examples="""\
-  dfs mount /mnt/dfs 192.168.0.200
-  dfs mount -o ro,cache=1024 ./mnt localhost 8180
-  dfs mount ./mnt 192.168.0.200 --export ./photos=/machines/alice/photos
-  dfs umount ./mnt
-
-The word mount may be left out where MOUNT has a slash in it or is a directory: dfs ./mnt localhost.""",
-    configure=configure,
-    run=_run,
-)

@@ -58,7 +58,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--data-dir", type=local_path, help=argparse.SUPPRESS)
     parser.add_argument("--source", default="", help=argparse.SUPPRESS)
     parser.add_argument("--subdir", default="/", help=argparse.SUPPRESS)
-    parser.add_argument("--binding", choices=("linux", "fusepy", "mfusepy"), default="", help=argparse.SUPPRESS)
+    parser.add_argument(
+        "--binding",
+        choices=("linux", "fusepy", "mfusepy"),
+        default="",
+        help="how to talk to the kernel: linux uses /dev/fuse directly (the default on Linux); fusepy uses libfuse 2 "
+        "(the default elsewhere); mfusepy also supports libfuse 3",
+    )
 
 
 def configure(parser: argparse.ArgumentParser) -> None:

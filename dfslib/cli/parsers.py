@@ -5,11 +5,17 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
+
+_DESTRUCTIVE: Final = frozenset({
+    "rm", "rmdir", "delete", "remove", "purge", "forget", "evict", "revoke", "drain", "restore", "release",
+    "force", "yes", "mkfs", "new-cluster", "insecure",
+})  # fmt: skip
+"""Commands and options that destroy data or skip a safeguard. A similar word may mean the opposite: `undelete`."""
 
 
 def did_you_mean(word: str, names: Iterable[str], other_words: Mapping[str, str] = MappingProxyType({})) -> str:
-    """`; did you mean ls?`, or nothing where no name is alike. `other_words`: what else a name is called.
+    """Return `; did you mean ls?`, or "" if no name is similar or the closest is destructive. `other_words`: synonyms.
 
     The dashes of options are not compared: all have them, and short ones would be alike by them alone.
     """
@@ -18,7 +24,7 @@ def did_you_mean(word: str, names: Iterable[str], other_words: Mapping[str, str]
     bare = {name.lstrip("-"): name for name in names}
     near = difflib.get_close_matches(word.lstrip("-"), list(bare), n=1)
     name = other_words.get(word) or (bare[near[0]] if near else None)
-    return f"; did you mean {name}?" if name else ""
+    return f"; did you mean {name}?" if name and name.lstrip("-") not in _DESTRUCTIVE else ""
 
 
 def subparser(parser: argparse.ArgumentParser, name: str) -> argparse.ArgumentParser:

@@ -13,8 +13,8 @@ from dfslib.cli.parsers import CommandParser, Parser, did_you_mean
 from dfslib.version import VERSION
 
 _OTHER_WORDS: Final = {
-    "sl": "ls", "dir": "ls", "list": "ls", "copy": "cp", "move": "mv", "rename": "mv", "del": "rm",
-    "remove": "rm", "unmount": "umount", "start": "up",
+    "sl": "ls", "dir": "ls", "list": "ls", "copy": "cp", "move": "mv", "rename": "mv",
+    "unmount": "umount", "start": "up",
 }  # fmt: skip
 """What others call our commands. Some of these words are more like the name of another one."""
 

@@ -67,7 +67,8 @@ def test_a_mount_at_a_folder_named_like_a_namenode(run: Run, mounts: list[MountS
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("lss /", "did you mean ls?"), ("remove /x", "did you mean rm?"), ("del /x", "did you mean rm?"),
+        ("lss /", "did you mean ls?"), ("copy /x /y", "did you mean cp?"), ("undelete /x", "'undelete' (see"),
+        ("unforget x", "'unforget' (see"), ("sync a b --no-delete", "--no-delete (see"),
         ("file host", "'file'"), ("host mnt", "'host'"), ("none host", "'none'"), ("help lss", "did you mean ls?"),
         ("version", "did you mean --version?"), ("ls --jsn", "did you mean --json?"), ("ls -R --jso /", "[]"),
         ("stat / --forse", "--forse"), ("df / ", "too many"), ("mount mnt", "namenode"),
@@ -156,3 +157,15 @@ def test_servers_by_the_names_of_others(run: Run, words: str, said: str) -> None
     assert (result.status, result.err.count("\n"), result.err.partition("here: ")[2]) == (2, 1, said + "\n")
     _, command, *options = said.split()
     assert build_parser(command).parse_args([command, *options]).command == command
+
+
+def test_every_command_has_help_in_a_client_only_install():
+    script = (
+        "import sys; sys.modules.update(dict.fromkeys(sys.argv[1:]))\n"
+        "from dfslib.cli.main import main\n"
+        "assert (main(['help', '--man']), main(['help', 'mount']), main(['mount', 'mnt', 'localhost'])) == (0, 0, 1)"
+    )
+    missing = ["crc32c", "lmdb", "prometheus_client", "cryptography", "uvloop", "fuse"]
+    done = subprocess.run([sys.executable, "-c", script, *missing], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "dfs: mount needs more than the client: pip install 'dfs[mount]'\n")
+    assert "--binding" in done.stdout
