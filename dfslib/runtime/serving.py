@@ -16,16 +16,15 @@ from typing import Any, ClassVar, Final, Protocol
 
 from aiohttp import web
 
-from dfslib.errors import DfsError, InvalidArgument
+from dfslib.errors import DfsError
 from dfslib.runtime.connections import CONNECTIONS, Connections, descriptors, tell_seldom_of_failed_accepts
 from dfslib.runtime.hangup import Rereads, read_again
+from dfslib.runtime.http_server import LAST_S, HttpServer
 from dfslib.runtime.logs import event
 from dfslib.runtime.server_certificates import servers_alone
 from dfslib.runtime.server_signals import ServerSignals
 from dfslib.runtime.tls import ServerTls
-from dfslib.runtime.tls_site import TlsSite
-from dfslib.wire import messages, routes
-from dfslib.wire.error_headers import error_headers
+from dfslib.wire import routes
 from dfslib.wire.servers import identity
 from dfslib.wire.versions import Role
 
@@ -33,7 +32,6 @@ log = logging.getLogger("dfs.server")
 
 READ_BUFFER_BYTES = 1 << 20
 """How much of a body may wait in memory; at aiohttp's 64 KiB a fast upload stops and starts all the time."""
-_BACKLOG = 1024
 _SWITCH_S = 0.0005
 """A thread that computes gives the interpreter back to the event loop after so long, several times in each request:
 with Python's 5 ms, a HEAD took 20 ms while the metadata's thread was busy."""
@@ -43,14 +41,8 @@ that: it took 4 % of a busy namenode's time, and found next to none."""
 _HEAD_S = 75.0
 """A connection without a request under way is closed behind this time, also where a head is on its way. Not where a
 node's own protocol stands before the framework, which then does not know of all requests."""
-_REASON_MAX = 200
-"""Of what the framework says about a malformed request: it repeats parts of that."""
 _MOMENT_S: Final = 0.1
-"""For requests to end that are told to; the framework takes 0 for no limit."""
-_LAST_S: Final = 2.0
-"""For short requests, where others have taken all the time."""
-_IDLE_S: Final = 1.0
-"""So often a server that stops ends connections without a request: who was refused has a moment to read that."""
+"""For requests to end that have been asked to."""
 _DISCARD_S = 30.0
 """What a refused request still sends is read for so long, and dropped: a client that sends all before it reads would
 find its connection reset, and never see the answer (RFC 9112, 9.6)."""
@@ -168,129 +160,6 @@ def _freeze() -> None:
     gc.freeze()
 
 
-class _Connection(web.RequestHandler):
-    """The framework's protocol of a connection; what is no HTTP, or ends early, is answered as all else, and is no news
-    to an operator."""
-
-    __slots__ = ("_headers",)
-
-    def __init__(self, server: web.Server, headers: Mapping[str, str], **options: Any) -> None:
-        super().__init__(server, loop=asyncio.get_running_loop(), **options)
-        self._headers = headers
-
-    def data_received(self, data: bytes) -> None:
-        """Once the server stops, the framework drops all that comes, also the body for which a handler waits: client
-        and server would wait for one another until the time to stop is over. So that body is let through."""
-        request = self._current_request
-        if not (self._close or self._force_close) or request is None or request.content.is_eof():
-            super().data_received(data)
-        elif self.transport is not None:
-            closing = self._close, self._force_close
-            self._close = self._force_close = False
-            try:
-                super().data_received(data)
-            finally:
-                self._close, self._force_close = closing
-
-    async def shutdown(self, timeout: float | None = 15.0) -> None:
-        """The framework waits so long for a handler, ends its request's body, and waits as long again: a handler that
-        reads no body, as that of a download, would have twice the time. So it is cancelled before, as when its client
-        goes, and has a little longer to clean up."""
-        handler = self._task_handler
-        if handler is None or timeout is None:
-            await super().shutdown(timeout)
-            return
-        overdue = asyncio.get_running_loop().call_later(timeout, handler.cancel)
-        idle = asyncio.create_task(self._end_when_idle(handler), name="idle connection")
-        try:
-            await super().shutdown(timeout + min(timeout, _LAST_S))
-        finally:
-            overdue.cancel()
-            idle.cancel()
-            await asyncio.gather(idle, return_exceptions=True)
-
-    async def _end_when_idle(self, handler: asyncio.Task[None]) -> None:
-        """The framework also waits for a connection that came as it began to stop, and for the rest of a refused body,
-        which it drops unseen by now: either would take all the time to stop, where the client keeps the connection."""
-        while True:
-            await asyncio.sleep(_IDLE_S)
-            if not self._request_in_progress:
-                handler.cancel()
-                return
-
-    def handle_error(
-        self,
-        request: web.BaseRequest,
-        status: int = 500,
-        exc: BaseException | None = None,
-        message: str | None = None,
-    ) -> web.StreamResponse:
-        """The answer to a request that no handler has seen, or whose handler failed."""
-        if status >= 500:
-            response = super().handle_error(request, status, exc, message)
-            response.headers.update(self._headers)
-            return response
-        reason = " ".join((message or "malformed request").split())[:_REASON_MAX]
-        log.debug(event("malformed request", peer=request.remote, reason=reason))
-        error = InvalidArgument(reason)
-        headers = {**self._headers, **error_headers(error)}
-        answer = web.Response(
-            status=status, body=messages.encode_error(error), content_type="application/json", headers=headers
-        )
-        answer.force_close()
-        return answer
-
-
-class _Runner(web.AppRunner):
-    """The framework's, with what a node puts before it on each connection, and our own protocol."""
-
-    __slots__ = ("_front", "_headers", "_options", "next")
-
-    def __init__(
-        self,
-        app: web.Application,
-        front: Callable[[asyncio.Protocol], asyncio.Protocol],
-        headers: Mapping[str, str] | None = None,
-        shutdown_timeout: float = 60.0,
-        **options: Any,
-    ) -> None:
-        super().__init__(app, handler_cancellation=True, shutdown_timeout=shutdown_timeout)
-        self._front, self._headers, self._options = front, headers or {}, options
-        self.next: _Runner | None = None
-        """Of the application that has taken this one's place for new connections."""
-
-    @property
-    def server(self) -> Any:
-        """What makes the protocol of each connection."""
-        return None if super().server is None else self._connect
-
-    def _connect(self) -> asyncio.Protocol:
-        if self.next is not None:
-            return self.next._connect()
-        server = super().server
-        assert server is not None
-        return self._front(_Connection(server, self._headers, **self._options))
-
-    def hurry(self, within_s: float) -> None:
-        """Requests that run are waited for no longer than that."""
-        self._shutdown_timeout = min(self._shutdown_timeout, within_s)
-        if self.next is not None:
-            self.next.hurry(within_s)
-
-    async def cleanup(self) -> None:
-        """The application that came last ends first, once there are no new connections. Both share the time."""
-        now = asyncio.get_running_loop().time
-        end_s = now() + self._shutdown_timeout
-        for site in list(self.sites):
-            await site.stop()
-        try:
-            if self.next is not None:
-                await self.next.cleanup()
-        finally:
-            self.hurry(max(end_s - now(), _LAST_S))
-            await super().cleanup()
-
-
 async def serve_in_loop(
     node: Node,
     host: str,
@@ -317,13 +186,13 @@ async def serve_in_loop(
     connections = Connections.for_descriptors(descriptors())
     own = getattr(node, "connection", None)
 
-    def runner_of(app: web.Application) -> _Runner:
+    def runner_of(app: web.Application) -> HttpServer:
         app.on_response_prepare.append(say_who_it_is)
         if tls is not None and tls.files.mutual and hasattr(node, "role"):
             app.middlewares.insert(0, servers_alone(node.role))
         app.middlewares.insert(0, connections.middleware)
         app[CONNECTIONS] = connections
-        return _Runner(
+        return HttpServer(
             app,
             lambda inner: connections.front(own(inner) if own else inner),
             headers,
@@ -339,7 +208,7 @@ async def serve_in_loop(
 
     runner = runner_of(app)
     if hasattr(node, "serve_own_connections"):
-        node.serve_own_connections(lambda: runner.server())
+        node.serve_own_connections(runner.protocol)
 
     async def succeed() -> None:
         following = runner_of(await node.successor())
@@ -356,10 +225,7 @@ async def serve_in_loop(
 
     try:
         await runner.setup()
-        if tls is None:
-            await web.TCPSite(runner, host, port, backlog=_BACKLOG).start()
-        else:
-            await TlsSite(runner, host, port, tls.context, _BACKLOG, tls.most).start()
+        await runner.listen(host, port, tls)
         work = [node.run_while_serving] if hasattr(node, "run_while_serving") else []
         if hasattr(node, "until_ready"):
             work.append(tell_when_ready)
@@ -371,7 +237,7 @@ async def serve_in_loop(
         if hasattr(node, "before_stop"):
             end_s = asyncio.get_running_loop().time() + stop_timeout_s
             await node.before_stop()
-            runner.hurry(max(end_s - asyncio.get_running_loop().time(), _LAST_S))
+            runner.hurry(max(end_s - asyncio.get_running_loop().time(), LAST_S))
     except StartAgain as again:
         if not again.is_in_order:
             runner.hurry(_MOMENT_S)

@@ -10,9 +10,8 @@ import asyncio
 import logging
 import socket
 import ssl
+from collections.abc import Callable
 from typing import Final
-
-from aiohttp import web
 
 from dfslib.runtime.logs import event
 from dfslib.runtime.rates import Rate, payer_at
@@ -42,16 +41,20 @@ _ANSWER: Final = (
 ).encode()
 
 
-class TlsSite(web.BaseSite):
-    """As `web.TCPSite`."""
-
-    __slots__ = ("_context", "_greetings", "_host", "_lines", "_listening", "_patience_s", "_port", "_rate", "_size")
+class TlsSite:
+    """Accepts TLS connections, and gives each to a new `protocol`."""
 
     def __init__(
-        self, runner: web.BaseRunner, host: str, port: int, context: ssl.SSLContext, backlog: int, most: float = 0.0
+        self,
+        protocol: Callable[[], asyncio.Protocol],
+        host: str,
+        port: int,
+        context: ssl.SSLContext,
+        backlog: int,
+        most: float = 0.0,
     ) -> None:
-        """`most`: connections that one address may begin in a second; 0: as many as it likes."""
-        super().__init__(runner)
+        """`most`: new connections per second and address; 0 for no limit."""
+        self._protocol = protocol
         self._host, self._port, self._context, self._size = host, port, context, backlog
         monotonic = asyncio.get_running_loop().time
         self._rate, self._lines = Rate(most, monotonic), Rate(1 / _TELL_EVERY_S, monotonic, burst_s=0.0)
@@ -59,13 +62,8 @@ class TlsSite(web.BaseSite):
         self._listening: list[asyncio.Task[None]] = []
         self._greetings: dict[asyncio.Task[None], None] = {}
 
-    @property
-    def name(self) -> str:
-        return f"https://{self._host}:{self._port}"
-
     async def start(self) -> None:
         """Raises OSError."""
-        await super().start()
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         listeners: list[socket.socket] = []
@@ -83,7 +81,6 @@ class TlsSite(web.BaseSite):
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        await super().stop()
 
     async def _accept(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -117,14 +114,12 @@ class TlsSite(web.BaseSite):
 
     async def _greet(self, connection: socket.socket, wait_s: float) -> None:
         """Until the connection is the server's, or is closed. It has to wait first if `wait_s` is above 0."""
-        server = self._runner.server
-        assert server is not None
         try:
             async with asyncio.timeout(_GREETING_S):
                 if await _speaks_tls(connection, wait_s):
                     # From here on it belongs to the event loop, which closes it where this fails.
                     loop = asyncio.get_running_loop()
-                    await loop.connect_accepted_socket(server, connection, ssl=self._context)
+                    await loop.connect_accepted_socket(self._protocol, connection, ssl=self._context)
         except OSError as error:  # also TimeoutError and ssl.SSLError: strangers, and clients that do not believe us
             log.debug(event("no TLS", reason=str(error) or type(error).__name__))
 

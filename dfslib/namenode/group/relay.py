@@ -275,8 +275,11 @@ class _Body(aiohttp.payload.Payload):
         super().__init__(b"", content_type=request.headers.get("Content-Type", "application/octet-stream"))
         self._request = request
         self._timeout_s = timeout_s
-        self._size = request.content_length
         self.is_begun = False
+
+    @property
+    def size(self) -> int | None:
+        return self._request.content_length
 
     def decode(self, encoding: str = "utf-8", errors: str = "strict") -> str:
         raise TypeError("a body that is passed on is no text")

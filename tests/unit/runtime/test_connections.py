@@ -11,7 +11,8 @@ from aiohttp import ClientSession, web
 
 from dfslib.errors import Unavailable
 from dfslib.runtime.connections import Connections
-from dfslib.runtime.serving import _Runner
+from dfslib.runtime.http_server import HttpServer
+from tests.cluster.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
 MOST = 8
@@ -34,10 +35,10 @@ def test_there_is_always_room_for_who_wants_something(
         app.router.add_get("/{path:.*}", answer)
         connections = Connections(MOST)
         app.middlewares.insert(0, connections.middleware)
-        runner = _Runner(app, connections.front)
+        runner = HttpServer(app, connections.front)
         await runner.setup()
-        await web.TCPSite(runner, "127.0.0.1", 0).start()
-        port = runner.addresses[0][1]
+        (port,) = free_ports(1)
+        await runner.listen("127.0.0.1", port)
         held: list[asyncio.StreamWriter] = []
         async with ClientSession(f"http://127.0.0.1:{port}") as session, asyncio.timeout(DEADLINE_S):
             long = asyncio.create_task(session.get("/long"))

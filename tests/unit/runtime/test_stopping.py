@@ -73,3 +73,21 @@ def test_a_connection_whose_request_is_answered_holds_up_no_stop() -> None:
                 writer.close()
 
     asyncio.run(refused())
+
+
+def test_a_request_that_outlasts_the_stop_timeout_is_cancelled() -> None:
+    async def upload() -> bytes:
+        (port,), node, serving, stop = free_ports(1), _Echo(), asyncio.Event(), asyncio.Event()
+        async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as tasks:
+            tasks.create_task(serve_in_loop(cast(Node, node), "127.0.0.1", port, 0.1, serving.set, stop=stop))
+            await serving.wait()
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            try:
+                writer.write(b"PUT / HTTP/1.1\r\nHost: here\r\nContent-Length: 4\r\n\r\nab")
+                await node.is_asked.wait()
+                stop.set()
+                return await reader.read()
+            finally:
+                writer.close()
+
+    assert asyncio.run(upload()) == b""

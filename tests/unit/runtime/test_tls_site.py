@@ -39,10 +39,10 @@ def test_there_is_room_for_who_speaks(
         runner = web.AppRunner(app)
         await runner.setup()
         (port,) = free_ports(1)
-        site = TlsSite(runner, "localhost", port, ServerTls(TlsFiles(tmp_path / "server.pem")).context, 100)
+        site = TlsSite(runner.server, "localhost", port, ServerTls(TlsFiles(tmp_path / "server.pem")).context, 100)
         await site.start()
         with pytest.raises(OSError, match="in use"):
-            await TlsSite(runner, "127.0.0.1", port, ssl.create_default_context(), 100).start()
+            await TlsSite(runner.server, "127.0.0.1", port, ssl.create_default_context(), 100).start()
         held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3 * MOST)]
         for _, writer in held[::2]:
             writer.write(b"\x16\x03\x01")  # and never the rest
@@ -56,6 +56,7 @@ def test_there_is_room_for_who_speaks(
                     url = f"https://localhost:{port}/"
                     async with session.put(url, data=bytes(size), ssl=context) as response:
                         assert await response.read() == bytes(size)
+            await site.stop()
             await runner.cleanup()
             for reader, writer in held:
                 with contextlib.suppress(ConnectionError):
@@ -87,12 +88,14 @@ def test_one_address_does_not_take_it_from_others(tmp_path: Path, monkeypatch: p
         await runner.setup()
         (port,) = free_ports(1)
         tls = ServerTls(TlsFiles(tmp_path / "server.pem"))
-        await TlsSite(runner, "127.0.0.1", port, tls.context, 100, most=4.0).start()
+        site = TlsSite(runner.server, "127.0.0.1", port, tls.context, 100, most=4.0)
+        await site.start()
         async with asyncio.timeout(DEADLINE_S):
             many = [asyncio.create_task(greets(port, "127.0.0.1")) for _ in range(10 * MOST)]
             assert await greets(port, "127.0.0.2")
             assert not all([await one for one in many])
             assert many[0].result()
+        await site.stop()
         await runner.cleanup()
 
     asyncio.run(test())
