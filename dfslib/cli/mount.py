@@ -30,6 +30,7 @@ from dfslib.mount.running import MountSettings, run_mount
 from dfslib.runtime import held_signals
 from dfslib.runtime.local_sockets import folders_of_mount
 from dfslib.runtime.logs import configure_logging
+from dfslib.runtime.redaction import RedactingFormatter
 from dfslib.runtime.shown_token import ShownToken, TokenSource, token_of_file
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import DEFAULT_PORT, server_url
@@ -300,10 +301,10 @@ def _log_to(place: Path | None) -> None:
     root.setLevel(logging.INFO)
     if place != _SYSLOG:
         handler: logging.Handler = logging.FileHandler(place)
-        handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)-7s %(name)s %(message)s"))
+        handler.setFormatter(RedactingFormatter("%(asctime)s %(levelname)-7s %(name)s %(message)s"))
     elif place.exists():
         handler = logging.handlers.SysLogHandler(str(place))
-        handler.setFormatter(logging.Formatter("dfs[%(process)d]: %(name)s %(message)s"))
+        handler.setFormatter(RedactingFormatter("dfs[%(process)d]: %(name)s %(message)s"))
     else:
         handler = logging.NullHandler()
     root.addHandler(handler)

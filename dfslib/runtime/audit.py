@@ -9,6 +9,7 @@ from typing import Final
 from aiohttp import web
 
 from dfslib.runtime.logs import event
+from dfslib.runtime.redaction import redacted
 from dfslib.wire import routes
 
 audit: Final = logging.getLogger("dfs.audit")
@@ -22,14 +23,14 @@ _PASS: Final = re.compile(rf"(?<=[?&]{routes.PASS}=)[^&]*")
 
 def tell(what: str, request: web.Request, who: str = NOBODY_KNOWN, **more: object) -> None:
     """Who did what, and from where. `who`: as far as he has shown it."""
-    path = _PASS.sub("...", request.raw_path)
+    path = redacted(_PASS.sub("...", request.raw_path))  # before it is truncated
     told = event(
         what,
         who=who,
         method=request.method,
         path=path[:_PATH_MAX],
         address=request.remote,
-        request=request.headers.get(routes.HEADER_REQUEST_ID, "")[:_ID_MAX],
+        request=redacted(request.headers.get(routes.HEADER_REQUEST_ID, ""))[:_ID_MAX],
         **more,
     )
     audit.info(told)

@@ -175,7 +175,8 @@ class _Connection(web.RequestHandler):
             response.headers.update(self._headers)
             return response
         reason = " ".join((message or "malformed request").split())[:_REASON_MAX]
-        log.debug(event("malformed request", peer=request.remote, reason=reason))
+        # The message quotes arbitrary pieces of the request, which may be part of a token.
+        log.debug(event("malformed request", peer=request.remote, reason=type(exc).__name__))
         error = InvalidArgument(reason)
         headers = {**self._headers, **error_headers(error)}
         answer = web.Response(

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from dfslib.errors import DfsError
+from dfslib.runtime.redaction import RedactingFormatter, redacted
 
 _TIME: Final = "%Y-%m-%dT%H:%M:%S"
 
@@ -29,22 +30,22 @@ class _AsJson(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         said = record.msg if isinstance(record.msg, Event) else None
         fields = {name: str(value) for name, value in said.values.items()} if said is not None else {}
-        told = {
+        fixed = {
             "time": f"{self.formatTime(record, _TIME)}.{int(record.msecs):03d}Z",
             "severity": record.levelname,
             "logger": record.name,
             "event": said.what if said is not None else record.getMessage(),
         }
         if record.exc_info:
-            told["traceback"] = self.formatException(record.exc_info)
-        return json.dumps(fields | told)
+            fixed["traceback"] = self.formatException(record.exc_info)
+        return redacted(json.dumps(fields | fixed))
 
 
 def configure_logging(level: str, *, as_json: bool = False) -> None:
     """Log to standard error from `level` (DEBUG, INFO, WARNING, ERROR) on, times in UTC."""
     handler = logging.StreamHandler(sys.stderr)
     text = "%(asctime)s.%(msecs)03dZ %(levelname)-7s %(name)s %(message)s"
-    formatter = _AsJson() if as_json else logging.Formatter(text, _TIME)
+    formatter = _AsJson() if as_json else RedactingFormatter(text, _TIME)
     formatter.converter = time.gmtime
     handler.setFormatter(formatter)
     logging.basicConfig(level=level, handlers=[handler], force=True)
