@@ -302,6 +302,7 @@ def _identified(request: web.Request, target: AskedPath, params: Params) -> Iden
 
 def _context(request: web.Request, target: AskedPath, identified: IdentifiedRequest | None) -> Context:
     who, conditions = who_asks(request), parse_conditions(request.headers)
+    address = request.remote or ""
     if conditions == NO_CONDITIONS:
-        return Context(who=who, identity=identified)
-    return Context(who=who, identity=identified, holding=holding(target, conditions, who))
+        return Context(who=who, identity=identified, address=address)
+    return Context(who=who, identity=identified, address=address, holding=holding(target, conditions, who))

@@ -22,8 +22,8 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     """`who`: what he may do is for the gate to say. `by`: for who watches commits. `session`: its id, where a mount
     asks: Stale once it has ended. `learned`: what that may name by numbers; None: nothing, where `who` is bound to a
     directory. `identity`: by which a repetition is known. `holding`: entered in the transaction
-    around the operation, but not around a repetition; what it raises undoes the operation. `directories`: whose
-    attributes are told as they are afterwards."""
+    around the operation, but not around a repetition; what it raises undoes the operation. `directories`: their
+    attributes after the change are returned. `address`, `mount`: the client's, for the audit log."""
 
     who: Principal = ANYBODY
     by: object = None
@@ -32,3 +32,5 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     identity: Identity | None = None
     holding: Callable[[ReadTxn], AbstractContextManager[None]] = _anyhow
     directories: Sequence[InodeId] = ()
+    address: str = ""
+    mount: str = ""

@@ -13,16 +13,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import DfsError, InputOutput, NoSpace, Stale
-from dfslib.model import Attr, InodeId
+from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.once import Remembered, find_remembered, once
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.recalls import Change, Held, Recalls
+from dfslib.runtime.logs import Event
 
 T = TypeVar("T")
 
@@ -65,6 +67,48 @@ class Programs(Protocol):
         ...
 
 
+class Audit(Protocol):
+    """Logs the changes that clients make."""
+
+    def observe(self, query: Query[object], answer: object) -> None:
+        """Learn the names that a mount has seen, because it changes files by number."""
+        ...
+
+    def observe_listing(self, directory: InodeId, entries: Sequence[Entry]) -> None:
+        """As `observe`, for a listing that was not read by a query."""
+        ...
+
+    def recording(self, txn: ReadTxn, operation: Operation, context: Context, lines: list[Event]) -> Operation:
+        """Return an equivalent operation that adds to `lines` what it changes."""
+        ...
+
+    def write(self, lines: Sequence[Event], *, is_confirmed: bool) -> None:
+        """Log the lines. Without `is_confirmed` the change was applied, but its commit may have failed."""
+        ...
+
+
+class _Trail:
+    """The audit lines of one request. Its transaction may run several times; only the last run can be committed."""
+
+    def __init__(self, audit: Audit) -> None:
+        self._audit = audit
+        self._lines: list[Event] = []
+        self._is_applied = False
+
+    def begin(self) -> None:
+        self._lines, self._is_applied = [], False
+
+    def recording(self, txn: ReadTxn, operation: Operation, context: Context) -> Operation:
+        return self._audit.recording(txn, operation, context, self._lines)
+
+    def applied(self) -> None:
+        self._is_applied = True
+
+    def write(self, *, is_confirmed: bool) -> None:
+        if self._is_applied:
+            self._audit.write(self._lines, is_confirmed=is_confirmed)
+
+
 class _MayBeRunning(Exception):
     """Undoes a transaction that has changed these files."""
 
@@ -82,6 +126,7 @@ class Service:
         gate: Gate | None = None,
         recalls: Recalls | None = None,
         programs: Programs | None = None,
+        audit: Audit | None = None,
     ) -> None:
         """`now_ns`: nanoseconds since the epoch. `stamp` gives those by which the age of remembered requests is told
         (runtime.stamps). Without a gate everybody may do everything."""
@@ -91,6 +136,7 @@ class Service:
         self._gate = gate
         self._recalls = recalls
         self._programs = programs
+        self.audit: Final = audit
         self._settling: set[asyncio.Task[None]] = set()
 
     async def run(self, operation: Operation, context: Context) -> Outcome:
@@ -99,6 +145,7 @@ class Service:
         gate = self._gate
         programs = None if context.session else self._programs
         identity = context.identity if context.session else None
+        trail = None if self.audit is None else _Trail(self.audit)
 
         def authorise(txn: ReadTxn) -> None:
             """What a session has had done was allowed then, and nobody else's request has its id."""
@@ -111,10 +158,11 @@ class Service:
                 raise Stale("the session has ended")
 
             def run() -> Done:
+                recorded = operation if trail is None else trail.recording(txn, operation, context)
                 with context.holding(txn):
                     if gate is None:
-                        return operation.run(txn, self.now_ns())
-                    return gate.run(txn, operation, context, self.now_ns())
+                        return recorded.run(txn, self.now_ns())
+                    return gate.run(txn, recorded, context, self.now_ns())
 
             done, repeated = once(txn, context.identity, run, self._stamp)
             if programs is not None and (running := programs.overwritten(txn)):
@@ -125,7 +173,9 @@ class Service:
         try:
             while True:
                 try:
-                    return await self.transact(change, context.by)
+                    if trail is None:
+                        return await self.transact(change, context.by)
+                    return await self._audited(change, context.by, trail)
                 except _MayBeRunning as refused:
                     assert programs is not None
                     await programs.require_stopped(refused.inodes)
@@ -141,13 +191,41 @@ class Service:
         """The last step alone, for a change of the tree that no client asks for."""
         return self._engine.transact(run, by) if self._recalls is None else self._free(run, by, self._recalls)
 
-    async def _free(self, run: Callable[[Txn], T], by: object, recalls: Recalls) -> T:
+    async def _audited(self, run: Callable[[Txn], T], by: object, trail: _Trail) -> T:
+        """`transact`, and log the change. A client that disconnects during the commit does not escape the log."""
+
+        def attempt(txn: Txn) -> T:
+            trail.begin()
+            result = run(txn)
+            if self._recalls is None:
+                trail.applied()
+            return result
+
+        recalls = self._recalls
+        try:
+            result = await (
+                self._engine.transact(attempt, by) if recalls is None else self._free(attempt, by, recalls, trail)
+            )
+        except asyncio.CancelledError:
+            self._after_commit(partial(trail.write, is_confirmed=False))
+            raise
+        except (NoSpace, InputOutput):  # the commit failed
+            raise
+        except DfsError:
+            trail.write(is_confirmed=False)
+            raise
+        trail.write(is_confirmed=True)
+        return result
+
+    async def _free(self, run: Callable[[Txn], T], by: object, recalls: Recalls, trail: _Trail | None = None) -> T:
         """`transact`, once nobody else relies on what is changed."""
         change = Change(by)
 
         def attempt(txn: Txn) -> T:
             result = run(txn)
             recalls.require_free(txn, change)
+            if trail is not None:
+                trail.applied()
             return result
 
         try:
@@ -158,9 +236,7 @@ class Service:
                 except Held as held:
                     await recalls.recall(held, change)
         except asyncio.CancelledError:  # it may be committed all the same
-            settling = asyncio.create_task(self._settle(change, recalls), name="settle")
-            self._settling.add(settling)
-            settling.add_done_callback(self._settling.discard)
+            self._after_commit(partial(recalls.over, change))
             raise
         except BaseException:
             recalls.over(change)
@@ -168,14 +244,20 @@ class Service:
         recalls.over(change)
         return result
 
-    async def _settle(self, change: Change, recalls: Recalls) -> None:
-        """It is over when a transaction is that was begun behind it."""
+    def _after_commit(self, then: Callable[[], None]) -> None:
+        """Call `then` once the transaction of a cancelled request has been committed or dropped."""
+        settling = asyncio.create_task(self._settle(then), name="settle")
+        self._settling.add(settling)
+        settling.add_done_callback(self._settling.discard)
+
+    async def _settle(self, then: Callable[[], None]) -> None:
+        """Transactions run in order, so an empty one ends after all earlier ones."""
         try:
             await self._engine.transact(lambda _: None)
         except DfsError:  # there are none any more
             pass
         finally:
-            recalls.over(change)
+            then()
 
     def look(self, query: Query[T], context: Context) -> T:
         """The answer, in one snapshot. Raises what the query does."""
@@ -187,7 +269,10 @@ class Service:
             gate.authorise(txn, query, context)
             return gate.read(txn, query, context)
 
-        return self._engine.read(read)
+        answer = self._engine.read(read)
+        if self.audit is not None and context.session:
+            self.audit.observe(query, answer)
+        return answer
 
     def remembered(self, context: Context) -> Remembered | None:
         """What was done under the request's id, by it or by another one. It is told behind `until_copied`."""

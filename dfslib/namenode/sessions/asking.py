@@ -56,6 +56,8 @@ class Asking:
             identity=identity,
             directories=directories,
             holding=holding,
+            address=session.address,
+            mount=session.name,
         )
 
 

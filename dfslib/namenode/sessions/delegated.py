@@ -77,6 +77,8 @@ class Delegated:
             if given.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
                 (delegations.downgrade if request.resume else delegations.gave_back)(session, [request.ino])
         self._is_told(session, request.ino)
+        if self._service.audit is not None:
+            self._service.audit.observe_listing(request.ino, given.entries)
         return replace(given, has_room=self._deferral.has_room)
 
     def _is_told(self, session: Session, directory: InodeId) -> None:

@@ -1,0 +1,152 @@
+"""`DFS_AUDIT=changes`: one line of `dfs.audit` for each change that a client makes."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import asdict, replace
+
+from dfslib.errors import DfsError
+from dfslib.model import Attr, Entry, FileType, InodeId
+from dfslib.namenode.access.known_names import KnownNames
+from dfslib.namenode.metadata.engine import ReadTxn, Txn
+from dfslib.namenode.namespace.tokens import find_token
+from dfslib.namenode.operations import attributes, contents, names
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.operation import Done, Operation, Query
+from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place
+from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
+from dfslib.namenode.operations.requested import Follow
+from dfslib.runtime.audit import NOBODY_KNOWN, audit
+from dfslib.runtime.logs import Event, event
+
+_Fields = dict[str, object]
+_CREATES: Final = {FileType.DIRECTORY: "mkdir", FileType.SYMLINK: "symlink"}
+
+
+class ChangeAudit:
+    """The `Audit` of operations/service.py."""
+
+    def __init__(self) -> None:
+        self._names = KnownNames()
+        audit.setLevel(logging.INFO)  # DFS_LOG_LEVEL must not turn off an audit that was requested
+
+    def observe(self, query: Query[object], answer: object) -> None:
+        if isinstance(query, GetAttr) and isinstance(query.inode, Named) and isinstance(answer, Attr):
+            self._names.learn(query.inode.parent, query.inode.name, answer.ino)
+        elif isinstance(query, ReadDirectory) and isinstance(answer, Page):
+            self.observe_listing(query.ino, answer.entries)
+
+    def observe_listing(self, directory: InodeId, entries: Sequence[Entry]) -> None:
+        for entry in entries:
+            self._names.learn(directory, entry.name, entry.attr.ino)
+
+    def recording(self, txn: ReadTxn, operation: Operation, context: Context, lines: list[Event]) -> Operation:
+        return self._wrapped(txn, operation, _actor(txn, context), lines)
+
+    def write(self, lines: Sequence[Event], *, is_confirmed: bool) -> None:
+        for line in lines:
+            audit.info(line if is_confirmed else event(line.what, **line.values, outcome="unconfirmed"))
+
+    def _wrapped(self, txn: ReadTxn, operation: Operation, actor: _Fields, lines: list[Event]) -> Operation:
+        if isinstance(operation, attributes.NoteAccess):
+            return operation
+        if isinstance(operation, Follow):  # a path is right only at the time of its step
+            steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
+            return replace(operation, steps=steps)
+        return _Recorded(operation, txn, self._names, actor, lines)
+
+
+class _Recorded(Operation, frozen=True):
+    """Runs `operation` and adds its line to `lines`. `unrestricted`: the transaction without the user's view."""
+
+    operation: Operation
+    unrestricted: ReadTxn
+    known: KnownNames
+    actor: _Fields
+    lines: list[Event]
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        operation = self.operation
+        fields = self._describe()
+        done = operation.run(txn, now_ns)
+        if isinstance(operation, names.Create | names.MakeDirectories) and not done.created:
+            return done
+        self._learn_new_names()
+        self.lines.append(event("change", **fields, **self.actor))
+        return done
+
+    def _learn_new_names(self) -> None:
+        places: list[Place] = []
+        if isinstance(self.operation, names.Create | names.Link):
+            places = [self.operation.place]
+        elif isinstance(self.operation, names.Rename):
+            places = [self.operation.source, self.operation.target]
+        for place in places:
+            with suppress(DfsError):  # the source of a rename is gone, unless it was an exchange
+                parent, name, attr = place.entry(self.unrestricted)
+                if attr is not None:
+                    self.known.learn(parent, name, attr.ino)
+
+    def _describe(self) -> _Fields:
+        operation, path = self.operation, self._path
+        match operation:
+            case names.Create(place, new):
+                link = {"target": _text(new.target)} if new.type is FileType.SYMLINK else {}
+                return {"action": _CREATES.get(new.type, "create"), "path": path(place), **link}
+            case names.MakeDirectories(target):
+                return {"action": "mkdir", "path": _text(target.raw)}
+            case names.Remove(place, what):
+                return {"action": "delete-tree" if what is names.What.TREE else "delete", "path": path(place)}
+            case names.Rename(source, target, _, exchange):
+                return {"action": "exchange" if exchange else "rename", "path": path(source), "to": path(target)}
+            case names.Link(inode, place):
+                return {"action": "link", "path": path(inode), "to": path(place)}
+            case contents.Put(place):
+                return {"action": "put", "path": path(place), "size": operation.size}
+            case contents.Write(inode):
+                return {"action": "append" if operation.append else "write", "path": path(inode)}
+            case contents.Punch(inode):
+                return {"action": "punch", "path": path(inode)}
+            case contents.Copy(source, target):
+                return {"action": "copy", "path": path(source), "to": path(target)}
+            case contents.CopyRange(part, ino):
+                return {"action": "copy", "path": path(ByNumber(part.ino)), "to": path(ByNumber(ino))}
+            case attributes.SetAttributes(inode, change, size):
+                values = asdict(change) | {"mode": None if change.mode is None else f"{change.mode:04o}", "size": size}
+                given = {name: value for name, value in values.items() if value is not None}
+                return {"action": "setattr" if size is None else "truncate", "path": path(inode), **given}
+            case attributes.Touch(place):
+                return {"action": "touch", "path": path(place)}
+            case attributes.SetXattr(inode, name):
+                return {"action": "setxattr", "path": path(inode), "name": _text(name)}
+            case attributes.RemoveXattr(inode, name):
+                return {"action": "removexattr", "path": path(inode), "name": _text(name)}
+        return {"action": type(operation).__name__}
+
+    def _path(self, where: Place | Inode) -> str:
+        if isinstance(where, ByPath):
+            return _text(where.target.raw)
+        if isinstance(where, Named):
+            return _text(self.known.path(self.unrestricted, where.parent, where.name))
+        return _text(self.known.path(self.unrestricted, where.number(self.unrestricted)))  # type: ignore[union-attr]
+
+
+def _actor(txn: ReadTxn, context: Context) -> _Fields:
+    who = context.who
+    token = find_token(txn, who.token) if who.token else None
+    optional = {
+        "token_name": None if token is None else token.name,
+        "mount": context.mount,
+        "address": context.address,
+    }
+    name = "key" if who.is_trusted else who.token or NOBODY_KNOWN
+    return {"who": name, **{key: value for key, value in optional.items() if value}}
+
+
+def _text(name: bytes) -> str:
+    """Decode a name. `event` escapes control characters and the surrogates that stand for invalid UTF-8."""
+    return name.decode("utf-8", "surrogateescape")
