@@ -20,6 +20,7 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.group import database_log
 from dfslib.namenode.group.database import Away, Checkpoint, Seat
 from dfslib.namenode.group.port import Deposed
+from dfslib.namenode.group.redis_log import RedisDatabase
 from dfslib.namenode.group.replica import ReadCommits
 from dfslib.runtime.checkout import command_of
 from tests.children import child
@@ -353,18 +354,49 @@ def test_who_leads_says_that_the_database_was_emptied(one_server: RedisServer, t
     asyncio.run(run())
 
 
-def test_a_redis_that_may_lose_what_it_has_said_to_have_is_refused(tmp_path: Path) -> None:
-    server = RedisServer(tmp_path / "database", "--appendfsync", "everysec")
+def without_config(server: RedisServer) -> RedisDatabase:
+    """Connect as the user that the manual describes."""
+    with redis.Redis.from_url(server.url) as client:
+        client.execute_command("ACL SETUSER dfs on >secret ~dfs:* +@all -@dangerous +info")
+    return RedisDatabase(server.url.replace("//", "//dfs:secret@"))
+
+
+@pytest.mark.parametrize(
+    ("settings", "connect", "reason"),
+    [
+        ("--appendfsync everysec", RedisServer.connect, "appendfsync is everysec, not always"),
+        ("--no-appendfsync-on-rewrite yes", RedisServer.connect, "no-appendfsync-on-rewrite is yes, not no"),
+        ("--appendonly no", without_config, "appendonly is no, not yes"),
+        ("--maxmemory 1gb --maxmemory-policy allkeys-lru", without_config, "is allkeys-lru, not noeviction"),
+    ],
+)
+def test_a_redis_that_may_lose_acknowledged_writes_is_refused(tmp_path, settings, connect, reason) -> None:
+    server = RedisServer(tmp_path / "database", *settings.split())
 
     async def run() -> None:
-        async with Member(tmp_path / "a", server.connect()) as member:
+        async with Member(tmp_path / "a", connect(server)) as member:
             await member.lead()
 
     try:
-        with pytest.raises(InputOutput, match="appendfsync is everysec, not always"):
+        with pytest.raises(InputOutput, match=reason):
             asyncio.run(run())
     finally:
         server.stop()
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_a_redis_works_without_config(tmp_path, caplog, is_renamed) -> None:
+    server = RedisServer(tmp_path / "database", *(["--rename-command", "CONFIG", ""] if is_renamed else []))
+
+    async def run() -> None:
+        async with Member(tmp_path / "a", server.connect() if is_renamed else without_config(server)) as member:
+            await put(await member.lead(), b"a")
+
+    try:
+        asyncio.run(run())
+    finally:
+        server.stop()
+    assert "cannot verify how Redis syncs" in caplog.text
 
 
 @pytest.mark.parametrize("is_leading", [True, False])

@@ -44,6 +44,8 @@ _LOG: Final = "dfs:log"
 _PARTS: Final = "dfs:checkpoint:"
 _STANDBYS: Final = "dfs:standbys"
 _WAIT: Final = "dfs:wait"
+_SYNCING: Final = {"appendfsync": "always", "no-appendfsync-on-rewrite": "no"}
+"""With other values Redis acknowledges writes that are not on its disk yet."""
 _ANSWER_S: Final = 5.0
 """Longer than a disk takes for the largest commit, unless it hangs."""
 _REPLICA_MS: Final = 1000
@@ -121,18 +123,24 @@ class RedisDatabase:
         """Of the last seat that was returned: the replica is not waited for twice."""
 
     async def check(self) -> str:
+        """INFO shows some of the settings to every user. The others need CONFIG, which hosted servers often deny."""
+        info = await self._ask("INFO")
+        found = {"appendonly": "yes" if info.get("aof_enabled") else "no"}
+        wanted = {"appendonly": "yes"}
+        if info.get("maxmemory") != 0:
+            found["maxmemory-policy"], wanted["maxmemory-policy"] = info.get("maxmemory_policy", ""), "noeviction"
         try:
-            found = await self._ask("CONFIG GET", "append*", "maxmemory*")
-        except Away as error:
+            settings = await self._ask("CONFIG GET", "*appendfsync*")  # Redis 6.2 takes only one pattern
+        except (Away, InputOutput) as error:
             if not isinstance(error.__cause__, ResponseError):
                 raise
-            return f"it does not tell its settings: {error}"  # as one that somebody else looks after
-        told = {_text(name): _text(value) for name, value in found.items()}
-        wanted = {"appendonly": "yes", "appendfsync": "always"}
-        if told.get("maxmemory") != "0":
-            wanted["maxmemory-policy"] = "noeviction"
-        wrong = [name for name, value in wanted.items() if told.get(name) != value]
-        return ", ".join(f"{name} is {told.get(name) or 'not known'}, not {wanted[name]}" for name in wrong)
+            needed = " and ".join(f"{name} {value}" for name, value in _SYNCING.items())
+            log.warning(event("cannot verify how Redis syncs", reason=error.__cause__, action=f"make sure of {needed}"))
+        else:
+            found |= {_text(name): _text(value) for name, value in settings.items()}
+            wanted |= _SYNCING
+        wrong = [name for name, value in wanted.items() if found.get(name) != value]
+        return ", ".join(f"{name} is {found.get(name) or 'not known'}, not {wanted[name]}" for name in wrong)
 
     async def seat(self) -> Seat | None:
         """Redis shows a commit before its replica has it. Who had taken it then would be ahead of the log after a
@@ -205,7 +213,7 @@ class RedisDatabase:
         pipeline = self._redis.pipeline(transaction=True)
         pipeline.execute_command("HGETALL", _STANDBYS)
         pipeline.execute_command("DEL", _STANDBYS)
-        found, _ = await _asked(pipeline.execute())
+        found, _ = await self._result(pipeline.execute())
         return {url.decode(): int(number) for url, number in found.items()}
 
     async def close(self) -> None:
@@ -222,7 +230,7 @@ class RedisDatabase:
             pipeline.execute_command(*command)
         if self._has_replicas:
             pipeline.execute_command("WAIT", 1, _REPLICA_MS)  # for what this connection has written
-        answers = await _asked(pipeline.execute())
+        answers = await self._result(pipeline.execute())
         if answers[len(commands) :] == [0]:
             self._follow_replicas(has_some=False)
         return answers[0]
@@ -231,7 +239,20 @@ class RedisDatabase:
         return bool(await self._ask("EVAL", script, 2, _STATE, _LOG, *arguments))
 
     async def _ask(self, *command: str | bytes | int) -> Any:
-        return await _asked(self._redis.execute_command(*command))  # type: ignore[no-untyped-call]
+        return await self._result(self._redis.execute_command(*command))  # type: ignore[no-untyped-call]
+
+    async def _result(self, answer: Awaitable[Any]) -> Any:
+        """Raises Away, InputOutput."""
+        try:
+            with staying_cancelled():  # redis-py sends within asyncio.wait_for
+                return await answer
+        except (AuthenticationError, AuthorizationError, NoPermissionError) as error:
+            raise InputOutput(f"Redis refuses this namenode: {error}") from error
+        except (RedisError, OSError) as error:  # also while it loads its file, is out of memory, or was made a replica
+            if isinstance(error, ResponseError):
+                # The URL may lead to a new primary by now. Redis 6.2 reports READONLY in a script as a generic error.
+                await self._redis.connection_pool.disconnect(inuse_connections=False)
+            raise Away(str(error) or repr(error)) from error
 
 
 def _seat_of(found: dict[bytes, bytes]) -> Seat | None:
@@ -251,17 +272,6 @@ def _seat_of(found: dict[bytes, bytes]) -> Seat | None:
         )
     except (KeyError, ValueError) as error:
         raise InputOutput(f"{_STATE} in Redis is none of ours: {error!r}") from error
-
-
-async def _asked(answer: Awaitable[Any]) -> Any:
-    """Raises Away, InputOutput."""
-    try:
-        with staying_cancelled():  # redis-py sends within asyncio.wait_for
-            return await answer
-    except (AuthenticationError, AuthorizationError, NoPermissionError) as error:
-        raise InputOutput(f"Redis refuses this namenode: {error}") from error
-    except (RedisError, OSError) as error:  # also while it loads its file, has no memory left, or was made a replica
-        raise Away(str(error) or repr(error)) from error
 
 
 def _text(value: bytes | str) -> str:
