@@ -24,7 +24,6 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.environment import MAP_BYTES
 from dfslib.namenode.metadata.history import Lineage, Run
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
@@ -93,7 +92,7 @@ def inode_of(number: int) -> InodeId:
 
 def fill(folder: Path, count: int, *, with_indexes: bool) -> None:
     folder.mkdir()
-    env = lmdb.open(str(folder), map_size=MAP_BYTES, sync=False)
+    env = lmdb.open(str(folder), map_size=1 << 37, sync=False)
     rest = contents(count, with_indexes=with_indexes)
     number = 1
     while batch := list(islice(rest, BATCH)):

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from bench.load import Address, Connections, cpu_s, request, run
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.environment import DATA, MAP_BYTES
+from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, decode_lineage
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.namespace import keys, lookup, records
@@ -90,7 +90,7 @@ def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
 
 def fill(folder: Path, files: int) -> None:
     """As commits of the store's last run, so that nothing tells it from one that clients have filled."""
-    with lmdb.open(str(folder), map_size=MAP_BYTES, sync=False) as env:
+    with lmdb.open(str(folder), map_size=1 << 37, sync=False) as env:
         with env.begin() as txn:
             seeded = LmdbTxn(txn)
             head, rest = decode_lineage(seeded.get(LINEAGE) or b""), copies_of_seed(seeded, files)

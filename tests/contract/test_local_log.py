@@ -252,7 +252,7 @@ def test_with_a_full_disk_the_log_is_read_and_stays(tmp_path: Path, lagging: lis
     folder = left(tmp_path, last.store, last.log)
     engine = LmdbEngine(folder, SYSTEM, opened=False)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dfslib.namenode.metadata.environment.MAP_BYTES", PAGE)  # LMDB takes the size of its file
+        patch.setattr("dfslib.namenode.metadata.map_size._map_bytes", lambda _: PAGE)  # LMDB takes the size of its file
         patch.setattr(LmdbTxn, "finish", lambda txn: txn.write(b"large", bytes(1 << 20)))
         engine.open()
         asyncio.run(until(lambda: engine._full))

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -24,6 +25,8 @@ from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Commit
 from dfslib.namenode.events.names import Names, key_of
 from dfslib.namenode.events.telling import Event, tell
+from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.metadata.map_size import due_growth, grow, initial_map_bytes
 from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
@@ -32,8 +35,8 @@ KEEP_BYTES: Final = 64 << 20
 """Of events: some 500,000."""
 KEEP_S: Final = 24 * 3600.0
 """So long after it happened an event may be asked for."""
-_MAP_BYTES: Final = 1 << 40
-"""Address space, not disk."""
+_FILL_NAMES: Final = 50_000
+"""Per commit of `fill`: the map can grow only between commits."""
 _ABOUT: Final = b"m"
 _EVENT: Final = struct.Struct(">cQI")
 _EVENTS: Final = b"v"
@@ -94,9 +97,10 @@ class Kept:
         self._disk = disk
         folder.mkdir(parents=True, exist_ok=True)
         self._lock = executor.lock()
-        """Held while it is read and closed."""
+        """Held while the store is read, remapped or closed."""
         self._closed = False
-        self._env = lmdb.open(str(folder), map_size=_MAP_BYTES, sync=False, metasync=False, max_spare_txns=8)
+        map_bytes = initial_map_bytes(folder / DATA)
+        self._env = lmdb.open(str(folder), map_size=map_bytes, sync=False, metasync=False, max_spare_txns=8)
         self._paths: dict[InodeId, bytes] = {}
         with Reader(self._env) as txn:
             data = txn.get(_ABOUT)
@@ -108,11 +112,15 @@ class Kept:
         return None if self._about is None else self._about.done
 
     def fill(self, names: Iterable[tuple[InodeId, tuple[InodeId, bytes]]], number: int) -> None:
-        """Begin with the names that the tree has at this commit. What `names` raises leaves nothing."""
+        """Index the names that the tree has at this commit. If `names` raises, `done` stays None."""
         about = _About(number, number, LAST, 0)
-        with self._env.begin(write=True) as txn:
-            with txn.cursor() as cursor:
-                cursor.putmulti((key_of(ino, place), b"") for ino, place in names)
+        with self._write() as txn:
+            txn.drop(self._env.open_db(txn=txn), delete=False)  # what an interrupted attempt has left
+        entries = ((key_of(ino, place), b"") for ino, place in names)
+        while some := list(islice(entries, _FILL_NAMES)):
+            with self._write() as txn, txn.cursor() as cursor:
+                cursor.putmulti(some)
+        with self._write() as txn:
             txn.put(_ABOUT, _encode(about))
         self._about = about
 
@@ -125,7 +133,7 @@ class Kept:
             return False
         size = about.size
         any_told = False
-        with self._env.begin(write=True) as txn:
+        with self._write() as txn:
             names = Names(_Index(txn), self._paths)
             for commit in commits:
                 events = [event for changes in commit.transactions for event in tell(names, changes, commit.time_ns)]
@@ -139,6 +147,13 @@ class Kept:
             txn.put(_ABOUT, _encode(about))
         self._about = about
         return any_told
+
+    def _write(self) -> Any:
+        """Begin a write transaction, in a map that is large enough."""
+        if (growth := due_growth(self._env)) is not None:
+            with self._lock:
+                grow(self._env, growth)
+        return self._env.begin(write=True)
 
     def read(self, after: EventCursor, most: int) -> Page | None:
         """The next events, up to `most`; None where some behind `after` are not kept any more."""

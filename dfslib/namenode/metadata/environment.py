@@ -14,12 +14,10 @@ from dfslib.errors import InputOutput, Unavailable
 from dfslib.namenode.metadata.fixed_commit import METAS, forget, go_back
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.metadata.local_log import LOG, read_log, remove_log
+from dfslib.namenode.metadata.map_size import initial_map_bytes
 from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.disk import Disk, write_at
 
-MAP_BYTES: Final = 1 << 40
-"""Address space, not disk: the file grows as it is used. At 160 bytes an inode this is never reached, so
-the map never has to be grown under running readers."""
 DATA: Final = "data.mdb"
 """LMDB's name for the store."""
 
@@ -58,7 +56,7 @@ def open_durably(path: Path, disk: Disk, syncs: Syncs = Syncs.ALL) -> Any:
         remove_log(path, disk)
     env = lmdb.open(
         str(path),
-        map_size=MAP_BYTES,
+        map_size=initial_map_bytes(path / DATA),
         max_spare_txns=8,
         # The event loop waits for each page that a lookup finds cold, and the kernel would read a hundred with it. The
         # process that reads all of the store for a check or a checkpoint has a map of its own, and reads ahead.

@@ -54,6 +54,8 @@ def free_bytes(file: Path | int, disk: Disk) -> int:
 
 def for_callers(error: Exception) -> DfsError:
     """Of what is no damage."""
-    if isinstance(error, lmdb.MapFullError | lmdb.DiskError):
+    if isinstance(error, lmdb.MapFullError):
+        return NoSpace("the namenode cannot map more metadata: try again, or raise its limit on address space")
+    if isinstance(error, lmdb.DiskError):
         return NoSpace("the namenode's disk is full")
     return InputOutput(f"the metadata store failed: {error}")

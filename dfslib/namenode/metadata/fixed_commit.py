@@ -13,6 +13,8 @@ was, whatever the disk has of the commits behind it.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
@@ -84,6 +86,27 @@ class FixedCommit:
                 self._adopt(self._next)
             else:
                 self._next.start()
+
+    def fix_last(self) -> None:
+        """Make the last commit the fixed one, and wait for that. Raises as `go_on`."""
+        if self._next is not None:
+            self._adopt(self._next)
+        self._commits = max(self._commits, _COMMITS)
+        self.go_on(waits=True)
+
+    @contextmanager
+    def without_reader(self) -> Iterator[None]:
+        """Close the reader that protects the fixed commit, so that the map can be replaced. Call `fix_last` first, and
+        commit nothing in between: the new reader then sees the same commit."""
+        self._fixed.release()
+        try:
+            yield
+        finally:
+            try:
+                self._fixed.hold()
+            except lmdb.Error as error:
+                self._failure = error
+                raise
 
     def _adopt(self, fixing: _Fixing) -> None:
         self._next = None
@@ -160,6 +183,10 @@ class _Fixing:
             if isinstance(self._error, OSError) and self._error.errno in NO_ROOM:
                 raise NoSpace("the namenode's disk is full") from self._error
             raise self._error
+
+    def hold(self) -> None:
+        """Undo `release`, while this is still the last commit."""
+        self._reader = Reader(self._env)
 
     def release(self) -> None:
         """Another one is fixed."""

@@ -55,6 +55,7 @@ from dfslib.namenode.metadata.lineage import LINEAGE, RUN_BYTES, RUNS, Recorder
 from dfslib.namenode.metadata.listeners import LazyWrites, Listeners
 from dfslib.namenode.metadata.lmdb_txn import OTHER_STORE, LmdbTxn
 from dfslib.namenode.metadata.local_log import LOG, LocalLog, read_log, remove_log, sync_log
+from dfslib.namenode.metadata.map_size import due_growth, grow
 from dfslib.namenode.metadata.memtable import EMPTY, Memtable
 from dfslib.namenode.metadata.read_cache import ReadCache
 from dfslib.namenode.metadata.reader import Reader
@@ -74,6 +75,8 @@ _GROUP_BYTES: Final = 8 << 20
 _AGREED_BYTES: Final = 120 << 20
 """No log takes more (group/commits.py): to be known before others are asked."""
 _LAG_S: Final = 1.0
+_READERS_S: Final = 1.0
+"""How long a commit waits for readers to finish when the map must grow."""
 _MEMTABLE_KEYS: Final = 2000
 """Commits wait while LMDB takes them, some 10 ms, and each one copies the memtable."""
 _MEMTABLE_BYTES: Final = 4 << 20
@@ -146,13 +149,14 @@ class LmdbEngine:
         self._file: StoreFile
         self._recorder: Recorder
         self._turn = ports.executor.reentrant_lock()
-        """Guards the four below, and that nothing is asked for behind the sequencer's end."""
+        """Guards the five below, and that nothing is asked for behind the sequencer's end."""
         self._state = ports.executor.condition(self._turn)
-        """Told of the last reader once this is closed."""
+        """Notified when a read ends, if this is closed or the map is to grow."""
         self._opened = False
         self._closed = False
         self._failure = ""
         self._readers = 0
+        self._awaits_readers = False
         self._listeners = Listeners(ports.executor)
         self.undo: Final = UndoLog(path, ports.executor)
         """For long reads of other processes, too."""
@@ -238,7 +242,7 @@ class LmdbEngine:
         finally:
             with self._turn:
                 self._readers -= 1
-                if self._closed:
+                if self._closed or self._awaits_readers:
                     self._state.notify_all()
 
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
@@ -418,6 +422,8 @@ class LmdbEngine:
                 self._fixed.go_on()
                 self._on_fixed(self._fixed.number)
             self._require_in_place()
+            if stores or isinstance(group[0].fn, Summed):
+                self._grow_map(self._memtable.size)
             with Reader(self._env) as txn:
                 store = self._cache.over(txn)
                 if not self._recorder.has_head(self._memtable.over(store.store)):
@@ -472,6 +478,8 @@ class LmdbEngine:
         converts = CHECKSUMS in writes and writes[CHECKSUMS] != draft.before[CHECKSUMS]
         if converts or (self.is_shared and not lags):
             self._require_room(memtable, converts=converts)
+        if not lags:
+            self._grow_map(memtable.size)
         if self._agree is not None:
             if draft.size > _AGREED_BYTES:
                 raise InputOutput(f"a change of {draft.size} bytes is more than a group's log takes at a time")
@@ -532,6 +540,22 @@ class LmdbEngine:
             self._fixed.committed(
                 memtable.last - memtable.first + 1, memtable.size, sets_format=FORMAT in memtable.writes
             )
+
+    def _grow_map(self, write_bytes: int) -> None:
+        """Grow the map if that is due and no thread is reading; otherwise a later commit tries again. New readers are
+        not held back meanwhile, because the event loop would then wait for the longest read."""
+        growth = due_growth(self._env, write_bytes)
+        if growth is None or (self._readers and not growth.is_urgent):
+            return
+        if self._fixed is not None:
+            self._fixed.fix_last()
+        with self._state:
+            self._awaits_readers = True
+            is_unread = self._state.wait_for(lambda: not self._readers, _READERS_S if growth.is_urgent else 0)
+            self._awaits_readers = False
+            if is_unread:
+                with contextlib.nullcontext() if self._fixed is None else self._fixed.without_reader():
+                    grow(self._env, growth)
 
     def _require_room(self, memtable: Memtable, *, converts: bool) -> None:
         """Raise NoSpace where the disk may be too small for a commit: before others have it, and before it fills the

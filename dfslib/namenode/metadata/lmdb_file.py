@@ -12,15 +12,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import lmdb
 import lmdb.verify
 
 from dfslib.errors import InputOutput
 from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, ReadTxn
-from dfslib.namenode.metadata.environment import DATA, MAP_BYTES
+from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.local_log import LOG, read_log
+from dfslib.namenode.metadata.map_size import initial_map_bytes
 from dfslib.namenode.metadata.memtable import Memtable
 from dfslib.namenode.metadata.undo import past_commit
 from dfslib.runtime.disk import Disk
@@ -97,16 +98,23 @@ def reading(folder: Path, undo: int | None = None, *, with_log: bool = True) -> 
     page leads nowhere, the process may end instead, by SIGBUS or SIGSEGV.
     """
     try:
-        env = lmdb.open(str(folder), map_size=MAP_BYTES, readonly=True, create=False, max_spare_txns=1)
+        env = _open_read_only(folder)
         try:
             with past_commit(env, undo) as commit:
                 yield _logged(folder, commit).over(commit) if with_log else commit
         finally:
             env.close()
+    except (lmdb.MemoryError, lmdb.MapResizedError) as error:  # no sign of damage
+        raise OSError(errno.ENOMEM, f"cannot map the metadata in {folder}: {error}") from error
     except lmdb.Error as error:
         raise DamagedStore(f"LMDB cannot read it: {error}") from error
     except DamagedMetadata as error:
         raise DamagedStore(str(error)) from error
+
+
+def _open_read_only(folder: Path) -> Any:
+    map_bytes = initial_map_bytes(folder / DATA)
+    return lmdb.open(str(folder), map_size=map_bytes, readonly=True, create=False, max_spare_txns=1)
 
 
 def _logged(folder: Path, store: ReadTxn) -> Memtable:
@@ -125,7 +133,7 @@ def copy_pages(folder: Path, path: Path, disk: Disk) -> None:
     leaves out the free ones counts its commits anew. For the process, see `reading`. Raises OSError."""
     with path.open("xb") as file:
         try:
-            env = lmdb.open(str(folder), map_size=MAP_BYTES, readonly=True, create=False, max_spare_txns=1)
+            env = _open_read_only(folder)
             try:
                 env.copyfd(file.fileno(), compact=False)
             finally:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -18,6 +19,7 @@ from dfslib.namenode.metadata.history import UNKNOWN_RUN, History, Kinship, plac
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, Recorder
 from dfslib.namenode.metadata.lmdb_file import reading
 from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
+from dfslib.namenode.metadata.map_size import due_growth, grow
 from dfslib.namenode.metadata.reader import Reader
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
@@ -76,9 +78,11 @@ class RepeatedStore:
         Unavailable where this is closed."""
         with self._turn:
             self._require_open()
+            size = sum(len(value or b"") for value in writes.values())
             try:
                 if self._fixed is not None:
                     self._fixed.go_on(waits=True)
+                self._grow_map(size)
                 with self._env.begin(write=True) as lmdb_txn:
                     txn = LmdbTxn(lmdb_txn)
                     if txn.number != number:
@@ -104,9 +108,15 @@ class RepeatedStore:
                 raise InputOutput(self._failure, str(self._path)) from error
             self._recorder.adopted(step)
             if self._fixed is not None:
-                self._fixed.committed(
-                    1, sum(len(value or b"") for value in writes.values()), sets_format=FORMAT in writes
-                )
+                self._fixed.committed(1, size, sets_format=FORMAT in writes)
+
+    def _grow_map(self, write_bytes: int) -> None:
+        if (growth := due_growth(self._env, write_bytes)) is None:
+            return
+        if self._fixed is not None:
+            self._fixed.fix_last()
+        with nullcontext() if self._fixed is None else self._fixed.without_reader():
+            grow(self._env, growth)
 
     def require_head(self) -> None:
         """Raise DamagedMetadata unless the file still ends with the last commit that was repeated; Unavailable where

@@ -171,7 +171,10 @@ class _PastCommit:
     def _move_on(self) -> None:
         """To the newest snapshot, if the file has all that leads to it."""
         self._scanned = 0
-        newer = Reader(self._env)
+        try:
+            newer = Reader(self._env)
+        except lmdb.MapResizedError:  # the store has outgrown this process's map; remapping would end the snapshot
+            return
         try:
             head = lineage_of(LmdbTxn(newer.txn))
             if head is not None and head.chain in self._read_on():

@@ -1,0 +1,107 @@
+"""Stores outgrow their first map while threads and other processes read them."""
+
+import asyncio
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+
+import pytest
+
+from dfslib.namenode.events.kept import Kept
+from dfslib.namenode.metadata import map_size
+from dfslib.namenode.metadata.environment import DATA, Syncs
+from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.runtime.system import SYSTEM
+from tests.deadline import DEADLINE_S
+
+SPARE = 4 << 20
+VALUE = b"v" * 400_000
+
+
+@pytest.fixture(autouse=True)
+def small_maps(monkeypatch):
+    monkeypatch.setattr(map_size, "SPARE_BYTES", SPARE)
+
+
+async def fill(engine, count, prefix=b"k"):
+    for number in range(count):
+        await engine.transact(lambda txn, key=prefix + b"%03d" % number: txn.put(key, VALUE))
+
+
+def count_values(txn):
+    return sum(value == VALUE for _, value in txn.scan(b"k", b"l"))
+
+
+@pytest.mark.parametrize("syncs", [Syncs.ALL_BUT_LAST, Syncs.FIXED])
+def test_a_leader_and_a_follower_grow(tmp_path, syncs):
+    follower = RepeatedStore(tmp_path / "follower", SYSTEM.disk, SYSTEM.executor, syncs)
+    follower.open()
+    on_fixed = (lambda _: None) if syncs is Syncs.FIXED else None
+    leader = LmdbEngine(tmp_path / "leader", SYSTEM, agree=follower.repeat, on_fixed=on_fixed)
+    asyncio.run(fill(leader, 60))
+    assert (leader.read(count_values), follower.read(count_values)) == (60, 60)
+    leader.close()
+    follower.close()
+    assert (tmp_path / "follower" / DATA).stat().st_size > 4 * SPARE
+
+
+def test_growth_waits_for_a_reading_thread(tmp_path):
+    engine, is_reading, may_end = LmdbEngine(tmp_path, SYSTEM), Event(), Event()
+    asyncio.run(fill(engine, 1))
+
+    def read(txn):
+        is_reading.set()
+        assert may_end.wait(DEADLINE_S)
+        return count_values(txn)
+
+    with ThreadPoolExecutor() as pool:
+        reading = pool.submit(engine.read, read)
+        assert is_reading.wait(DEADLINE_S)
+        asyncio.run(fill(engine, 6))
+        may_end.set()
+        assert reading.result() == 1
+    asyncio.run(fill(engine, 60))
+    assert engine.read(count_values) == 60
+    engine.close()
+
+
+CHILD = """
+import sys
+from pathlib import Path
+from dfslib.namenode.metadata import map_size, undo
+from dfslib.namenode.metadata.lmdb_file import reading
+map_size.SPARE_BYTES, undo.SNAPSHOT_KEYS = 1 << 20, 1
+with reading(Path(sys.argv[1]), int(sys.argv[2]), with_log=False) as txn:
+    print(flush=True)
+    input()
+    print(*(len(list(txn.scan(b"k", b"l"))) for _ in range(20)))
+"""
+
+
+def test_a_child_keeps_its_snapshot_when_the_store_outgrows_its_map(tmp_path):
+    engine = LmdbEngine(tmp_path, SYSTEM)
+
+    async def run():
+        await fill(engine, 2)
+        async with engine.shared_with_child() as undo:
+            child = await asyncio.create_subprocess_exec(
+                sys.executable, "-c", CHILD, tmp_path, str(undo),
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, pass_fds=[undo],
+            )  # fmt: skip
+            await child.stdout.readline()
+            await fill(engine, 60)
+            return (await child.communicate(b"\n"))[0]
+
+    assert asyncio.run(run()).split() == [b"2"] * 20
+    engine.close()
+
+
+def test_the_event_index_grows(tmp_path, monkeypatch):
+    monkeypatch.setattr("dfslib.namenode.events.kept._FILL_NAMES", 1000)
+    kept = Kept(tmp_path, SYSTEM.disk, SYSTEM.executor)
+    kept.fill(((ino, (1, b"n" * 200)) for ino in range(2, 80_000)), 7)
+    assert kept.done == 7
+    kept.close(sync=False)
+    assert (tmp_path / DATA).stat().st_size > 3 * SPARE
