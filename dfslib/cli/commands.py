@@ -55,6 +55,8 @@ COMMANDS: Final = (
     Listed("export", "have others read folders of this machine, where they are, until Ctrl-C", extra="server"),
     Listed("mount", "mount the tree at a local directory", "mount_command", "mount"),
     Listed("umount", "take a mount off; what was closed is on the datanodes"),
+    Listed("login", "store a token for a cluster, with its setup code or a token"),
+    Listed("logout", "remove the stored token"),
     Listed("ls", "list directories"),
     Listed("put", "upload files and directories"),
     Listed("get", "download files and directories"),

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from dfslib.config import ConfigError, load
+from dfslib.runtime.logins import config_folder
 
 try:
     import fcntl
@@ -44,14 +45,8 @@ def check_name(text: str) -> str:
 
 
 def place(env: Mapping[str, str]) -> Path:
-    """The file (XDG Base Directory Specification; a relative path there counts as none)."""
-    folder = Path(env.get("XDG_CONFIG_HOME", ""))
-    if not folder.is_absolute():
-        try:
-            folder = Path.home() / ".config"
-        except RuntimeError:  # a user of a container may have none
-            folder = Path("/.config")
-    return folder / "dfs" / "profiles.json"
+    """Return the path of the file."""
+    return config_folder(env) / "profiles.json"
 
 
 def read(path: Path) -> Profiles:

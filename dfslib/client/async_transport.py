@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import AsyncIterator, Awaitable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any, Final
 
 import aiohttp
@@ -14,7 +14,7 @@ from dfslib.client.bodies import Body, SourceFailed
 from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.retrying import Timing
 from dfslib.client.suspending import run, wait
-from dfslib.client.transport import NoAnswer, Transport, WrongServer
+from dfslib.client.transport import NoAnswer, T, Transport, WrongServer
 from dfslib.runtime.shown_token import TokenSource
 from dfslib.runtime.tls import why_no_tls
 from dfslib.transfer.peer_session import tls_error_of, why_no_answer
@@ -96,6 +96,10 @@ class AsyncTransport(Transport):
 
     def renew_connections(self) -> None:
         """Those that are idle end by themselves."""
+
+    def _blocking(self, function: Callable[[], T]) -> T:
+        assert self._loop is not None
+        return wait(asyncio.to_thread(function), self._loop)
 
     def _sleep(self, seconds: float) -> None:
         assert self._loop is not None

@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
+import msgspec
+
 from dfslib.client import remote_paths
+from dfslib.client.bodies import Body
 from dfslib.client.operations import query
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import Result, fields_of
@@ -50,6 +53,13 @@ def create(
     )  # fmt: skip
     # The namenode does not know it by an id, and says it once: sent again, it would make another one.
     request = HttpRequest("POST", f"{routes.TOKENS}?{text}", repeat=Repeat.UNCHANGED, own_words=True)
+    return NewToken(**fields_of(transport.decode(transport.send(request), NewTokenBody), NewToken))
+
+
+def exchange_setup_code(transport: Transport, code: str, name: str) -> NewToken:
+    """Exchange a new cluster's setup code for its first admin token, which gets this name."""
+    body, headers = Body(msgspec.json.encode({"code": code, "name": name})), {"Content-Type": "application/json"}
+    request = HttpRequest("POST", routes.LOGIN, body, headers, Repeat.UNCHANGED, own_words=True)
     return NewToken(**fields_of(transport.decode(transport.send(request), NewTokenBody), NewToken))
 
 

@@ -31,7 +31,7 @@ from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.retrying import Retries, Timing
 from dfslib.client.sessions import NETWORK_ERRORS, Sender
 from dfslib.errors import DfsError, NoToken
-from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization, why_refused
+from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization
 from dfslib.runtime.tls import ClientTls, why_no_tls
 from dfslib.server_urls import full_urls
 from dfslib.version import VERSION
@@ -55,7 +55,6 @@ _USER_AGENT: Final = f"dfs-client/{VERSION}"
 """The namenode sends none that names no version a file's bytes in the place of a redirect."""
 _TELLING: Final = frozenset({errno.EIO, errno.EINVAL, errno.ESTALE, errno.EBADMSG})
 """Errnos whose own text says nothing; the server's message is shown in its place."""
-_SHOWN_BY: Final = "DFS_TOKEN, or the file that DFS_TOKEN_FILE names"
 
 
 class Repeat(enum.Enum):
@@ -247,7 +246,7 @@ class Transport:
         self._timing = timing or Timing()
         self._role = role
         self._given_token = token
-        self._token = ShownToken(token) if role is Role.NAMENODE else None
+        self._token = ShownToken(token, self.urls) if role is Role.NAMENODE else None
         self._tls = ClientTls.of_environment(is_of_server=role is Role.DATANODE)
         self._given_session = session
         self._sender = Sender(self._tls, session)
@@ -351,23 +350,27 @@ class Transport:
         *,
         may_repeat: bool = False,
     ) -> Response:
-        """`stream` to one of the servers themselves, and to nowhere else: the token goes along. Where it is refused, it
-        is read anew, once. Raises NoToken, too."""
+        """`stream` with the token, so only to one of the namenodes. After a 401, tries once more if there is another
+        token. Raises NoToken, too."""
         send = partial(self.stream, method, url, body=body, answer_timeout_s=answer_timeout_s, may_repeat=may_repeat)
-        if self._token is None:
+        if self._token is None or any(url == server[:-1] + routes.LOGIN for server in self.urls):
             return send(headers)
         token, is_new = self._token.text(), False
         while True:
             response = send({**headers, **authorization(token)})
             if response.headers.get(routes.HEADER_ERROR) != NoToken.code:
                 return response
-            if not token and urlsplit(url).path.endswith(routes.TOKENS) and not self._token.read():
-                return response  # it tells how to come by one
             response.close()
-            refused, token = token, token if is_new else self._token.read()
-            if token == refused or (body is not None and not body.rewind()):
-                raise NoToken(why_refused("the namenode", refused, _SHOWN_BY))
+            refused, token = token, token if is_new else self._blocking(partial(self._token.renew, token))
+            if token == refused:
+                raise self._token.refusal(refused)
+            if body is not None and not body.rewind():
+                raise NoToken("the namenode required a new token, and the data cannot be sent twice: try again")
             is_new = True
+
+    def _blocking(self, function: Callable[[], T]) -> T:
+        """Call a function that may block. The async transport calls it in a thread."""
+        return function()
 
     def stream(
         self,

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 import aiohttp
 
 from dfslib.errors import AccessDenied, InvalidArgument, LimitReached, NoToken, Unavailable
-from dfslib.runtime.shown_token import ShownToken, authorization, why_refused
+from dfslib.runtime.shown_token import ShownToken, authorization
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire import routes
@@ -23,7 +24,8 @@ _HANDSHAKE_S: Final = 15.0
 """A namenode of a group may have to wait for another one that leads; one that hangs takes connections all the same."""
 _HEARTBEAT_S: Final = 5.0
 """A connection on which not even a pong comes for half of this is given up: the peer may be gone without a word."""
-_TOKEN_SHOWN_BY: Final = "-o token_file=FILE, DFS_TOKEN, or the file that DFS_TOKEN_FILE names"
+_RENEW_S: Final = 35.0
+"""Longer than a lookup in the local Docker engine may take."""
 
 
 class Dialing:
@@ -45,8 +47,23 @@ class Dialing:
 
     async def open(self, url: str) -> aiohttp.ClientWebSocketResponse:
         """`url`: of a namenode. Raises Unavailable, InvalidArgument, NoToken, AccessDenied, LimitReached."""
+        token = await self._in_thread(self._token.read) if self._token.may_change else self._token.text()
+        try:
+            return await self._open(url, token)
+        except NoToken:
+            if not self._token.is_stored:
+                raise
+        return await self._open(url, await self._renewed(token))
+
+    async def _renewed(self, refused: str) -> str:
+        """Return the stored login that replaces a refused one. Raises NoToken if there is none, Unavailable."""
+        token = await self._in_thread(partial(self._token.renew, refused), _RENEW_S)
+        if token == refused:
+            raise self._token.refusal(refused)
+        return token
+
+    async def _open(self, url: str, token: str) -> aiohttp.ClientWebSocketResponse:
         assert self._http is not None
-        token = await self._read_token()
         try:
             async with asyncio.timeout(_HANDSHAKE_S):
                 return await self._http.ws_connect(
@@ -62,7 +79,7 @@ class Dialing:
                 raise InvalidArgument(f"{url}/ {wrong}") from None
             match headers.get(routes.HEADER_ERROR):
                 case NoToken.code:
-                    raise NoToken(why_refused(f"{url}/", token, _TOKEN_SHOWN_BY)) from None
+                    raise self._token.refusal(token) from None
                 case AccessDenied.code:
                     raise AccessDenied(f"{url}/ refuses this mount") from None
                 case LimitReached.code:
@@ -72,15 +89,13 @@ class Dialing:
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
             raise Unavailable(f"cannot reach {url}/: {why_no_answer(error)}") from error
 
-    async def _read_token(self) -> str:
-        """Anew, since it may have been replaced. In a thread: the file may lie on a disk that hangs, or in this mount.
-        Raises NoToken, Unavailable."""
-        if not self._token.may_change:
-            return self._token.text()
+    async def _in_thread(self, read: Callable[[], str], limit_s: float = CONNECT_TIMEOUT_S) -> str:
+        """Read the token in a thread: its file may be on a disk that hangs, or in this mount. Raises NoToken,
+        Unavailable."""
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                if self._reading is None or self._reading.done():  # one that hangs keeps no more than a thread
-                    self._reading = asyncio.create_task(asyncio.to_thread(self._token.read))
+            async with asyncio.timeout(limit_s):
+                if self._reading is None or self._reading.done():  # a read that hangs occupies only one thread
+                    self._reading = asyncio.create_task(asyncio.to_thread(read))
                 return await asyncio.shield(self._reading)
         except TimeoutError:
-            raise Unavailable(f"the token's file cannot be read within {CONNECT_TIMEOUT_S:g} s") from None
+            raise Unavailable(f"the token's file cannot be read within {limit_s:g} s") from None

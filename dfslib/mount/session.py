@@ -150,7 +150,7 @@ class SessionClient:
         self.timeout_s = timeout_s
         self._chance = chance
         self._since_boot_s = since_boot_s
-        self._token = ShownToken(token)
+        self._token = ShownToken(token, full_urls(url))
         self._on_session = on_session
         self._dialing = Dialing(self._token, tls or ClientTls())
         self._predecessors = predecessors or Predecessors((), url)

@@ -78,7 +78,7 @@ class Watchdog:
 
 async def report_death(url: str, session: str, token: str) -> bool:
     """End a dead mount's session. Returns whether a namenode has answered."""
-    dialing = Dialing(ShownToken(token or str), ClientTls.of_environment())
+    dialing = Dialing(ShownToken(token or str, full_urls(url)), ClientTls.of_environment())
     dialing.start()
     try:
         for _ in range(_ATTEMPTS):

@@ -240,7 +240,7 @@ def test_up_owns_the_key_of_a_cluster_that_asks_for_tokens(up: StartUp, monkeypa
         cluster.lines()
         refused = ask(cluster.url, "ls")
         assert (refused.returncode, refused.stdout) == (1, b"")
-        assert b"asks for a token" in refused.stderr
+        assert b"requires a token" in refused.stderr
         cluster.process.send_signal(signal.SIGINT)
         assert cluster.process.wait(DEADLINE_S) == 0
 

@@ -84,8 +84,8 @@ def test_one_without_a_good_token_ends_with_a_line_that_says_so(
     (tmp_path / "bad").write_text("dfs_00000000_" + "a" * 43)
     address = [str(place), "127.0.0.1", str(guarded.namenode.port)]
     for options, said in (
-        ([], "asks for a token"),
-        (["-o", f"token_file={tmp_path}/bad"], "knows no such token"),
+        ([], "requires a token"),
+        (["-o", f"token_file={tmp_path}/bad"], "does not accept the given token"),
         (["-o", f"token_file={tmp_path}/missing"], "missing cannot be read: No such file"),
     ):
         done = attempt([*DFS, "mount", *options, *address], None, PROGRAM_S)
@@ -113,7 +113,7 @@ def test_one_whose_token_is_revoked_is_refused_until_there_is_another(
     run("echo more >> d/f; ls d", mount.path)
     wait_until(lambda: keeper.stat("/held").size == 3_000_000, "what was written before is kept")
     log = mount.log.read_text()
-    assert log.count("knows no such token") == 1
+    assert log.count("does not accept the given token") == 1
     assert "dfs_" not in log
     assert mount.stop() == 0
 

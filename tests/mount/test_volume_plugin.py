@@ -187,7 +187,7 @@ def test_each_volume_may_have_a_token_of_its_own(
         plugin.driver("Create", Name=name, Opts={"token_file": str(tmp_path / rights)})
     plugin.driver("Create", Name="none", Opts={})
     assert "the token in" in plugin("VolumeDriver.Create", Name="reads", Opts={})["Err"]
-    assert "asks for a token" in plugin("VolumeDriver.Mount", Name="none", ID="x")["Err"]
+    assert "requires a token" in plugin("VolumeDriver.Mount", Name="none", ID="x")["Err"]
     places = {name: plugin.driver("Mount", Name=name, ID="x")["Mountpoint"] for name in ("reads", "writes", "more")}
     assert run(f"cat {places['reads']}/f") == "content\n"
     assert "Read-only" in attempt(f"mkdir {places['reads']}/d").stderr

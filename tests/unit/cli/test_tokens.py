@@ -129,7 +129,7 @@ def test_a_refusal_is_told_once_and_not_for_each_path(run: Run, cluster: FakeClu
     refusal = Reply(401, b"", {HEADER_ERROR: "ENOTOKEN"})
     cluster.faults = {("namenode", method): [refusal] * 9 for method in ("GET", "HEAD")}
     result = run("stat", "/a", "/b", "/c")
-    assert (result.status, result.err.count("asks for a token"), result.err.count("\n")) == (1, 1, 1)
+    assert (result.status, result.err.count("requires a token"), result.err.count("\n")) == (1, 1, 1)
 
 
 def test_who_can_read_the_clusters_key_shows_it(

@@ -159,15 +159,14 @@ def test_it_is_read_anew_once(cluster: FakeCluster) -> None:
 )
 def test_a_refusal_says_how_a_token_is_shown(cluster: FakeCluster, work: Callable[[HttpNameNode], object]) -> None:
     asking(cluster, TOKEN)
-    for token, says in ((None, "asks for a token"), (OTHER, "knows no such token")):
+    for token, says in ((None, "requires a token"), (OTHER, "does not accept the given token")):
         with HttpNameNode(cluster.namenode.url, token=token) as dfs, pytest.raises(PermissionError) as refused:
             work(dfs)
         error = refused.value
         assert error.errno == errno.EACCES
         assert error.strerror is not None
         assert says in error.strerror
-        assert "DFS_TOKEN" in error.strerror
-        assert "dfs token create" in error.strerror
+        assert f"`dfs login {cluster.namenode.url.split('/')[2]}`" in error.strerror
         assert "secret" not in f"{error!r} {error} {error.__cause__!r} {error.__context__!r}"
 
 

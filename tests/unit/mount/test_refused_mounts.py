@@ -44,8 +44,8 @@ async def session_with(namenode: Namenode, listener: Listener, token: TokenSourc
 @pytest.mark.parametrize(
     ("refusal", "token", "says"),
     [
-        (NoToken, lambda: "", "asks for a token: `dfs token create` makes one"),
-        (NoToken, "dfs_0_secret", "knows no such token"),
+        (NoToken, lambda: "", "requires a token: run `dfs login "),
+        (NoToken, "dfs_0_secret", "does not accept the given token"),
         (AccessDenied, "dfs_0_secret", "refuses this mount"),
     ],
 )
@@ -81,7 +81,7 @@ def test_one_that_is_refused_in_use_waits_for_another_token(caplog: pytest.LogCa
 
     caplog.set_level(logging.INFO)
     asyncio.run(run())
-    assert caplog.text.count("knows no such token") == 1
+    assert caplog.text.count("does not accept the given token") == 1
     assert "lets this mount in again" in caplog.text
     assert "secret" not in caplog.text
 

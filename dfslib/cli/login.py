@@ -1,0 +1,147 @@
+"""`dfs login`: exchanges the setup code for a token, or checks a token, and stores it."""
+
+from __future__ import annotations
+
+import argparse
+import getpass
+import os
+import sys
+from typing import TYPE_CHECKING, Final
+
+from dfslib.cli.arguments import nonempty, whole_number
+from dfslib.cli.command import Command
+from dfslib.cli.invocation import Invocation, describe
+
+if TYPE_CHECKING:
+    from dfslib.runtime.logins import Login
+
+_INPUT_BYTES: Final = 16384
+_PROMPT: Final = (
+    "A new cluster prints a setup code in the namenode's log. For any other, an admin runs `dfs token create`.\n"
+    "Setup code or token: "
+)
+
+
+def add_address(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "host",
+        metavar="HOST",
+        nargs="?",
+        type=nonempty,
+        help="the namenode: a host, HOST:PORT or a URL; those of a group with commas (default: as for --url)",
+    )
+    parser.add_argument("port", metavar="PORT", nargs="?", type=whole_number(1, 65535), help="(default: 8180)")
+
+
+def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]:
+    """Return the URLs that HOST and PORT, or else the usual settings, name. Raises SystemExit for bad usage."""
+    from dfslib.server_urls import DEFAULT_PORT, check_url, full_urls  # help and bad usage do not need these
+
+    if args.host is None:
+        return full_urls(invocation.url)
+    try:
+        if args.url is not None:
+            raise ValueError("cannot be combined with --url or --profile")
+        urls = full_urls(args.host, args.port or DEFAULT_PORT)
+        for url in urls:
+            check_url(url)
+    except ValueError as error:
+        invocation.complain(f"HOST {error}")  # not repeated: it may be a token in the wrong place
+        raise SystemExit(2) from error
+    return urls
+
+
+def _configure(parser: argparse.ArgumentParser) -> None:
+    add_address(parser)
+    parser.add_argument("--code", type=nonempty, help="the setup code or a token (default: prompt, or standard input)")
+
+
+def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    from dfslib.runtime import logins
+
+    urls = urls_of(args, invocation)
+    invocation.url = ",".join(urls)
+    secret = _read_secret(args.code)
+    if not secret:
+        invocation.complain(
+            "no setup code or token was given: use the prompt, --code or standard input"
+        )
+        raise SystemExit(2)
+    logins.make_folder()  # fail before the code, which works only once, is spent
+    is_code = not secret.startswith("dfs_")
+    login = _exchange(secret, invocation) if is_code else _check(secret, invocation)
+    if login is None:
+        return
+    try:
+        logins.store(urls, login)
+    except OSError as error:
+        invocation.complain(f"cannot store the token: {describe(error)}")
+        if is_code:
+            invocation.complain("the setup code is spent, so keep the admin token that follows")
+            invocation.line(login.token)
+        return
+    if not invocation.quiet:
+        invocation.line(f"logged in to {logins.as_typed(urls)}{' as an admin' if login.is_admin else ''}")
+    for name in ("DFS_TOKEN", "DFS_TOKEN_FILE"):
+        if os.environ.get(name):
+            invocation.write_error(f"dfs: {name} is set and overrides this login: unset it")
+
+
+def _read_secret(given: str | None) -> str:
+    from dfslib.runtime.shown_token import decode_text
+
+    if given is not None:
+        return given.strip()
+    if not sys.stdin.isatty():
+        return decode_text(sys.stdin.buffer.read(_INPUT_BYTES)).partition("\n")[0].strip()
+    try:
+        return getpass.getpass(_PROMPT).strip()
+    except EOFError:
+        return ""
+
+
+def _exchange(code: str, invocation: Invocation) -> Login:
+    from dfslib.client.tokens import exchange_setup_code
+    from dfslib.runtime.logins import Login, token_name
+
+    invocation.token = str  # no token, whatever is stored or set
+    return Login(exchange_setup_code(invocation.namenode.transport, code, token_name()).token, is_admin=True)
+
+
+def _check(token: str, invocation: Invocation) -> Login | None:
+    """Return the login if the namenode knows the token. Otherwise report that and return None."""
+    from dfslib.errors import AccessDenied, NoToken
+    from dfslib.runtime.logins import Login
+    from dfslib.security.tokens import read_token
+
+    parsed = read_token(token)
+    if parsed is None:
+        invocation.complain("this token is incomplete or mistyped: a token is one word of 56 characters")
+        return None
+    invocation.token = token
+    try:
+        # A cluster that needs no token answers whatever it is sent, so look for this one in the list.
+        if rights := [known.rights for known in invocation.namenode.tokens() if known.id == parsed.id]:
+            return Login(token, is_admin=rights == ["admin"])
+    except PermissionError as error:
+        if isinstance(error.__cause__, AccessDenied):
+            return Login(token, is_admin=False)
+        if not isinstance(error.__cause__, NoToken):
+            raise
+    invocation.complain("the namenode does not accept this token: it is unknown, revoked or expired")
+    return None
+
+
+COMMAND = Command(
+    examples="""\
+  dfs login 10.0.0.1                              prompts for the setup code or a token
+  dfs login 10.0.0.1 --code 7GQ4-ZK2M-0XWD-R9TB
+  dfs login https://files.example.org/ < laptop.token
+  dfs login node1,node2,node3                     a group, with the addresses that you will use
+  sudo dfs login 10.0.0.1                         for /etc/fstab, systemd and the volume plugin
+
+Commands, mounts and Python then use the token for exactly these addresses. It is stored in ~/.config/dfs/tokens/
+(XDG_CONFIG_HOME). DFS_TOKEN and DFS_TOKEN_FILE override it.""",
+    configure=_configure,
+    run=_run,
+)
