@@ -341,9 +341,14 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "`dfs.py node approve` alone; of two, one a line, the first is used and both accepted; read again at SIGHUP",
     ),
     Setting(
-        "DFS_JOIN", _one_of({"open": False, "approve": True}), "open", ("namenode",),
-        "without a secret, `open`: whoever reaches the namenode may add a datanode; `approve`: new ones wait for "
-        "`dfs.py node approve`",
+        "DFS_JOIN", _one_of({"open": False, "approve": True}), None, ("namenode",),
+        "new servers without the secret: `approve`: they wait for `dfs node approve`; `open`: anyone may add one, "
+        "unless there is a secret; unset: `approve`, but on loopback only once a token exists",
+    ),
+    Setting(
+        "DFS_JOIN_PORT", _port, None, ("namenode",),
+        "a second port, on which new servers need neither the secret nor an approval; only the cluster's own network "
+        "may reach it",
     ),
     Setting(
         "DFS_TLS_CERT", _pem, None, _SERVERS,
@@ -361,7 +366,8 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_AUTH", _one_of({"required": True, "open": False}), None, ("namenode",),
-        "`required`: clients need a token, `open`: everybody may do everything; unset: a token once one was made",
+        "`required`: clients need a token; `open`: everybody may do everything; unset: `required`, but on loopback "
+        "only once a token exists",
     ),
     Setting(
         "DFS_LIMIT_REQUESTS", _limit, "20000", ("server", "namenode"),
@@ -431,8 +437,8 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_INSECURE", _flag, "false", ("namenode",),
-        "`true`: namenodes on several machines are a group without a secret, too: whoever reaches one may be a member"
-        "; and `DFS_JOIN=approve` is accepted with `DFS_LOG_URL` and no secret",
+        "`true`: start a group (`DFS_PEERS`, `DFS_LOG_URL`) beyond loopback without a secret or a join port; anyone "
+        "who reaches an empty Raft member can then take it over",
     ),
     Setting("DFS_FS_ROOT", _path, None, ("datanode",), "folder of the blocks", required=True),
     Setting(
@@ -490,11 +496,12 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "where there is no `DFS_URL`: the namenode's name, as `dfs.py profile add` was told it",
     ),
     Setting(
-        "DFS_TOKEN", check_token, None, ("dfs.py",),
-        "token that clients and mounts show to the namenode, as `dfs.py token create` has made it", secret=True,
+        "DFS_TOKEN", check_token, None, ("dfs.py", "datanode", "exporter"),
+        "token that clients and mounts send to the namenode; a new server with an admin token needs no approval",
+        secret=True,
     ),
     Setting(
-        "DFS_TOKEN_FILE", _path, None, ("dfs.py",),
+        "DFS_TOKEN_FILE", _path, None, ("dfs.py", "datanode", "exporter"),
         "where there is no `DFS_TOKEN`: the file that holds it; read anew when the namenode refuses it",
     ),
     Setting(

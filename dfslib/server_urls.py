@@ -72,6 +72,13 @@ def _is_address(host: str) -> bool:
 
 
 def is_local_url(url: str) -> bool:
-    """Whether it leads to this machine, by a name that only this one has for itself."""
-    host = urlsplit(url).hostname or ""
-    return host in ("localhost", "::1") or host.startswith("127.")
+    """Whether a URL names this machine's loopback interface."""
+    return is_loopback(urlsplit(url).hostname or "")
+
+
+def is_loopback(host: str) -> bool:
+    """Whether a host is `localhost` or a loopback address. Other names are not resolved, and count as public."""
+    try:
+        return ipaddress.ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"

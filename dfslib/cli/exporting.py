@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import Any, Final
 
 from dfslib.cli.export import Folder, free_port, host_for, variables_of
+from dfslib.cli.servers import with_login
 from dfslib.errors import Unavailable
 from dfslib.runtime.logs import event
 
@@ -31,9 +32,8 @@ class Exporting:
         """`namenode`: its URL, or those of a group."""
         host = environment.get("DFS_HOST") or host_for(namenode, environment.get("DFS_EXPORT_RELAY"))
         self._environment = {
-            **environment,
+            **with_login({**environment, "DFS_NAMENODE_URL": namenode}),
             **variables_of(folders),
-            "DFS_NAMENODE_URL": namenode,
             "DFS_HOST": host,
             "DFS_PORT": environment.get("DFS_PORT") or str(free_port(host)),
         }

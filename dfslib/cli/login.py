@@ -63,9 +63,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     invocation.url = ",".join(urls)
     secret = _read_secret(args.code)
     if not secret:
-        invocation.complain(
-            "no setup code or token was given: use the prompt, --code or standard input"
-        )
+        invocation.complain("no setup code or token was given: use the prompt, --code or standard input")
         raise SystemExit(2)
     logins.make_folder()  # fail before the code, which works only once, is spent
     is_code = not secret.startswith("dfs_")

@@ -7,13 +7,13 @@ import os
 import re
 import time
 from typing import TYPE_CHECKING, Final
-from urllib.parse import urlsplit
 
 from dfslib.cli.arguments import local_path, nonempty, period, whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
+from dfslib.cli.servers import is_here
 from dfslib.cli.status import moment
 from dfslib.cli.tables import align
 from dfslib.config import ConfigError
@@ -116,14 +116,8 @@ def _show_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
         except ConfigError as error:
             invocation.complain(f"--secret-file: {error}")
             raise SystemExit(2) from error
-    elif not (os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")) and _is_here(invocation.url):
+    elif not (os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")) and is_here(invocation.url):
         invocation.token = root_key.shown_by_environment(os.environ)
-
-
-def _is_here(url: str) -> bool:
-    """Whether it leads to this machine: nobody else is shown the key unasked."""
-    hosts = {urlsplit(one).hostname or "" for one in url.split(",")}
-    return all(host == "localhost" or host == "::1" or host.startswith("127.") for host in hosts)
 
 
 def _create(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -145,12 +139,8 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.write_error(f"dfs: token {made.id} ({made.rights}, {on_one_line(made.path)}) is good {until}")
         invocation.write_error("dfs: it is told only now. To show it: export DFS_TOKEN=..., or DFS_TOKEN_FILE=FILE")
         if is_first:
-            invocation.write_error(
-                "dfs: whoever uses the cluster needs one from now on, mounts too, unless DFS_AUTH=open"
-            )
-            invocation.write_error(
-                "dfs: new datanodes need none, and read everything: DFS_SECRET_FILE of the servers keeps strangers out"
-            )
+            invocation.write_error("dfs: all clients and mounts need a token from now on, unless DFS_AUTH=open")
+            invocation.write_error("dfs: new datanodes need an approval or the secret, unless DFS_JOIN=open")
     invocation.line(made.token)
 
 
@@ -204,8 +194,8 @@ COMMAND = Command(
   dfs token revoke 3f2a77c1
   dfs token create --data-dir /srv/dfs/namenode --admin      on the namenode's machine, where all are lost
 
-Until a token is made, whoever reaches the namenode may do everything; from the first one on all clients need one. They
-take it from DFS_TOKEN, or from the file that DFS_TOKEN_FILE names; mounts also from -o token_file=FILE.""",
+Clients need a token, except of a namenode that listens on loopback and has none yet. They take it from DFS_TOKEN,
+from the file that DFS_TOKEN_FILE names, or from `dfs login`; mounts also from -o token_file=FILE.""",
     configure=_configure,
     run=_run,
 )

@@ -9,6 +9,7 @@ import logging
 import logging.handlers
 import os
 import queue
+import secrets
 import signal
 import socket
 import subprocess
@@ -34,7 +35,10 @@ from dfslib.errors import DfsError
 from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Life, life_of
 from dfslib.runtime.checkout import FOLDER, command_of
-from dfslib.server_urls import DEFAULT_PORT, server_url
+from dfslib.runtime.shown_token import ShownToken
+from dfslib.runtime.system import SYSTEM
+from dfslib.security.keys import KEY_BYTES, ROOT_FILE
+from dfslib.server_urls import DEFAULT_PORT, is_loopback, server_url
 
 _START_S: Final = 60.0
 """A namenode with a large tree opens it in seconds, a datanode lists its blocks; past this something is wrong."""
@@ -56,7 +60,7 @@ _POLL_S: Final = 0.1
 _GIVE_S: Final = 10.0
 _OWN: Final = (
     "DFS_NODE_CLASS", "DFS_HOST", "DFS_PORT", "DFS_DB_PATH", "DFS_FS_ROOT", "DFS_NAMENODE_URL",
-    "DFS_ADVERTISE_HOST", "DFS_PUBLIC_URL", "DFS_NEW_CLUSTER", "DFS_NODE_ID", "DFS_PEERS",
+    "DFS_ADVERTISE_HOST", "DFS_PUBLIC_URL", "DFS_NEW_CLUSTER", "DFS_NODE_ID", "DFS_PEERS", "DFS_JOIN_PORT",
 )  # fmt: skip
 _REREAD: Final = ("DFS_SECRET_FILE", "DFS_TLS_CERT", "DFS_TLS_CA")
 """Files that servers read again at SIGHUP. It ends those that have none."""
@@ -209,11 +213,32 @@ class Cluster:
                 (self._plans[self._namenodes :], lambda: self._alive(namenode) >= self._datanodes),
             ):
                 for item in group:
-                    env = {**inherited, **item.variables, "PYTHONUNBUFFERED": "1"}
+                    env = {**inherited, **item.variables, **self._credentials(item), "PYTHONUNBUFFERED": "1"}
                     self._children.append(Child(item.name, command, env, self._logger(label[item.name]), self._events))
                 if not self._wait_until(ready, deadline):
                     return False
         return True
+
+    def _credentials(self, item: Plan) -> dict[str, str]:
+        """Return the variables with which a server joins although the cluster is closed.
+
+        A datanode shows the cluster's key as its approval. Namenodes of a group beyond loopback need a secret, which is
+        the cluster's key, so that the same folders also work on loopback.
+        """
+        if os.environ.get("DFS_SECRET_FILE"):
+            return {}
+        if not item.name.startswith(_NAMENODE):
+            token = ShownToken(self._root_key).text()
+            return {"DFS_TOKEN": token} if token else {}
+        if self._namenodes == 1 or is_loopback(item.variables["DFS_HOST"]):
+            return {}
+        files = [self._data / one.name / ROOT_FILE for one in self._plans[: self._namenodes]]
+        own = self._data / item.name / ROOT_FILE
+        if not own.exists():
+            key = next((one.read_bytes() for one in files if one.exists()), secrets.token_hex(KEY_BYTES).encode())
+            own.parent.mkdir(0o700, exist_ok=True)
+            SYSTEM.disk.replace_file(own, key, private=True)
+        return {"DFS_SECRET_FILE": str(own)}
 
     @property
     def _datanodes(self) -> int:

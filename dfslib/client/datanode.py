@@ -30,7 +30,7 @@ class HttpDataNode:
         volume: str | os.PathLike[str] | None = None,
     ):
         """`url`: such as http://host:8181/. `volume`: the datanode's folder, whose key opens all that has to do with
-        blocks; without it, it tells no more than whether it is alive, and its metrics. Where it asks for a certificate,
+        blocks; without it, only `ping_alive` works, and `metrics` in an open cluster. Where it asks for a certificate,
         too, it is shown that of DFS_TLS_CERT and DFS_TLS_KEY. Raises ValueError where `url` is none. Connects to
         nothing yet."""
         self._transport = Transport(url, timeout_s, timing, Role.DATANODE)
@@ -118,5 +118,6 @@ class HttpDataNode:
         )
 
     def metrics(self) -> str:
-        """The datanode's metrics, as Prometheus reads them."""
-        return self._transport.send(HttpRequest("GET", routes.METRICS, repeat=Repeat.ALWAYS)).data.decode()
+        """The datanode's metrics, as Prometheus reads them. In a closed cluster this needs `volume`."""
+        request = HttpRequest("GET", routes.METRICS, headers=self._shown(), repeat=Repeat.ALWAYS)
+        return self._transport.send(request).data.decode()

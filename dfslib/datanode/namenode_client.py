@@ -10,6 +10,7 @@ import logging
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 import aiohttp
@@ -21,6 +22,7 @@ from dfslib.datanode.trust import Signed, Trust
 from dfslib.errors import InvalidArgument, Unavailable, UnknownNode, Unproven, VersionMismatch
 from dfslib.model import BlockId, InodeId
 from dfslib.runtime.logs import event
+from dfslib.runtime.shown_token import authorization, token_of_file
 from dfslib.security.signatures import Message
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.version import PROTOCOL_VERSION, VERSION
@@ -74,8 +76,12 @@ class _Reply(NamedTuple):
 
 
 class NamenodeClient:
-    def __init__(self, session: aiohttp.ClientSession, urls: str, trust: Trust) -> None:
-        """`urls` as DFS_NAMENODE_URL; the session stays the caller's."""
+    def __init__(
+        self, session: aiohttp.ClientSession, urls: str, trust: Trust, token: str | Path | None = None
+    ) -> None:
+        """`urls` as DFS_NAMENODE_URL; the session stays the caller's. `token`, or the file that holds it, is sent only
+        with a request for a key, where an admin token counts as an approval."""
+        self._token = token
         self._session = session
         self._trust = trust
         self._urls = deque(url.rstrip("/") for url in urls.split(","))
@@ -131,8 +137,11 @@ class NamenodeClient:
 
     async def _enrol(self, node_id: str) -> None:
         """Ask for a key and store it. Raises Unproven if the namenode gives none."""
+        token = await asyncio.to_thread(token_of_file, self._token) if isinstance(self._token, Path) else self._token
         try:
-            answer, _ = await self._ask("POST", routes.CLUSTER_ENROL, EnrolAnswer, EnrolRequest(node_id))
+            answer, _ = await self._ask(
+                "POST", routes.CLUSTER_ENROL, EnrolAnswer, EnrolRequest(node_id), shown=authorization(token or "")
+            )
         except Unproven as error:
             if str(error) != self._refusal:
                 self._refusal = str(error)
@@ -140,6 +149,14 @@ class NamenodeClient:
             raise
         self._refusal = ""
         await asyncio.to_thread(self._trust.enrolled, answer)
+
+    async def check_monitor(self, header: str) -> None:
+        """Check that this Authorization header may read the metrics. Raises NoToken, AccessDenied, Unavailable."""
+        shown = {"Authorization": header} if header else {}
+        _, reply = await self._send("GET", routes.CLUSTER_UPGRADE, b"", _TIMEOUT, shown)  # needs the same rights
+        if reply.status != 200:
+            error = messages.decode_error(reply.body, reply.status)
+            raise error if reply.status in (401, 403) else Unavailable(f"cannot check the token: {error}")
 
     async def report(self, request: ReportRequest) -> ReportAnswer:
         return await self._call("POST", routes.CLUSTER_REPORT, ReportAnswer, request, _REPORT_TIMEOUT)
@@ -222,13 +239,14 @@ class NamenodeClient:
         kind: type[T],
         body: msgspec.Struct | None = None,
         timeout: aiohttp.ClientTimeout = _TIMEOUT,
+        shown: Mapping[str, str] | None = None,
     ) -> tuple[T, Signed | None]:
         """The answer, and what was signed. Asked once more where the namenode has told for whom to sign."""
         data = messages.encode(body) if body is not None else b""
-        signed, reply = await self._send(method, path, data, timeout)
+        signed, reply = await self._send(method, path, data, timeout, shown)
         challenge = reply.headers.get(routes.HEADER_CHALLENGE)
         if challenge is not None and self._trust.challenged(challenge) and not self._trust.lacks_key:
-            signed, reply = await self._send(method, path, data, timeout)
+            signed, reply = await self._send(method, path, data, timeout, shown)
         if reply.status != 200:
             error = messages.decode_error(reply.body, reply.status)
             # One whose leader has ended under this request is well, and the next on the list may be that leader.
@@ -246,9 +264,9 @@ class NamenodeClient:
             raise Unavailable(f"{self.url} does not answer as a namenode: {error}") from error
 
     async def _send(
-        self, method: str, path: str, data: bytes, timeout: aiohttp.ClientTimeout
+        self, method: str, path: str, data: bytes, timeout: aiohttp.ClientTimeout, shown: Mapping[str, str] | None
     ) -> tuple[Signed | None, _Reply]:
-        headers = {"Accept-Encoding": "identity"}
+        headers = {"Accept-Encoding": "identity", **(shown or {})}
         if data:
             headers["Content-Type"] = "application/json"
         signed = self._trust.sign(Message(method, path, data)) if _is_signed(path) else None
@@ -288,4 +306,4 @@ class NamenodeClient:
 
 def _is_signed(path: str) -> bool:
     """Whether it is for datanodes alone; the others are for everybody who uses the files."""
-    return path.startswith(f"{routes.CLUSTER}/") and path != routes.CLUSTER_ENROL
+    return path.startswith(f"{routes.CLUSTER}/") and path not in (routes.CLUSTER_ENROL, routes.CLUSTER_UPGRADE)

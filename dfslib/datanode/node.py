@@ -20,6 +20,7 @@ from dfslib.datanode.layouts import Layouts
 from dfslib.datanode.local_door import LocalDoor
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
+from dfslib.datanode.metrics_access import MetricsAccess
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.pacing import Pace
 from dfslib.datanode.registration import Registration
@@ -47,6 +48,7 @@ from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.runtime.tls import NO_FILES, ClientTls, TlsFiles
 from dfslib.runtime.worker_thread import WorkerThread
 from dfslib.security.keys import root_of
+from dfslib.server_urls import is_loopback
 from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
@@ -79,6 +81,9 @@ class Settings:
     tls: TlsFiles = NO_FILES
     local_folder: Path | None = None
     """Of its socket for mounts of its host."""
+    is_public: bool = False
+    """Whether it listens on anything but loopback."""
+    token: str | Path | None = field(default=None, repr=False)
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
@@ -99,6 +104,8 @@ class Settings:
             secret_file=env.get("DFS_SECRET_FILE", ""),
             tls=tls,
             local_folder=folder_of_datanode(env),
+            is_public=not is_loopback(values["DFS_HOST"]),
+            token=values["DFS_TOKEN"] or values["DFS_TOKEN_FILE"],
         )
 
 
@@ -219,7 +226,7 @@ class DataNode:
             pace = Pace(settings.repair_bytes_per_s, clock.monotonic_s)
             replication = Replication(store, sync, pool, peers, pace)
             await stack.enter_async_context(replication.running())
-            namenode = NamenodeClient(peers, settings.namenode_urls, trust)
+            namenode = NamenodeClient(peers, settings.namenode_urls, trust, settings.token)
             metadata = await asyncio.to_thread(
                 MetadataFiles,
                 volume.root,
@@ -282,6 +289,7 @@ class DataNode:
                 namenode=namenode,
                 layouts=Layouts(namenode),
                 metrics=metrics,
+                metrics_access=MetricsAccess(namenode, is_public=settings.is_public),
                 body_timeout_s=settings.body_timeout_s,
                 trust=trust,
                 losses=losses,

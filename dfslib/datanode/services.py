@@ -15,6 +15,7 @@ from dfslib.datanode.commit_queue import CommitQueue
 from dfslib.datanode.layouts import Layouts
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
+from dfslib.datanode.metrics_access import MetricsAccess
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.metadata_files import MetadataFiles
@@ -43,6 +44,7 @@ class Services:
     namenode: NamenodeClient
     layouts: Layouts
     metrics: Metrics
+    metrics_access: MetricsAccess
     body_timeout_s: float
     trust: Trust
     losses: Losses

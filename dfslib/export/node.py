@@ -67,6 +67,7 @@ class Settings:
     secret_file: str = ""
     tls: TlsFiles = NO_FILES
     relay: Relay = "auto"
+    token: str | Path | None = field(default=None, repr=False)
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
@@ -93,6 +94,7 @@ class Settings:
             secret_file=env.get("DFS_SECRET_FILE", ""),
             tls=tls,
             relay=values["DFS_EXPORT_RELAY"],
+            token=values["DFS_TOKEN"] or values["DFS_TOKEN_FILE"],
         )
 
 
@@ -215,7 +217,7 @@ class ExportNode:
             watches = Watches(clock.monotonic_s, executor)
             stack.callback(watches.close)
             session = await stack.enter_async_context(open_peer_session(tls=self._tls))
-            namenode = NamenodeClient(session, settings.namenode_urls, trust)
+            namenode = NamenodeClient(session, settings.namenode_urls, trust, settings.token)
             lines = Calls(session, self._protocol)
             stack.push_async_callback(lines.close)
             self._registration = Registration(

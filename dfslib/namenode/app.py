@@ -26,6 +26,8 @@ _ALWAYS: Final = frozenset(
         "/",
         routes.CLUSTER,
         routes.CLUSTER_ACTIVITY,
+        routes.CLUSTER_APPROVE,
+        routes.CLUSTER_NODES,
         routes.CLUSTER_ENROL,
         routes.CLUSTER_JOIN,
         routes.CLUSTER_RESTORE,

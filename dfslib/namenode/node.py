@@ -25,6 +25,7 @@ from dfslib.errors import DfsError
 from dfslib.namenode.access.admission import admission, name_of
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.app import make_app
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.checkpoint.keeper import Keeper
@@ -76,6 +77,8 @@ class NameNode:
         self._settings = settings
         self._credentials = credentials
         self._ports = ports
+        self._policy = Policy.of(settings)
+        self.extra_ports = self._policy.extra_ports
         self._leadership = leadership
         self._namenodes = NamenodeRoutes(None if leadership is None else leadership.members)
         self._keeper: Keeper
@@ -86,6 +89,8 @@ class NameNode:
         """Raises ConfigError."""
         settings = load_for("namenode", env)
         credentials = Credentials(settings, env.get("DFS_SECRET_FILE", ""))
+        if settings["DFS_JOIN_PORT"] == settings["DFS_PORT"]:
+            raise ConfigError("DFS_JOIN_PORT must differ from DFS_PORT: anyone who reaches it can add a datanode")
         if settings["DFS_NODE_ID"] and not settings["DFS_PEERS"]:
             raise ConfigError("DFS_NODE_ID (--id) is one of a group, which DFS_PEERS (--peers) has to name")
         if settings["DFS_PEERS"] and settings["DFS_LOG_URL"]:
@@ -125,7 +130,11 @@ class NameNode:
             remove_id(given.folder, ports.disk)
         peers = Peers(given, self._credentials)
         clients = Clients(
-            store.engine, peers.root, ports.clock.wall_ns, demanded=settings["DFS_AUTH"], has_secret=peers.has_secret
+            store.engine,
+            peers.root,
+            ports.clock.wall_ns,
+            demanded=self._policy.needs_token,
+            has_secret=peers.has_secret,
         )
         limits = Limits(
             settings["DFS_LIMIT_REQUESTS"],
@@ -139,10 +148,10 @@ class NameNode:
             clients.opened()
             files.sessions.load()  # before anybody changes what mounts of before may rely on still
 
-        copies = Copies(given, store, peers, clients, opened)
+        copies = Copies(given, store, peers, opened)
         blocks = Blocks(given, store, peers, copies, clients.are_asked, self._namenodes.standing)
         files = Files(given, store, peers, copies, blocks, clients, limits)
-        running = Running(given, store, peers, copies, blocks, files, clients, self._namenodes)
+        running = Running(given, store, peers, copies, blocks, files, clients, self._policy, self._namenodes)
         self._keeper, self._trust = copies.keeper, peers.trust
 
         async def life(_: web.Application) -> AsyncIterator[None]:
@@ -150,6 +159,7 @@ class NameNode:
             async with _open(given, store, peers, copies, blocks):
                 for chore in (*files.chores, *blocks.chores, *running.chores, *copies.chores):
                     _spawn(given, copies.keeper.cluster, chore)
+                given.tasks.spawn(running.setup.announce(), "setup code")
                 is_serving = True
                 yield
             store.crashes.disarm()
@@ -163,7 +173,7 @@ class NameNode:
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
             admission(
-                clients,
+                running.authenticator,
                 copies.keeper.cluster,
                 limits,
                 copies.second_log.before_change,

@@ -93,7 +93,7 @@ class HttpServer:
         end_s = now() + self._stop_timeout_s
         for listener in self._listeners:
             listener.close()
-        for site in self._tls_sites:
+        for site in list(self._tls_sites):
             await site.stop()
         try:
             if self.next is not None:

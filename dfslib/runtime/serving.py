@@ -64,6 +64,8 @@ class Node(Protocol):
     """What its answers say that it is (wire/servers.py)."""
     event_loop: ClassVar[str]
     """`uvloop`, or `asyncio` (the default) whose `sendfile` is real."""
+    extra_ports: Sequence[int]
+    """Further ports on which the same application is served."""
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Node:
@@ -225,7 +227,8 @@ async def serve_in_loop(
 
     try:
         await runner.setup()
-        await runner.listen(host, port, tls)
+        for one in (*getattr(node, "extra_ports", ()), port):
+            await runner.listen(host, one, tls)
         work = [node.run_while_serving] if hasattr(node, "run_while_serving") else []
         if hasattr(node, "until_ready"):
             work.append(tell_when_ready)

@@ -34,7 +34,7 @@ class Who(enum.Enum):
     OPEN = "everybody"
     CLIENT = "who uses the files, or some of them"
     WHOLE = "who may read all of the tree"
-    KEEPER = "who gives tokens: who runs the cluster, and before that can be shown, who is on the namenode's host"
+    KEEPER = "administrators; on a loopback namenode that never had an admin token, everybody"
     ADMIN = "who runs the cluster"
     NODE = "datanodes of the cluster, by their signature"
     PASS = "who has a pass of the namenode for what is asked"
@@ -279,11 +279,11 @@ ENDPOINTS: Final = (
         Who.OPEN,
         "POST",
         routes.LOGIN,
-        "Have a browser show the token that is the body, with a cookie",
-        None,
+        "Store the token in the body as a browser's cookie, or exchange JSON with the setup `code` for an admin token",
+        NewTokenBody,
         ("page",),
         body="a token",
-        statuses=(204,),
+        statuses=(201, 204),
     ),
     Endpoint(Who.OPEN, "POST", routes.LOGOUT, "Have it forget that", None, ("page",), statuses=(204,)),
     Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Whether it is able to serve", messages.HealthBody),
@@ -344,7 +344,7 @@ DATANODE: Final = (
     Endpoint(Who.PASS, "POST", routes.BATCH, "Many files as one archive"),
     Endpoint(Who.PASS, "GET", f"{routes.TREES}/{{name}}", "A directory as an archive"),
     Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Whether it is able to serve"),
-    Endpoint(Who.OPEN, "GET", routes.METRICS, "Counters for Prometheus"),
+    Endpoint(Who.WHOLE, "GET", routes.METRICS, "Counters for Prometheus"),
 )
 EXPORTER: Final = (
     Endpoint(Who.PASS, "GET", _EXPORT, "Ask for all that an export has"),

@@ -26,5 +26,12 @@ class NewTokenBody(TokenBody, frozen=True):
     token: str
 
 
+class LoginRequest(msgspec.Struct, frozen=True):
+    """Exchanges the setup code for the first admin token, which gets this name."""
+
+    code: str
+    name: str = ""
+
+
 class TokensBody(msgspec.Struct, frozen=True):
     tokens: list[TokenBody]

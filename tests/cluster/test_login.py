@@ -13,7 +13,8 @@ from selenium.webdriver.common.keys import Keys
 from dfslib.wire import routes
 from tests.cluster.browser import Page, needs_browser
 from tests.cluster.plain_http import call
-from tests.cluster.real_cluster import MakeCluster
+from tests.cluster.real_cluster import Cluster, MakeCluster
+from tests.cluster.test_closed import start_for_code
 from tests.cluster.test_tokens import make_token
 
 HEARS = """
@@ -48,6 +49,27 @@ def enter(page: Page, token: str) -> None:
     page.wait(lambda: page.find("#login").is_displayed(), "a token is asked for")
     assert page.driver.switch_to.active_element == page.find("#token")
     page.find("#token").send_keys(token + Keys.ENTER)
+
+
+@needs_browser
+def test_the_setup_code_logs_in_and_shows_the_admin_token_once(driver: webdriver.Chrome, tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, 0, DFS_AUTH="required")
+    try:
+        code = start_for_code(cluster.namenode)
+        page = Page(driver, cluster.url)
+        page.open("")
+        enter(page, "0000 0000 0000 0000")
+        page.wait(lambda: "wrong setup code" in page.find("#login-error").text, "it is refused")
+        page.find("#token").send_keys(code.lower() + Keys.ENTER)
+        page.wait(lambda: page.find("#first-token").is_displayed(), "the token is shown")
+        token = page.find("#first-token-text").get_attribute("value")
+        assert call(cluster.url, "GET", routes.TOKENS, Authorization=f"Bearer {token}").status == 200
+        page.find("#first-token button").click()
+        page.wait(lambda: not page.find("#login").is_displayed(), "it is logged in")
+        assert driver.execute_async_script("fetch('fs/').then((one) => arguments[0](one.status))") == 200
+    finally:
+        driver.delete_all_cookies()
+        cluster.stop()
 
 
 @needs_browser

@@ -83,6 +83,8 @@ class Network:
         _run("ip", "-n", name, "link", "set", "eth0", "up")
         _run("ip", "-n", name, "link", "set", "lo", "up")
         server.env["DFS_HOST"] = address
+        server.env.setdefault("DFS_AUTH", "open")
+        server.env.setdefault("DFS_JOIN", "open")
         # `ip netns exec` would give it a copy of all mounts, and keep the disks of others from being unmounted.
         server.command_prefix = ["nsenter", f"--net={_NAMESPACES / name}"]
 

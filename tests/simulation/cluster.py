@@ -179,6 +179,7 @@ class Server:
     async def _run(self) -> None:
         environment = {name: value.replace("FOLDER", str(self.folder)) for name, value in self._settings.items()}
         stop_s = float(environment.setdefault("DFS_STOP_TIMEOUT", str(STOP_S)))
+        environment = {"DFS_AUTH": "open", "DFS_JOIN": "open", **environment}
         node = self._node = self._class.from_env(
             {"DFS_HOST": self.process.ip, "DFS_PORT": str(PORT), "DFS_LOCAL_SOCKET": "off", **environment},
             self._world.ports_of(self.process),

@@ -57,6 +57,7 @@ async def test_it_asks_for_a_token_that_only_its_log_has(scene: Scene) -> None:
     assert made.status == 201, made
     for member in group:
         scene.kill(member)
+    leader.set("DFS_AUTH", "required")
     leader.start()
     await sleep(8)
     assert (await scene.call("POST", "/cluster/open?force=true", server=leader)).status == 401

@@ -32,10 +32,13 @@ async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse
         return await handler(request)
     who = may(request.method, path)
     if who is not Who.OPEN and not _has_key(trust, request):
-        if who is not Who.PASS:
+        if who is Who.WHOLE:
+            await request.app[SERVICES].metrics_access.require(request.headers.get("Authorization", ""))
+        elif who is not Who.PASS:
             error = AccessDenied("this is for the namenode of this datanode, which signs what it asks")
             return error_response(error, {routes.HEADER_CHALLENGE: trust.challenge})
-        _require_pass(trust, request, path)
+        else:
+            _require_pass(trust, request, path)
     return await handler(request)
 
 

@@ -1,4 +1,4 @@
-"""Who is answered: the table of addresses (wire/api.py) says whom each is for, and here he shows it."""
+"""Authenticates each HTTP request and checks it against the role that its route needs (wire/api.py)."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ from dfslib.errors import AccessDenied, NoToken
 from dfslib.model import Rights
 from dfslib.namenode.access.clients import Clients, require_writing
 from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.access.policy import Policy
+from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.runtime.audit import NOBODY_KNOWN, tell
 from dfslib.runtime.rates import payer_at
+from dfslib.security.setup_codes import read_setup_code
 from dfslib.security.tokens import is_token, read_token
-from dfslib.transfer.browsers import is_on_loopback
 from dfslib.transfer.http_errors import Handler
 from dfslib.transfer.routing import declared_path
 from dfslib.wire import routes
@@ -30,11 +32,79 @@ _WHO: Final = web.RequestKey("who", Principal)
 COOKIE: Final = "dfs_token"
 _RUNNING_IT: Final = (Who.ADMIN, Who.KEEPER)
 _READING: Final = frozenset({"GET", "HEAD"})
-_FORWARDED: Final = ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via")
+
+
+class Authenticator:
+    """Finds out who sent a request. `setup`: None in a namenode that does not lead."""
+
+    def __init__(self, policy: Policy, clients: Clients, cluster: Cluster, setup: SetupCode | None) -> None:
+        self._policy = policy
+        self._clients = clients
+        self._cluster = cluster
+        self._setup = setup
+
+    def admit(self, request: web.Request, what: Who, path: str) -> None:
+        """Identify the sender for `who_asks`, and check that it may use the route.
+
+        Raises NoToken, AccessDenied, LimitReached, and Unavailable while tokens cannot be checked.
+        """
+        clients, cluster = self._clients, self._cluster
+        if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
+            request[_WHO] = THE_CLUSTER if clients.has_root(shown_token(request)) else ANYBODY
+            is_closed = self._policy.is_public and self._policy.needs_token
+            if (what in _RUNNING_IT or is_closed) and not who_asks(request).is_trusted:
+                cluster.require_open()
+            return
+        request[_WHO] = who = self._identify(request)
+        if what is Who.KEEPER:
+            self._require_keeper(request, who)
+            return
+        if what is Who.ADMIN and cluster.state is not State.OPEN and clients.are_closed and not _is_admin(who):
+            if self._policy.is_local(request):
+                return
+            raise NoToken(
+                "the namenode has not opened its metadata: this needs an admin token, the setup code from its log "
+                "(`dfs login HOST`), or the cluster's key"
+            )
+        if not who.token:  # one that is shown was looked at just now
+            clients.check(who)
+        if what is Who.ADMIN and who.rights is not Rights.ADMIN:
+            raise AccessDenied("this needs an admin token")
+        if what is Who.WHOLE and who.is_bound:
+            raise AccessDenied("this needs a token for the whole tree, not for one directory or user")
+        if _is_change(request, path):
+            require_writing(who)
+
+    def vouches(self, request: web.Request) -> bool:
+        """Whether a server that requests a key counts as approved: it uses the join port or an admin's credentials."""
+        if self._policy.is_on_join_port(request):
+            return True
+        try:
+            return _is_admin(self._identify(request))
+        except NoToken:  # it waits for an approval, as it would without a token
+            return False
+
+    def _identify(self, request: web.Request) -> Principal:
+        """Until the metadata is open no token can be created, so the setup code itself stands in for one."""
+        shown = shown_token(request)
+        if self._cluster.state is not State.OPEN and self._setup is not None and read_setup_code(shown):
+            self._setup.require(shown, request.remote or "")
+            return THE_CLUSTER
+        return self._clients.who(shown)
+
+    def _require_keeper(self, request: web.Request, who: Principal) -> None:
+        if _is_admin(who) or (self._policy.is_local(request) and not self._clients.had_admin()):
+            return
+        if who.token:
+            raise AccessDenied("managing tokens needs an admin token")
+        raise NoToken(
+            "managing tokens needs an admin token: run `dfs login HOST`, or on the namenode's host add `--data-dir` "
+            "with the folder of its metadata"
+        )
 
 
 def admission(
-    clients: Clients,
+    authenticator: Authenticator,
     cluster: Cluster,
     limits: Limits,
     before_change: Callable[[], Awaitable[None]],
@@ -51,7 +121,7 @@ def admission(
         try:
             if path is not None and who not in (Who.OPEN, Who.NODE, Who.PASS):
                 try:
-                    admit(clients, cluster, request, who, path)
+                    authenticator.admit(request, who, path)
                 finally:  # who is not let in has asked, too
                     if (wait_s := limits.ask(payer_of(request))) > 0:
                         await asyncio.sleep(wait_s)
@@ -94,61 +164,16 @@ def who_asks(request: web.Request) -> Principal:
 def payer_of(request: web.Request) -> str:
     """Whose limits it counts for (limits.py). Who runs the cluster has none."""
     who = who_asks(request)
-    if who.is_trusted or (who.token and who.rights is Rights.ADMIN):
-        return ""
-    return who.token or payer_at(request.remote or "")
+    return "" if _is_admin(who) else who.token or payer_at(request.remote or "")
 
 
-def admit(clients: Clients, cluster: Cluster, request: web.Request, what: Who, path: str) -> None:
-    """Find out who asks, and whether `path` is for him. Raises NoToken, AccessDenied, and Unavailable where it cannot
-    be told yet."""
-    shown = shown_token(request)
-    if cluster.state is State.CHECKING:  # nobody can tell yet who has a token; nor is anything told but how it is
-        request[_WHO] = THE_CLUSTER if clients.has_root(shown) else ANYBODY
-        if what in _RUNNING_IT and not who_asks(request).is_trusted:
-            cluster.require_open()
-        return
-    request[_WHO] = who = clients.who(shown)
-    if what is Who.ADMIN and cluster.state is not State.OPEN and clients.are_closed and not is_from_here(request):
-        if not who.is_trusted:
-            raise NoToken(
-                "while the metadata is not served this is for who has the cluster's key, or is on the namenode's host"
-            )
-        return
-    if what is Who.KEEPER:
-        _require_keeper(clients, request, who)
-        return
-    if not who.token:  # one that is shown was looked at just now
-        clients.check(who)
-    if what is Who.ADMIN and who.rights is not Rights.ADMIN:
-        raise AccessDenied("this is for who runs the cluster: it takes an admin token")
-    if what is Who.WHOLE and who.is_bound:
-        raise AccessDenied("this takes a token for all of the tree, and not for one directory or user")
-    if _is_change(request, path):
-        require_writing(who)
+def _is_admin(who: Principal) -> bool:
+    """Whether it has proved that. An anonymous client of an open cluster has all rights, but has proved nothing."""
+    return who.is_trusted or (bool(who.token) and who.rights is Rights.ADMIN)
 
 
 def _is_change(request: web.Request, path: str) -> bool:
     return request.method not in _READING and path != routes.BATCH
-
-
-def _require_keeper(clients: Clients, request: web.Request, who: Principal) -> None:
-    """Raises NoToken, AccessDenied."""
-    if who is THE_CLUSTER or (who.token and who.rights is Rights.ADMIN):
-        return
-    if is_from_here(request) and not clients.had_admin():
-        return
-    if who.token:
-        raise AccessDenied("tokens are given by who runs the cluster: it takes an admin token")
-    raise NoToken(
-        "tokens are given by who has an admin token, or the cluster's key: on the namenode's host, "
-        "`dfs token create --data-dir` with the folder of its metadata"
-    )
-
-
-def is_from_here(request: web.Request) -> bool:
-    """Whether it comes from the namenode's host, as far as proxies there tell."""
-    return is_on_loopback(request.transport) and not any(name in request.headers for name in _FORWARDED)
 
 
 def shown_token(request: web.Request) -> str:

@@ -1,4 +1,4 @@
-"""`/cluster/tokens`: tokens are made, listed and revoked. `/login` and `/logout`: browsers show one with a cookie."""
+"""`/cluster/tokens` creates, lists and revokes tokens. `/login` takes the setup code, or sets a browser's cookie."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ from dfslib.errors import InvalidArgument, NotADirectory, NotFound, NoToken
 from dfslib.model import ID_MAX, Rights, User
 from dfslib.namenode.access.admission import COOKIE
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.setup import USED, SetupCode
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.lookup import TreePath, resolve
-from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, put_token, scan_tokens
+from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
 from dfslib.namenode.params import Params
 from dfslib.runtime.logs import event
 from dfslib.security.tokens import TOKEN_BYTES, new_token, read_token
@@ -27,8 +28,9 @@ from dfslib.transfer.body import whole_body
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
+from dfslib.wire.messages import decode
 from dfslib.wire.paths import encode_path, split_path
-from dfslib.wire.tokens import NewTokenBody, TokenBody, TokensBody
+from dfslib.wire.tokens import LoginRequest, NewTokenBody, TokenBody, TokensBody
 
 log = logging.getLogger("dfs.access")
 
@@ -37,7 +39,7 @@ _NAME_MAX: Final = 100
 _TOKENS_MAX: Final = 10_000
 _SHOWN_S: Final = 7 * 86400
 """For so long one that has expired is listed."""
-_SHOWN_MAX: Final = 200
+_SHOWN_MAX: Final = 1000
 _GROUPS_MAX: Final = 64
 _GROUPS: Final = re.compile(rf"|\d{{1,10}}(,\d{{1,10}}){{0,{_GROUPS_MAX - 1}}}", re.ASCII)
 _PAGE: Final = re.compile(r"/([A-Za-z0-9._~%!$&'()*+=:@-]+/){0,20}", re.ASCII)
@@ -45,7 +47,10 @@ _WITH_COOKIE: Final = (routes.FS, routes.BROWSE, routes.EVENTS, routes.CLUSTER, 
 
 
 class TokenRoutes:
-    def __init__(self, engine: MetadataEngine, clients: Clients, wall_ns: Callable[[], int], chance: Random) -> None:
+    def __init__(
+        self, engine: MetadataEngine, clients: Clients, setup: SetupCode, wall_ns: Callable[[], int], chance: Random
+    ) -> None:
+        self._setup = setup
         self._engine = engine
         self._clients = clients
         self._wall_ns = wall_ns
@@ -66,17 +71,35 @@ class TokenRoutes:
 
     async def create(self, request: web.Request) -> web.Response:
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.TOKENS))
-        path, rights, name = _path(params), _rights(params), _name(params)
+        path, rights, name = (
+            _path(params),
+            _rights(params),
+            _name((params.raw("name") or b"").decode("utf-8", "replace")),
+        )
         if rights is Rights.ADMIN and path:
             raise InvalidArgument("an admin token is for everything, and has no path")
         user = _user(params)
         if rights is Rights.ADMIN and user is not None:
             raise InvalidArgument("who may do everything acts as root")
-        ttl, now_ns = params.number("ttl", 1, _TTL_MAX), self._wall_ns()
+        return await self._issue(rights, name, path, user, params.number("ttl", 1, _TTL_MAX))
+
+    async def _issue(
+        self,
+        rights: Rights,
+        name: str,
+        path: tuple[bytes, ...] = (),
+        user: User | None = None,
+        ttl: int | None = None,
+        *,
+        for_setup_code: bool = False,
+    ) -> web.Response:
+        now_ns = self._wall_ns()
         created_s = now_ns // 10**9
 
         def enter(txn: Txn) -> tuple[str, TokenRecord]:
             """It may run again, and gives another one then."""
+            if for_setup_code and had_admin(txn):  # a concurrent login was first
+                raise NoToken(USED)
             known = list(scan_tokens(txn))
             for old in known:
                 if old.expires_s is not None and old.expires_s < created_s - _SHOWN_S:
@@ -126,12 +149,17 @@ class TokenRoutes:
         return self._left()
 
     async def login(self, request: web.Request) -> web.Response:
-        """Raises NoToken."""
+        """Raises NoToken, and LimitReached after too many wrong setup codes."""
         page = _page(request)
-        shown = (await whole_body(request, _SHOWN_MAX)).decode("ascii", "replace").strip()
+        body = (await whole_body(request, _SHOWN_MAX)).strip()
+        if body.startswith(b"{"):  # whatever the Content-Type: `curl -d` calls it a form
+            asked = decode(body, LoginRequest)
+            self._setup.require(asked.code, request.remote or "")
+            return await self._issue(Rights.ADMIN, _name(asked.name), for_setup_code=True)
+        shown = body.decode("ascii", "replace")
         who = self._clients.who(shown)
         if not (who.token or who.is_trusted):
-            raise NoToken("this is no token of this cluster")
+            raise NoToken("this is not a token of this cluster: an administrator creates one with `dfs token create`")
         return _with_cookies(request, page, shown)
 
     async def logout(self, request: web.Request) -> web.Response:
@@ -213,8 +241,7 @@ def _user(params: Params) -> User | None:
     return User(uid, uid if gid is None else gid, groups) if uid else None
 
 
-def _name(params: Params) -> str:
-    text = (params.raw("name") or b"").decode("utf-8", "replace")
+def _name(text: str) -> str:
     if len(text) > _NAME_MAX or not text.isprintable():
         raise InvalidArgument(f"parameter 'name' has up to {_NAME_MAX} printable characters")
     return text

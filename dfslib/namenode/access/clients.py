@@ -1,8 +1,4 @@
-"""Who a client is, and whether he may do what he asks for.
-
-As long as no token was ever made, everybody may do everything; from the first one on, nobody may without. `DFS_AUTH`
-says one or the other whatever tokens there are.
-"""
+"""Identifies a client by its token, and authorizes its operations. policy.py says when a token is needed."""
 
 from __future__ import annotations
 
@@ -34,7 +30,7 @@ from dfslib.security.tokens import is_of_operator, read_token
 log = logging.getLogger("dfs.access")
 T = TypeVar("T")
 
-HOW: Final = "show one: DFS_TOKEN=… for commands, mounts and Python, `Authorization: Bearer …` over HTTP"
+HOW: Final = "run `dfs login HOST`; over plain HTTP, send `Authorization: Bearer TOKEN`"
 _READS_ONLY: Final = "the token is for reading"
 
 
@@ -65,8 +61,8 @@ class Clients:
     def opened(self) -> None:
         """The metadata is served from here on."""
         if not self.are_asked():
-            advice = "`dfs token create --admin` ends that" if self._demanded is None else "DFS_AUTH says so"
-            log.info(event("whoever reaches this namenode may do everything", reason=advice))
+            reason = "it listens on loopback and no token exists" if self._demanded is None else "DFS_AUTH=open"
+            log.info(event("clients need no token", reason=reason))
 
     def _are_asked(self, txn: ReadTxn) -> bool:
         return are_demanded(txn) if self._demanded is None else self._demanded
@@ -81,6 +77,10 @@ class Clients:
     def has_root(self, shown: str) -> bool:
         """Whether it shows the cluster's root key."""
         return is_of_operator(self._root, shown, self._wall_ns() / 1e9)
+
+    def had_token(self) -> bool:
+        """Whether a token was ever created."""
+        return self._engine.read(are_demanded)
 
     def had_admin(self) -> bool:
         """Whether somebody was ever given an admin token."""

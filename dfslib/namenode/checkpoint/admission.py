@@ -104,7 +104,7 @@ class Admission:
             heard = Heard(Kinship.LATER, f"datanode {joiner.node[:8]} at {joiner.url} {met}")
         else:
             heard = await self._comparing.compare(joiner)
-        detail = f"{heard.detail} (so says {joiner.node}, and nobody has vouched for it: docs/security.md, Guests)"
+        detail = f"{heard.detail} (so says {joiner.node}, and nobody has vouched for it: see docs/security.md)"
         return self._verdict(joiner, Heard(heard.place, detail, is_doubted=True))
 
     def _verdict(self, joiner: Joiner, heard: Heard) -> Verdict:

@@ -99,8 +99,8 @@ class Opening:
             return NewCluster()
         if not self._joiners:
             return Wait(
-                "there is no metadata here, and no datanode has come yet that may have a copy: start them; "
-                f"{HOW_TO_BEGIN}"
+                "there is no metadata here, and no datanode has come yet that may have a copy: start them, and "
+                f"approve those that wait (`dfs node ls`); {HOW_TO_BEGIN}"
             )
         quiet_s = now_s - self._last_new_s
         members = self.members

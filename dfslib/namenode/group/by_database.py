@@ -12,6 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 from dfslib.config import ConfigError
 from dfslib.errors import InvalidArgument, Unavailable
+from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.group.database import Database
 from dfslib.namenode.group.database_log import NOTE, DatabaseLog
 from dfslib.namenode.group.handover import Handover
@@ -84,10 +85,13 @@ class ByDatabase:
 
     def __init__(self, settings: Mapping[str, Any], ports: Ports) -> None:
         """Raises ConfigError, also where the database's package is not installed."""
-        if settings["DFS_JOIN"] and settings["DFS_SECRET_FILE"] is None and not settings["DFS_INSECURE"]:
+        policy = Policy.of(settings)
+        knows_datanodes = settings["DFS_SECRET_FILE"] is not None or policy.join_port is not None
+        if policy.needs_approval and not knows_datanodes and not settings["DFS_INSECURE"]:
             raise ConfigError(
-                "DFS_JOIN=approve with DFS_LOG_URL: a namenode with another folder cannot tell your datanodes from "
-                "strangers. Give all servers one secret with DFS_SECRET_FILE, or go without it with DFS_INSECURE=true"
+                "DFS_LOG_URL needs a secret: without one, a namenode with another folder cannot tell your datanodes "
+                "from strangers. Give all servers the same DFS_SECRET_FILE; or keep the same cluster.key in every "
+                "namenode's folder and set DFS_INSECURE=true"
             )
         self._settings = settings
         self._ports = ports
@@ -125,7 +129,7 @@ class ByDatabase:
         """Where the other namenodes reach this one. Raises Unavailable."""
         settings = self._settings
         scheme = "https" if settings["DFS_TLS_CERT"] else "http"
-        port: int = settings["DFS_PORT"]
+        port: int = settings["DFS_JOIN_PORT"] or settings["DFS_PORT"]  # followers relay new datanodes, too
         chosen = advertised_url(settings["DFS_ADVERTISE_HOST"], settings["DFS_HOST"], port, scheme)
         for host in _hosts_in(settings["DFS_LOG_URL"]):
             if url := await Addresses(port, chosen, "", scheme).url_towards(f"//{host}"):

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from dfslib.config import ConfigError
 from dfslib.errors import InputOutput, InvalidArgument
+from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.alone import go_on_alone
 from dfslib.namenode.group.directory import Directory
@@ -57,11 +58,15 @@ class ByRaft:
             )
         self._ports = ports
         self._secret = credentials.secret
-        self._is_open: bool = settings["DFS_INSECURE"]
-        if self._secret is None and not self._is_open and not all(is_local_url(peer.url) for peer in peers):
+        self._policy = policy = Policy.of(settings)
+        is_local = (not policy.is_public or policy.needs_approval is False) and all(
+            is_local_url(peer.url) for peer in peers
+        )
+        self._trusts_all: bool = is_local or settings["DFS_INSECURE"]
+        if self._secret is None and not self._trusts_all and policy.join_port is None:
             raise ConfigError(
-                "DFS_PEERS names other machines: give all servers one secret with DFS_SECRET_FILE, or take whoever "
-                "comes with DFS_INSECURE=true"
+                "a group (DFS_PEERS) that is not confined to loopback needs a secret: give all servers the same "
+                "DFS_SECRET_FILE, or let anyone join with DFS_INSECURE=true"
             )
         self._is_alone: bool = settings["DFS_NEW_CLUSTER"]
         self._tls = credentials.tls
@@ -84,7 +89,7 @@ class ByRaft:
             self._ports.chance,
             self._become_member,
             is_alone=self._is_alone,
-            is_open=self._is_open,
+            is_trusted=lambda request: self._trusts_all or self._policy.is_on_join_port(request),
         )
         self._handlers.update(self._forming.handlers())
 

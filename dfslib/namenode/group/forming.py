@@ -28,7 +28,6 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ClientTls
 from dfslib.security.keys import mac
 from dfslib.transfer.body import whole_body
-from dfslib.transfer.browsers import is_on_loopback
 from dfslib.transfer.http_errors import Handler
 from dfslib.transfer.peer_session import short_answer, why_no_answer
 from dfslib.wire import routes
@@ -71,12 +70,11 @@ class Forming:
         accept: Callable[[InvitationBody], None],
         *,
         is_alone: bool,
-        is_open: bool,
+        is_trusted: Callable[[web.Request], bool],
     ) -> None:
         """`peers`: all members, this one among them, as the operator names them. `keys`: None where there is no secret.
         `accept` makes the directory one of that group's, durably; it raises OSError. `is_alone`: begin a group of one,
-        unless another one answers that it is in a group. `is_open`: what is not signed is taken from other machines,
-        too."""
+        unless another one answers that it is in a group. `is_trusted`: whether to accept an unsigned request."""
         self._own = own
         self._peers = list(peers)
         self._directory = directory
@@ -85,7 +83,7 @@ class Forming:
         self._chance = chance
         self._accept = accept
         self._is_alone = is_alone
-        self._is_open = is_open
+        self._is_trusted = is_trusted
         self._invited = asyncio.Event()
         self._there = {directory.id}
         """Directories that are members', as they say."""
@@ -270,8 +268,8 @@ class Forming:
         asked = None
         if self._keys is not None:
             asked = _recognised(self._keys(), request.headers.get(_HEADER_PROOF, ""), request.path, body)
-        elif not self._is_open and not is_on_loopback(request.transport):
-            raise AccessDenied("without a secret (DFS_SECRET_FILE) namenodes of this machine alone can be a group")
+        elif not self._is_trusted(request):
+            raise AccessDenied("without a secret (DFS_SECRET_FILE), namenodes form a group only over the join port")
         try:
             return asked, msgspec.json.decode(body, type=kind)
         except UNDECODABLE as error:

@@ -22,8 +22,10 @@ from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST
 
 from dfslib.errors import NoSuchAddress, Unavailable
-from dfslib.namenode.access.admission import name_of
+from dfslib.namenode.access.admission import Authenticator, name_of, shown_token
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.policy import Policy
+from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.arrivals import within_lease
 from dfslib.namenode.group.disk_watch import DiskWatch
@@ -34,13 +36,14 @@ from dfslib.namenode.group.metrics import text_of_follower
 from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
 from dfslib.namenode.group.replica import StoreReplica
-from dfslib.namenode.group.unled import Unled, answer_waiting, is_asked_from_here
+from dfslib.namenode.group.unled import Unled, answer_waiting
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.root_key import open_root
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain
 from dfslib.security.keys import Root
+from dfslib.security.tokens import is_of_operator
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
@@ -134,6 +137,8 @@ class GroupMember:
     ) -> None:
         """`lead` makes the namenode that runs while this one leads."""
         self._settings = settings
+        self._policy = Policy.of(settings)
+        self.extra_ports = self._policy.extra_ports
         self._group = group
         self._lead = lead
         self._ports = ports
@@ -176,7 +181,11 @@ class GroupMember:
             self._folder, self._ports.clock.wall_ns, self._ports.disk, self._ports.executor, has_log=self._group.has_log
         )
         self._relay = Relay(
-            self._leader_url, lambda: self._keys()[0], self._credentials.tls, self._settings["DFS_BODY_TIMEOUT"]
+            self._leader_url,
+            lambda: self._keys()[0],
+            self._credentials.tls,
+            self._settings["DFS_BODY_TIMEOUT"],
+            self._policy.is_on_join_port,
         )
         yield
         await self._take_no_part()
@@ -219,12 +228,13 @@ class GroupMember:
             await asyncio.gather(*beside, return_exceptions=True)
 
     def _answers_unled(self) -> Unled:
-        secret, demanded = self._credentials.secret, self._settings["DFS_AUTH"]
+        secret, demanded = self._credentials.secret, self._policy.needs_token
         root = open_root(self._folder, secret, self._ports.chance, self._ports.disk)
         clock = self._ports.clock
         store = LoggedStore(self._replica, self._group.members)
         clients = Clients(store, root, clock.wall_ns, demanded=demanded, has_secret=secret is not None)
-        return Unled(self._settings, self._group.members, store, self._leader_url, clients, clock)
+        authenticator = Authenticator(self._policy, clients, Cluster(), None)
+        return Unled(self._settings, self._group.members, store, self._leader_url, authenticator, clock)
 
     async def _check_replica(self) -> None:
         while True:
@@ -296,15 +306,30 @@ class GroupMember:
                 answer.headers[routes.HEADER_ROOM] = str(await self._disk_watch.told_room())
             return answer
         if request.path == routes.METRICS:
-            text = text_of_follower(self._group.members.standing() if self._log.done() else GroupBody())
-            return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
-        if self._unled is None and self._group.awaited and is_asked_from_here(request):
+            return await self._guarded(request, self._metrics)
+        asks_status = (request.method, request.path) == ("GET", routes.CLUSTER)
+        if self._unled is None and self._group.awaited and asks_status and self._needs_no_token(request):
             return await self._guarded(request, self._tell_awaited)
         if self._unled is not None and await self._unled.is_asked(request):
             return await self._guarded(request, self._unled.answer)
         if not self._log.done():
             return await self._relay.handle(request, f"{_NO_PART}, and its log says why")
         return await self._relay.handle(request)
+
+    def _needs_no_token(self, request: web.Request) -> bool:
+        """Whether a request is trusted without the tokens, which are unknown until this member has joined."""
+        secret, now_s = self._credentials.secret, self._ports.clock.wall_ns() / 1e9
+        if self._policy.is_local(request) or self._policy.needs_token is False:
+            return True
+        return secret is not None and is_of_operator(secret, shown_token(request), now_s)
+
+    async def _metrics(self, request: web.Request) -> web.Response:
+        if not self._needs_no_token(request):
+            if self._unled is None or self._leader is not None:  # this member's store is not open
+                raise Unavailable(_NO_PART)
+            self._unled.admit(request)
+        text = text_of_follower(self._group.members.standing() if self._log.done() else GroupBody())
+        return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     async def _tell_awaited(self, _: web.Request) -> web.Response:
         uptime_s = self._ports.clock.monotonic_s() - self._started_s

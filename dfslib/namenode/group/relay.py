@@ -73,12 +73,18 @@ class _Asked:
 
 class Relay:
     def __init__(
-        self, leader_url: Callable[[], str | None], key: Callable[[], bytes], tls: ClientTls, body_timeout_s: float
+        self,
+        leader_url: Callable[[], str | None],
+        key: Callable[[], bytes],
+        tls: ClientTls,
+        body_timeout_s: float,
+        is_on_join_port: Callable[[web.Request], bool],
     ) -> None:
         """`leader_url`: where who leads is reached, None while nobody does. `key`: of the group. To be made and closed
         within the event loop."""
         self._leader_url = leader_url
         self._key = key
+        self._is_on_join_port = is_on_join_port
         self._body_timeout_s = body_timeout_s
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, ssl=tls.for_aiohttp),
@@ -263,6 +269,8 @@ class Relay:
         )
         headers["Host"] = request.headers.get("Host", "")
         headers.add("Via", _VIA)
+        if not self._is_on_join_port(request):  # the leader may be reached on its join port
+            headers[routes.HEADER_PUBLIC] = "1"
         address = request.remote or ""
         headers[routes.HEADER_RELAYED] = f"{address} {_proof(self._key(), address, request)}"
         return headers

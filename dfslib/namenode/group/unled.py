@@ -1,7 +1,6 @@
 """What a member answers itself while its group has no leader: how that is, and an operator who has it go on alone.
 
-Everything else waits for a leader (relay.py). Who may ask is told by the tokens that this member has. Where
-there is a secret, or DFS_AUTH demands tokens, an operator has to show the cluster's key, or to be on this host.
+Everything else waits for a leader (relay.py). Requests are checked against the tokens in this member's store.
 """
 
 from __future__ import annotations
@@ -13,9 +12,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument
-from dfslib.namenode.access.admission import admit, is_from_here, name_of
-from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.checkpoint.cluster import Cluster
+from dfslib.namenode.access.admission import Authenticator, name_of
 from dfslib.namenode.group.logged_store import LoggedStore
 from dfslib.namenode.group.port import Members
 from dfslib.namenode.metadata.lineage import lineage_of
@@ -43,15 +40,15 @@ class Unled:
         members: Members,
         store: LoggedStore,
         leader_url: Callable[[], str | None],
-        clients: Clients,
+        authenticator: Authenticator,
         clock: Clock,
     ) -> None:
-        """`clients`: of that store."""
+        """`authenticator` reads that store."""
         self._settings = settings
         self._members = members
         self._store = store
         self._leader_url = leader_url
-        self._clients = clients
+        self._authenticator = authenticator
         self._clock = clock
         self._started_s = clock.monotonic_s()
         self._has_waited = False
@@ -70,9 +67,13 @@ class Unled:
         self._has_waited = False
         return False
 
+    def admit(self, request: web.Request) -> None:
+        """Check the sender's rights. Raises as `Authenticator.admit`."""
+        self._authenticator.admit(request, asked_of_namenode(request.method, request.path), request.path)
+
     async def answer(self, request: web.Request) -> web.Response:
         """Raises DfsError."""
-        admit(self._clients, Cluster(), request, asked_of_namenode(request.method, request.path), request.path)
+        self.admit(request)
         if request.path == routes.CLUSTER_OPEN:
             try:
                 await self._go_on_alone(request)
@@ -99,12 +100,6 @@ class Unled:
             f"no namenode of the group leads: {await self._members.who_is_away()}. This one has all changes up to "
             f"{format_utc(time_ns)}, number {number}; others may have acknowledged later ones"
         )
-
-
-def is_asked_from_here(request: web.Request) -> bool:
-    """Whether somebody on this host asks how the cluster is. Before a group has begun, no token is known that would let
-    anybody else."""
-    return (request.method, request.path) == ("GET", routes.CLUSTER) and is_from_here(request)
 
 
 def answer_waiting(

@@ -1,11 +1,12 @@
-"""Who is accepted as a datanode: gives keys to those who ask for one, or has them wait for an operator, who may also
-revoke what a datanode has.
+"""Decides which datanodes and exporters get a key, and lets administrators approve and revoke them.
 
-    asks for a key --> has one --> joins          where whoever comes may be a datanode
+    requests a key --> has a key --> joins        in an open cluster, on the join port, or with an admin token
               |          ^
-              +--> waits +-- dfs node approve     with a secret, for who has none; with DFS_JOIN=approve
+              +--> waits +-- dfs node approve     otherwise (access/policy.py)
                      ^
     a datanode ------+------ dfs node revoke
+
+A server with the cluster secret derives its key itself.
 """
 
 from __future__ import annotations
@@ -20,10 +21,11 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotFound, Unproven
 from dfslib.model import NodeId
+from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.membership.standings import WaitingList
+from dfslib.namenode.membership.standings import WAITING_MAX, WaitingList
 from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, records
@@ -68,11 +70,9 @@ class Acceptance:
         new_blocks: NewBlocks,
         monotonic: Callable[[], float],
         now_ns: Callable[[], int],
-        clients_need_tokens: Callable[[], bool],
-        *,
-        is_asked: bool,
+        policy: Policy,
+        had_token: Callable[[], bool],
     ) -> None:
-        """`is_asked`: also without a secret an operator decides about datanodes that are new."""
         self._engine = engine
         self._trust = trust
         self._cluster = cluster
@@ -82,20 +82,26 @@ class Acceptance:
         self._new_blocks = new_blocks
         self._monotonic = monotonic
         self._now_ns = now_ns
-        self._clients_need_tokens = clients_need_tokens
-        self._is_asked = is_asked
+        self._policy = policy
+        self._had_token = had_token
+        self._cleared: dict[NodeId, str] = {}
+        """The addresses of approved servers that have not joined yet, if the approval is not in the metadata: it may
+        not be open. Joining makes a server known, and ends its need for an approval."""
         self._waiting = WaitingList()
         self._revoking = asyncio.Lock()
         """One after the other: each of two would rely on the other's copies."""
 
     @property
     def _is_closed(self) -> bool:
-        """Whether new datanodes have to wait. Nobody is new before metadata tells who is not."""
-        is_asked = self._is_asked and bool(self._cluster.id)
-        return self._trust.has_secret or is_asked
+        """Whether new servers need the secret or an approval."""
+        needs_approval = self._policy.needs_approval
+        return self._trust.has_secret or (self._had_token() if needs_approval is None else needs_approval)
 
-    async def enrol(self, node: NodeId, address: str) -> EnrolAnswer:
-        """Give a datanode a key. Raises Unproven where it has shown one, or an operator has to decide."""
+    async def enrol(self, node: NodeId, address: str, *, is_vouched: bool) -> EnrolAnswer:
+        """Give a server a key. `is_vouched`: its request counts as an approval, unless the server was revoked.
+
+        Raises Unproven if it has a key already, or has to wait for an approval.
+        """
         known = self._registry.admitted(node, self._monotonic())
         if known is not None and self._trust.root.named(known.record.root):
             raise Unproven(
@@ -103,17 +109,28 @@ class Acceptance:
                 f"`dfs forget {node[:8]}`, and it may have a new one"
             )
         record = self._standings.get(node)
-        is_approved = record is not None and record.standing is Standing.APPROVED and record.address == address
         is_free = record is None or record.standing is Standing.MEMBER
-        is_let_in = not self._is_closed or (known is not None and not self._trust.has_secret)
+        if is_free and is_vouched:
+            self._clear(node, address)
+        if is_free:
+            is_approved = self._cleared.get(node) == address
+        else:
+            is_approved = record is not None and record.standing is Standing.APPROVED and record.address == address
+        # An id is no proof. It is enough only for a member from before there were keys, and on loopback.
+        is_member = known is not None and not (known.record.root and self._policy.is_public)
+        is_let_in = not self._is_closed or (is_member and not self._trust.has_secret)
         if not is_approved and not (is_free and is_let_in):
             raise self._wait(node, address)
-        is_guest = not is_approved and self._clients_need_tokens()
-        salt, key = self._trust.enrol(node, is_known=known is not None, is_approved=is_approved, is_guest=is_guest)
+        salt, key = self._trust.enrol(node, is_known=known is not None, is_approved=is_approved)
         if record is not None:
             await self._put(replace(record, salt=salt))
-        log.info(event("datanode is given a key", node=node, address=address, guest=is_guest))
+        log.info(event("datanode is given a key", node=node, address=address))
         return EnrolAnswer(salt, key.hex())
+
+    def _clear(self, node: NodeId, address: str) -> None:
+        self._cleared[node] = address
+        if len(self._cleared) > WAITING_MAX:
+            del self._cleared[next(iter(self._cleared))]
 
     def require(self, by: Signed, address: str) -> None:
         """That a datanode which joins is one, as is known now. Raises Unproven."""
@@ -122,29 +139,28 @@ class Acceptance:
             raise self._wait(by.node, address)
 
     def is_doubted(self, by: Signed) -> bool:
-        """Whether this may be a stranger. If the metadata were given up for his word, he would put his own in its
-        place, which asks for no token."""
-        return by.is_guest or self._trust.is_newcomer(by) or (self._has_to_wait(by) and not by.is_approved)
+        """Whether this may be a stranger, whose claim of newer metadata must not replace the metadata here."""
+        return self._trust.is_newcomer(by) or (self._has_to_wait(by) and not by.is_approved)
 
     def _has_to_wait(self, by: Signed) -> bool:
-        """Though it has a key: it got that before it was known who is new."""
+        """Whether a server that has a key needs an approval: it got the key while the cluster was open."""
+        if by.signature.salt == OF_SECRET or (by.is_approved and by.node in self._cleared):
+            return False
         is_new = self._standings.get(by.node) is None and self._registry.admitted(by.node, self._monotonic()) is None
-        return is_new and self._is_closed and by.signature.salt != OF_SECRET
+        return is_new and self._is_closed
 
     def _wait(self, node: NodeId, address: str) -> Unproven:
-        """Why it is not let in now. An operator sees it."""
-        remedies = []
-        if self._cluster.state is State.OPEN:
-            if self._waiting.ask(node, address, self._monotonic(), self._now_ns()):
-                log.warning(event("datanode waits to be let in", node=node, address=address))
-            remedies.append(f"`dfs node approve {node[:LETTERS_MIN]}`")
-        if self._trust.has_secret:
-            remedies.append("give it the secret that the servers of this cluster have (DFS_SECRET_FILE)")
-        return Unproven(f"datanode {node} is not let in: {', or '.join(remedies) or 'it is too early'}")
+        """Put a server on the waiting list, and return the error that tells it how to get in."""
+        approve = f"dfs node approve {node[:LETTERS_MIN]}"
+        if self._waiting.ask(node, address, self._monotonic(), self._now_ns()):
+            log.warning(event("datanode waits to be let in", node=node, address=address, action=approve))
+        secret = ", or give it the secret that the servers of this cluster have (DFS_SECRET_FILE)"
+        return Unproven(f"datanode {node} is not let in: `{approve}`{secret if self._trust.has_secret else ''}")
 
     def joined(self, node: NodeId) -> StandingRecord | None:
         """A datanode has come. If it was approved, what is to be kept of that: nobody else is given a key for it."""
         self._waiting.end(node)  # an approval that is repeated would take its key from it
+        self._cleared.pop(node, None)
         record = self._standings.get(node)
         if record is None or record.standing is not Standing.APPROVED:
             return None
@@ -169,6 +185,7 @@ class Acceptance:
         waiting = self._waiting.all(self._monotonic())
         found = [one for one in waiting if one.node.startswith(wanted) or one.address == wanted]
         let_in = [one.node_id for one in self._standings.all() if one.standing is Standing.APPROVED or one.salt]
+        let_in += self._cleared
         if not found and len(wanted) >= LETTERS_MIN and any(node.startswith(wanted) for node in let_in):
             return  # the answer to this was lost
         if not found:
@@ -179,7 +196,10 @@ class Acceptance:
         if len(wanted) < LETTERS_MIN and one.address != wanted:
             raise InvalidArgument(f"at least {LETTERS_MIN} letters of a datanode's id are wanted", wanted)
         self._waiting.end(one.node, one.address)  # first: it may come, and who asked for this may ask again
-        await self._put(StandingRecord(one.node, Standing.APPROVED, self._now_ns(), one.address))
+        if self._cluster.state is State.OPEN:
+            await self._put(StandingRecord(one.node, Standing.APPROVED, self._now_ns(), one.address))
+        else:  # a commit now would fork the history of a store that may be an old copy
+            self._clear(one.node, one.address)
         log.info(event("datanode is let in", node=one.node, address=one.address))
 
     async def revoke(self, node: NodeId, *, by_force: bool) -> None:
@@ -233,6 +253,7 @@ class Acceptance:
         await self._engine.transact(partial(_forget, node, ended))
 
     def _strike(self, node: NodeId) -> None:
+        self._cleared.pop(node, None)
         self._registry.forget(node)
         self._trust.forget(node)
         self._orders.forget(node)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 import msgspec
 from aiohttp import web
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import NodeId
-from dfslib.namenode.access.admission import who_asks
+from dfslib.namenode.access.admission import Authenticator, who_asks
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.checkpoint.finding import Finder
 from dfslib.namenode.checkpoint.keeper import Keeper
@@ -46,6 +47,7 @@ class ClusterRoutes:
         engine: MetadataEngine,
         trust: Trust,
         acceptance: Acceptance,
+        authenticator: Authenticator,
         keeper: Keeper,
         finder: Finder,
         registry: Registry,
@@ -68,6 +70,7 @@ class ClusterRoutes:
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
+        self._authenticator = authenticator
         self._keeper = keeper
         self._registry = registry
         self._status = status
@@ -103,7 +106,8 @@ class ClusterRoutes:
 
     async def enrol(self, request: web.Request) -> web.Response:
         message = decode(await whole_body(request, MESSAGE_MAX), EnrolRequest)
-        return answer_json(await self._joining.enrol(message, request.remote or ""))
+        vouches = partial(self._authenticator.vouches, request)
+        return answer_json(await self._joining.enrol(message, request.remote or "", vouches))
 
     async def cluster(self, request: web.Request) -> web.Response:
         found = self._status.cluster()

@@ -71,13 +71,15 @@ class Joining:
         self._now_ns = now_ns
         self._on_joined = on_joined
 
-    async def enrol(self, message: messages.EnrolRequest, address: str) -> messages.EnrolAnswer:
-        """Give a datanode a key, if it is let in."""
+    async def enrol(
+        self, message: messages.EnrolRequest, address: str, vouches: Callable[[], bool]
+    ) -> messages.EnrolAnswer:
+        """Give a datanode a key, if it is let in. `vouches`: whether its request counts as an approval."""
         node = _node_id(message.node_id)
         cluster = self._keeper.cluster
         if cluster.state is State.CHECKING:
             cluster.require_open()  # it is not known whom the metadata knows
-        return await self._acceptance.enrol(node, address)
+        return await self._acceptance.enrol(node, address, is_vouched=vouches())
 
     def check_version(self, peer: messages.Introduction, by: Signed | None) -> None:
         """Refuse a datanode of another protocol version. As long as it keeps asking it does not count as dead, so its

@@ -32,9 +32,8 @@ from dfslib.transfer.fan_out import Recipient
 from dfslib.wire import routes
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 
-_GUEST: Final = "0" * 8
 _APPROVED: Final = "1" * 8
-"""Beginnings of salts, which tell how a key was come by. Whoever alters one has no key for what results."""
+"""The salt of an approved server's key starts with this. The key is derived from the salt, so it cannot be forged."""
 
 
 class Signed(NamedTuple):
@@ -47,11 +46,6 @@ class Signed(NamedTuple):
     @property
     def node(self) -> NodeId:
         return NodeId(self.signature.node)
-
-    @property
-    def is_guest(self) -> bool:
-        """Whether it got its key for the asking, while clients needed tokens."""
-        return self.signature.salt.startswith(_GUEST)
 
     @property
     def is_approved(self) -> bool:
@@ -124,15 +118,10 @@ class Trust:
         """What a datanode has to know in order to sign."""
         return f"{self._life} {self.root.first.name}"
 
-    def enrol(self, node: NodeId, *, is_known: bool, is_approved: bool, is_guest: bool) -> tuple[str, bytes]:
+    def enrol(self, node: NodeId, *, is_known: bool, is_approved: bool) -> tuple[str, bytes]:
         """A new key for a datanode, with its salt. Whether it may have one is the caller's to know. `is_known`: to the
         metadata."""
-        if is_approved:
-            mark = _APPROVED
-        elif is_guest:
-            mark = _GUEST
-        else:
-            mark = "" if is_known else self._newcomer
+        mark = _APPROVED if is_approved else "" if is_known else self._newcomer
         salt = mark + self._chance.randbytes(8).hex()[len(mark) :]
         return salt, self.root.first.of_datanode(node, salt)
 

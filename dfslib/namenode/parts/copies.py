@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.backup.files import FOLDER as BACKUPS
 from dfslib.namenode.backup.files import BackupFiles
 from dfslib.namenode.checkpoint.format import commit_of
@@ -32,7 +31,7 @@ _EVENTS_EVERY_S: Final = 60
 
 
 class Copies:
-    def __init__(self, given: Given, store: Store, peers: Peers, clients: Clients, on_open: Callable[[], None]) -> None:
+    def __init__(self, given: Given, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
         """`on_open` is called when the metadata is served from then on."""
         settings, folder, clock, shared = given.settings, given.folder, given.ports.clock, given.shared
         disk, executor = given.ports.disk, given.ports.executor
@@ -61,11 +60,8 @@ class Copies:
 
         def is_newest() -> bool:
             """Raft's log is taken for that: if all its folders were put back, the first datanode that comes ends their
-            service. A guest cannot, so where there may be guests they are heard before."""
-            if shared is None:
-                return False
-            may_have_guests = not peers.has_secret and clients.are_asked()
-            return shared.is_newest or not (settings["DFS_LOG_URL"] or may_have_guests)
+            service."""
+            return shared is not None and (shared.is_newest or not settings["DFS_LOG_URL"])
 
         self.keeper: Final = Keeper(
             peers.session,

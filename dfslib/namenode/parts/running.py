@@ -8,8 +8,11 @@ from typing import Final
 from aiohttp import web
 
 from dfslib.model import NodeId
+from dfslib.namenode.access.admission import Authenticator
 from dfslib.namenode.access.app import TokenRoutes
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.policy import Policy
+from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.activity import EVERY_S as ACTIVITY_EVERY_S
 from dfslib.namenode.activity import Activity
 from dfslib.namenode.backup.app import BackupRoutes
@@ -45,6 +48,7 @@ class Running:
         blocks: Blocks,
         files: Files,
         clients: Clients,
+        policy: Policy,
         namenodes: NamenodeRoutes,
     ) -> None:
         engine, registry, trust, keeper = store.engine, peers.registry, peers.trust, copies.keeper
@@ -68,13 +72,16 @@ class Running:
             blocks.writer,
             monotonic_s,
             wall_ns,
-            clients.are_asked,
-            is_asked=settings["DFS_JOIN"],
+            policy,
+            clients.had_token,
         )
+        self.setup: Final = SetupCode(clients, keeper.cluster, given.ports.chance, monotonic_s)
+        self.authenticator: Final = Authenticator(policy, clients, keeper.cluster, self.setup)
         cluster_routes = ClusterRoutes(
             engine,
             trust,
             acceptance,
+            self.authenticator,
             keeper,
             finder,
             registry,
@@ -116,7 +123,7 @@ class Running:
             *self.exporters.routes(),
             *backups.routes(),
             *EventRoutes(copies.feed, engine, keeper.cluster, clients).routes(),
-            *TokenRoutes(engine, clients, wall_ns, given.ports.chance).routes(),
+            *TokenRoutes(engine, clients, self.setup, wall_ns, given.ports.chance).routes(),
         ]
         self.chores: Final = (
             Chore(finder.run_once, _FIND_EVERY_S, "finding"),

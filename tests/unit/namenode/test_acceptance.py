@@ -10,6 +10,7 @@ import pytest
 
 from dfslib.errors import Unproven
 from dfslib.model import NodeId
+from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.orders import Orders
@@ -33,15 +34,15 @@ async def _approve_twice() -> None:
     cluster.state = State.OPEN
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.standings.accepts, has_secret=True)
     acceptance = Acceptance(
-        engine, trust, cluster, registry, Orders(), Mock(), CLOCK.monotonic_s, CLOCK.wall_ns, lambda: False,
-        is_asked=False,
+        engine, trust, cluster, registry, Orders(), Mock(), CLOCK.monotonic_s, CLOCK.wall_ns,
+        Policy(False, None, None, None), lambda: False,
     )  # fmt: skip
     with pytest.raises(Unproven):
-        await acceptance.enrol(NODE, ADDRESS)
+        await acceptance.enrol(NODE, ADDRESS, is_vouched=False)
     first = asyncio.create_task(acceptance.approve(NODE))
     await asyncio.sleep(0)
     first.cancel()
-    salt = (await acceptance.enrol(NODE, ADDRESS)).salt
+    salt = (await acceptance.enrol(NODE, ADDRESS, is_vouched=False)).salt
     acceptance.joined(NODE)
     await acceptance.approve(NODE)
     assert registry.standings.accepts(NODE, salt)

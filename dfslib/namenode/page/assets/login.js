@@ -33,9 +33,17 @@ function place() {
   return new URLSearchParams({ page: new URL(".", document.baseURI).pathname });
 }
 
-/** Why the token is not accepted; empty where it is. */
-async function refusal(token) {
+/** Logs in with a token or the setup code. Returns why that failed, or "" on success. */
+async function refusal(entered) {
   try {
+    let token = entered;
+    if (!/^(dfs|root)_/.test(entered) && entered.replace(/[^a-z0-9]/gi, "").length === 16) {
+      const answer = await fetch("login", { method: "POST", body: JSON.stringify({ code: entered, name: "web page" }) });
+      const body = await answer.json();
+      if (!answer.ok) return body.message;
+      token = body.token;
+      await showOnce(token);
+    }
     const answer = await fetch(`login?${place()}`, { method: "POST", body: token });
     if (answer.ok) return "";
     if (answer.status === 401) return "This token is not valid here. It may have expired, or been revoked.";
@@ -43,6 +51,18 @@ async function refusal(token) {
   } catch {
     return "The namenode does not answer. Try again in a moment.";
   }
+}
+
+function showOnce(token) {
+  return new Promise((resolve) => {
+    $("first-token-text").value = token;
+    $("first-token").onclose = () => {
+      $("first-token-text").value = "";
+      resolve();
+    };
+    $("first-token").showModal();
+    $("first-token-text").select();
+  });
 }
 
 /** Has the browser forget the token, and the page what it has shown. */

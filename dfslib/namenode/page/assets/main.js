@@ -9,7 +9,7 @@ import { beginUploads } from "./uploads.js";
 const $ = (id) => document.getElementById(id);
 
 function show() {
-  for (const dialog of document.querySelectorAll("dialog[open]:not(#login)")) dialog.close();
+  for (const dialog of document.querySelectorAll("dialog[open]:not(#login, #first-token)")) dialog.close();
   const place = location.hash.slice(1);
   const isCluster = place === "cluster";
   $("files").hidden = isCluster;

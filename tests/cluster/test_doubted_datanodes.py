@@ -1,4 +1,4 @@
-"""Datanodes that got their keys for the asking while clients needed tokens: no metadata is given up for their word."""
+"""Only a datanode that was let in can make the namenode give up its metadata."""
 
 from __future__ import annotations
 
@@ -7,11 +7,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
-import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from dfslib.wire import routes
-from dfslib.wire.positions import Position
 from tests.cluster.plain_http import Answer, call
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.cluster.stranger import Stranger
@@ -42,22 +40,6 @@ def restart(cluster: Cluster) -> None:
     wait_until(serves, "it serves")
 
 
-@pytest.mark.parametrize("has_joined", [False, True])
-def test_a_guest_has_no_say_behind_a_restart(make_cluster: MakeCluster, has_joined: bool) -> None:
-    cluster = make_cluster(2)
-    cluster_id = call(cluster.url, "GET", "/cluster").json()["cluster_id"]
-    with admin_of(cluster) as dfs:
-        guest = Stranger(cluster.url, "f" * 32)
-        assert guest.enrol().status == 200
-        if has_joined:
-            assert join(guest, "").status == 200
-        restart(cluster)
-        for claims in ({"epoch": 900_000}, {"position": str(Position(900_000, 1, b"r" * 8, b"c" * 16))}):
-            assert DOUBT in join(guest, cluster_id, **claims).json()["message"]
-            assert DOUBT in dfs.status().metadata.detail
-            assert call(cluster.url, "GET", "/fs/").status == 401
-
-
 def test_who_would_have_to_wait_has_no_say(make_cluster: MakeCluster) -> None:
     """He has fetched a key before the cluster was closed."""
     cluster = make_cluster(1)
@@ -86,15 +68,13 @@ def test_who_was_approved_is_believed_by_a_folder_from_before(make_cluster: Make
     assert "restored elsewhere" in join(approved, cluster_id, epoch=1).json()["message"]
 
 
-@pytest.mark.parametrize("are_guests", [False, True])
-def test_an_old_folder_is_not_served(make_cluster: MakeCluster, tmp_path: Path, are_guests: bool) -> None:
-    """Where only guests know better, an operator has to move it away."""
-    cluster = make_cluster(0 if are_guests else 2)
+def test_an_old_folder_is_replaced_by_what_approved_datanodes_have(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = make_cluster(0)
     namenode, folder = cluster.namenode, Path(cluster.namenode.env["DFS_DB_PATH"])
     del namenode.env["DFS_NEW_CLUSTER"]
     with admin_of(cluster) as dfs:
-        for server in Cluster(cluster.folder, 2 if are_guests else 0).datanodes:
-            server.env["DFS_NAMENODE_URL"] = cluster.url
+        for server in Cluster(cluster.folder, 2).datanodes:
+            server.env |= {"DFS_NAMENODE_URL": cluster.url, "DFS_TOKEN": dfs.create_token("/", "admin").token}
             cluster.datanodes.append(server)
             server.start()
         wait_until(lambda: [one.state for one in dfs.datanodes()] == ["alive"] * 2, "they have joined")
@@ -106,10 +86,5 @@ def test_an_old_folder_is_not_served(make_cluster: MakeCluster, tmp_path: Path, 
         shutil.rmtree(folder)
         shutil.copytree(tmp_path / "old", folder)
         namenode.start()
-        wait_until(lambda: (DOUBT if are_guests else "metadata restored") in namenode.log.read_text(), "it knows")
-        if are_guests:
-            assert call(cluster.url, "GET", "/healthz").status == 503
-            namenode.stop()
-            shutil.rmtree(folder)
-            restart(cluster)
+        wait_until(lambda: "metadata restored" in namenode.log.read_text(), "it has restored the newer metadata")
         assert dfs.read_bytes("/later") == b"kept"

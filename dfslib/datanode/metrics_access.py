@@ -1,0 +1,38 @@
+"""Who may read the metrics of a datanode that listens beyond loopback: whoever may read the namenode's.
+
+A datanode knows no tokens, so it asks the namenode. While the namenode is away, the credentials that it last accepted
+stay valid: monitoring matters most then.
+"""
+
+from __future__ import annotations
+
+import hmac
+from hashlib import sha256
+
+from dfslib.datanode.namenode_client import NamenodeClient
+from dfslib.errors import AccessDenied, NoToken, Unavailable
+
+
+class MetricsAccess:
+    def __init__(self, namenode: NamenodeClient, *, is_public: bool) -> None:
+        self._namenode = namenode
+        self._is_public = is_public
+        self._accepted = b""
+
+    async def require(self, authorization: str) -> None:
+        """Check the value of an Authorization header, which may be empty. Raises NoToken, AccessDenied, Unavailable."""
+        if not self._is_public:
+            return
+        if not (authorization.isascii() and authorization.isprintable()):
+            raise NoToken("the Authorization header holds no token")
+        digest = sha256(authorization.encode()).digest()
+        try:
+            await self._namenode.check_monitor(authorization)
+        except Unavailable:
+            if not hmac.compare_digest(digest, self._accepted):
+                raise
+        except (NoToken, AccessDenied):
+            if digest == self._accepted:
+                self._accepted = b""
+            raise
+        self._accepted = digest

@@ -1,0 +1,54 @@
+"""Who is trusted without credentials.
+
+That depends on where the namenode listens and never on a client's address, which a proxy or the swarm mesh hides:
+
+    listens on       clients                               new datanodes and exporters
+    loopback only    trusted until the first token exists  trusted until the first token exists
+    anything else    need a token                          need the secret, an approval, or the join port
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from aiohttp import web
+
+from dfslib.server_urls import is_loopback
+from dfslib.wire import routes
+
+_FORWARDED: Final = ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via")
+
+
+class Policy(NamedTuple):
+    is_public: bool
+    """Whether the namenode listens on anything but loopback."""
+    needs_token: bool | None
+    """For clients. None: once the first token exists."""
+    needs_approval: bool | None
+    """For new servers without the secret. None: once the first token exists."""
+    join_port: int | None
+
+    @classmethod
+    def of(cls, settings: Mapping[str, Any]) -> Policy:
+        is_public = not is_loopback(settings["DFS_HOST"])
+        default = True if is_public else None
+        auth, join = settings["DFS_AUTH"], settings["DFS_JOIN"]
+        return cls(
+            is_public, default if auth is None else auth, default if join is None else join, settings["DFS_JOIN_PORT"]
+        )
+
+    @property
+    def extra_ports(self) -> tuple[int, ...]:
+        return () if self.join_port is None else (self.join_port,)
+
+    def is_local(self, request: web.Request) -> bool:
+        """Whether only this machine can have sent the request."""
+        return not self.is_public and not any(name in request.headers for name in _FORWARDED)
+
+    def is_on_join_port(self, request: web.Request) -> bool:
+        """Whether the request entered the cluster by the join port, also if another namenode has relayed it."""
+        if self.join_port is None or request.transport is None or routes.HEADER_PUBLIC in request.headers:
+            return False
+        port: int = request.transport.get_extra_info("sockname")[1]
+        return port == self.join_port
