@@ -370,6 +370,10 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "only once a token exists",
     ),
     Setting(
+        "DFS_AUDIT", _one_of({"access": "access", "changes": "changes"}), "access", ("namenode",),
+        "`access`: log refusals and administration; `changes`: also every change and deletion by a client",
+    ),
+    Setting(
         "DFS_LIMIT_REQUESTS", _limit, "20000", ("server", "namenode"),
         "requests a second of each client: a token, or an address without one; with HTTPS a twentieth of it is for new "
         "connections of each address; `0`: no limit",

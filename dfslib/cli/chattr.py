@@ -54,9 +54,10 @@ COMMAND = Command(
   dfs chattr +i /models/large.bin
   dfs chattr -R -i /models
 
-Nobody writes, renames, links or removes an immutable file, nor changes its mode, owner or times, until it is none any
-more. Mounts of a host with a datanode have the kernel read such files itself. While there are immutable files, rm -r
-removes no directory with more than 10,000 names below it in one step. dfs lsattr shows which files are immutable.""",
+An immutable file cannot be written, renamed, linked or removed, and its mode, owner and times are fixed. If the cluster
+uses tokens, only an admin token can clear the flag. Mounts on a host with a datanode let the kernel read such
+files directly. While there are immutable files, rm -r removes no directory with more than 10,000 names below it in
+one step. dfs lsattr shows which files are immutable.""",
     configure=_configure,
     run=_run,
     rewrite=_rewrite,

@@ -39,7 +39,9 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         help="make one, which is said on the last line and never again; show those that there are; end one",
     )
     parser.add_argument("id", metavar="ID", nargs="?", type=nonempty, help="revoke: the first 8 letters behind dfs_")
-    parser.add_argument("--path", metavar="DIR", type=remote_path, help="the directory that it is for (default: /)")
+    parser.add_argument(
+        "--path", metavar="DIR", type=remote_path, help="the directory that it is for; created if missing (default: /)"
+    )
     rights = parser.add_mutually_exclusive_group()
     for name, about in (
         ("ro", "create: it reads"),
@@ -122,6 +124,7 @@ def _show_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _create(args: argparse.Namespace, invocation: Invocation) -> None:
     is_first = not invocation.namenode.tokens()
+    is_new_directory = args.path is not None and not invocation.namenode.exists(args.path)
     made = invocation.namenode.create_token(
         args.path or "/",
         args.rights or "rw",
@@ -131,6 +134,11 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
         gid=args.gid,
         groups=args.groups or (),
     )
+    if is_new_directory:  # also with --quiet and --json: a typing mistake must not go unnoticed
+        invocation.write_error(
+            f"dfs: {on_one_line(made.path)} did not exist and was created. If the path is wrong, run "
+            f"`dfs token revoke {made.id}` and remove the directory"
+        )
     if args.json:
         invocation.json(made.as_json())
         return

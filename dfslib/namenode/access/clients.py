@@ -7,14 +7,15 @@ import logging
 from collections.abc import Callable, Container, Sequence
 from typing import Final, TypeVar
 
-from dfslib.errors import AccessDenied, NotFound, NoToken
-from dfslib.model import Attr
+from dfslib.errors import AccessDenied, NotFound, NoToken, NotPermitted
+from dfslib.model import Attr, Rights
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.inodes import may_hear_of, require_learned
 from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.metadata.engine import MetadataReader, ReadTxn, Txn
 from dfslib.namenode.namespace import records
+from dfslib.namenode.namespace.immutable import clears_immutable
 from dfslib.namenode.namespace.tokens import TokenRecord, are_demanded, find_token, had_admin
 from dfslib.namenode.operations.attributes import NoteAccess
 from dfslib.namenode.operations.contents import Copy, CopyRange
@@ -148,7 +149,10 @@ class Clients:
         """See Gate."""
         user = context.who.user
         if user is None:
-            return operation.run(txn, now_ns)
+            done = operation.run(txn, now_ns)
+            if context.who.rights is not Rights.ADMIN and clears_immutable(txn):
+                raise NotPermitted("only an admin token can clear the immutable flag")
+            return done
         done = operation.run(WriteView(txn, user, by_number=context.learned is not None), now_ns)
         return done if done.attr is None else done._replace(attr=records.find_attr(txn, done.attr.ino))  # it is his
 

@@ -18,7 +18,7 @@ _TREE_MAX: Final = 10_000
 def require_mutable(attr: Attr) -> None:
     """Raises NotPermitted."""
     if attr.immutable:
-        raise NotPermitted("the file is immutable: `dfs chattr -i` makes it an ordinary one")
+        raise NotPermitted("the file is immutable: an administrator can clear the flag with `dfs chattr -i`")
 
 
 def with_immutable(txn: Txn, attr: Attr, *, immutable: bool) -> Attr:
@@ -30,6 +30,14 @@ def with_immutable(txn: Txn, attr: Attr, *, immutable: bool) -> Attr:
     else:
         txn.delete(keys.immutable(attr.ino))
     return replace(attr, immutable=immutable)
+
+
+def clears_immutable(txn: Txn) -> bool:
+    """Return whether the transaction has removed the flag from a file, by whichever operation."""
+    return any(
+        value is None and key.startswith(keys.IMMUTABLES) and txn.before(key) is not None
+        for key, value in txn.writes.items()
+    )
 
 
 def require_none_below(txn: Txn, directory: InodeId) -> None:
