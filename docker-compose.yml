@@ -29,6 +29,7 @@ services:
       DFS_MIN_REPLICAS: ${DFS_MIN_REPLICAS:-}
       DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
       DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}
+      DFS_AUDIT: ${DFS_AUDIT:-access}
     ports:
       - {target: 8180, published: "${NAME_PORT:-8180}", protocol: tcp, mode: ingress}
     volumes:

@@ -45,6 +45,7 @@ x-environment: &environment
   DFS_MIN_REPLICAS: ${DFS_MIN_REPLICAS:-}
   DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
   DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}
+  DFS_AUDIT: ${DFS_AUDIT:-access}
 
 services:
   name:

@@ -59,7 +59,7 @@ def test_the_token_alone_is_the_output_of_create(run: Run, asked: Asked) -> None
 
 
 def test_who_makes_the_first_one_is_told_what_that_means(run: Run, cluster: FakeCluster, asked: Asked) -> None:
-    assert "needs one from now on" not in run("token", "create").err
+    assert "need a token from now on" not in run("token", "create").err
     administer = cluster.administer
 
     def none_yet(path: str, query: dict[str, bytes]) -> Reply:
@@ -67,7 +67,7 @@ def test_who_makes_the_first_one_is_told_what_that_means(run: Run, cluster: Fake
         return answer if answer.status == 201 else Reply(200, encode(TokensBody([])))
 
     cluster.administer = none_yet
-    assert "needs one from now on" in run("token", "create").err
+    assert "need a token from now on" in run("token", "create").err
     assert run("token", "ls").out == "there are no tokens\n"
 
 
