@@ -81,6 +81,7 @@ class NameNode:
         self.extra_ports = self._policy.extra_ports
         self._leadership = leadership
         self._namenodes = NamenodeRoutes(None if leadership is None else leadership.members)
+        self._listens = asyncio.Event()
         self._keeper: Keeper
         self._trust: Trust
 
@@ -159,7 +160,7 @@ class NameNode:
             async with _open(given, store, peers, copies, blocks):
                 for chore in (*files.chores, *blocks.chores, *running.chores, *copies.chores):
                     _spawn(given, copies.keeper.cluster, chore)
-                given.tasks.spawn(running.setup.announce(), "setup code")
+                given.tasks.spawn(running.setup.announce(self._listens), "setup code")
                 is_serving = True
                 yield
             store.crashes.disarm()
@@ -202,6 +203,7 @@ class NameNode:
     async def run_while_serving(self) -> None:
         """Raises StartAgain where the metadata turns out to be out of date, or damaged; InputOutput where its disk
         fails."""
+        self._listens.set()
         await self._keeper.ending.wait()
 
 

@@ -99,7 +99,7 @@ def found_passes(cluster: Cluster, known: Known) -> Iterator[tuple[str, str]]:
 def test_a_datanode_answers_nobody_without_a_pass(cluster: Cluster, known: Known, endpoint: Endpoint) -> None:
     url, before = cluster.datanode_urls[0], stored(cluster)
     path = address(endpoint, known)
-    if endpoint.who is Who.OPEN:
+    if endpoint.who is Who.OPEN or endpoint.path == routes.METRICS:  # test_closed.py has those of a public datanode
         assert call(url, endpoint.method, path).status == 200
         return
     for name, shown in found_passes(cluster, known):

@@ -40,8 +40,9 @@ class SetupCode:
         self._code = ""
         self._wrong = Rate(1 / _GUESS_EVERY_S, monotonic, _GUESSES_AT_ONCE * _GUESS_EVERY_S)
 
-    async def announce(self) -> None:
-        """Create and log the code if the cluster needs one, as soon as the store can be read."""
+    async def announce(self, listens: asyncio.Event) -> None:
+        """Create and log the code if the cluster needs one, once the namenode listens and can read its store."""
+        await listens.wait()
         while self._cluster.state is State.CHECKING:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         if self._clients.are_asked() and not self._clients.had_admin():
