@@ -3,16 +3,75 @@
 from __future__ import annotations
 
 import argparse
+import errno
 import os
+import posixpath
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from dfslib.cli.arguments import local_path
 from dfslib.cli.command import Command
-from dfslib.cli.invocation import Invocation
-from dfslib.errors import DfsError
+from dfslib.cli.invocation import Invocation, describe
+from dfslib.cli.paths import remote_path
+from dfslib.client.namenode import HttpNameNode
+from dfslib.errors import DfsError, Unavailable
+from dfslib.mount.volumes.catalog import WAIT_S
 from dfslib.mount.volumes.serving import PluginSettings, run_plugin
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import configure_logging
+from dfslib.runtime.shown_token import token_of_file
+
+
+class _DefinitionsFile:
+    """See `SharedFile`. Each call has a new client, which picks up a token that was stored or replaced meanwhile."""
+
+    def __init__(self, connect: Callable[[], HttpNameNode], folder: str) -> None:
+        self._connect = connect
+        self._folder = folder
+        self._path = posixpath.join(folder, "volumes.json")
+
+    def read(self) -> bytes | None:
+        try:
+            with self._connect() as namenode, suppress(FileNotFoundError):
+                return namenode.cat(self._path)
+        except (OSError, ValueError) as error:
+            raise self._failure(error) from error
+        return None
+
+    def replace(self, old: bytes | None, new: bytes) -> bool:
+        try:
+            with self._connect() as namenode:
+                if old is None:
+                    namenode.makedirs(self._folder, 0o700, exist_ok=True)
+                with namenode.open(self._path, "xb" if old is None else "r+b") as file:
+                    if old is not None:
+                        if file.read() != old:
+                            return False
+                        file.seek(0)
+                        file.truncate()
+                    file.write(new)
+        except (OSError, ValueError) as error:
+            if isinstance(error, OSError) and error.errno == (errno.EEXIST if old is None else errno.ESTALE):
+                return False
+            raise self._failure(error) from error
+        return True
+
+    def _failure(self, error: OSError | ValueError) -> Unavailable:
+        is_refused = isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EPERM, errno.EROFS)
+        hint = f"; the volume plugin needs a token that may write {self._folder}" if is_refused else ""
+        return Unavailable(describe(error) + hint)
+
+
+def _connect(invocation: Invocation, mount_options: list[str]) -> HttpNameNode:
+    """Return a client with the token and the CA that the plugin's mounts use. The cluster need not be running."""
+    options = dict(option.partition("=")[::2] for option in ",".join(mount_options).split(","))
+    if ca := options.get("tls_ca"):
+        os.environ["DFS_TLS_CA"] = str(Path(ca).absolute())
+    file = options.get("token_file")
+    token = partial(token_of_file, Path(file).absolute()) if file else invocation.token
+    return HttpNameNode(invocation.url, WAIT_S, token=token)
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -28,6 +87,13 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         default=Path("/var/lib/dfs-volumes"),
         help="its state (default: /var/lib/dfs-volumes)",
     )
+    parser.add_argument(
+        "--definitions",
+        metavar="PATH",
+        type=remote_path,
+        default="/volumes/.docker",
+        help="directory in DFS for the volume definitions, the same on all hosts (default: /volumes/.docker)",
+    )
     parser.add_argument("-o", dest="options", metavar="OPTION,...", action="append", default=[], help="of the mount")
 
 
@@ -36,8 +102,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.complain("a volume plugin mounts for containers: it needs root")
         return
     configure_logging("INFO")
+    settings = PluginSettings(invocation.url, args.socket, args.folder.absolute(), args.options, command_of("dfs"))
     try:
-        run_plugin(PluginSettings(invocation.url, args.socket, args.folder.absolute(), args.options, command_of("dfs")))
+        run_plugin(settings, _DefinitionsFile(partial(_connect, invocation, args.options), args.definitions))
     except DfsError as error:
         invocation.complain(str(error))
 
@@ -49,8 +116,8 @@ COMMAND = Command(
   docker volume create -d dfs -o token_file=/etc/dfs/web.token web
   docker run -v web:/data alpine ls /data
 
-A cluster that asks for tokens is shown that of the volume, else that of -o token_file=FILE, DFS_TOKEN or
-DFS_TOKEN_FILE.""",
+The plugin's own token must be able to write --definitions. It comes from -o token_file=FILE, DFS_TOKEN,
+DFS_TOKEN_FILE or dfs login, and also mounts the volumes that have no token_file.""",
     configure=_configure,
     run=_run,
 )

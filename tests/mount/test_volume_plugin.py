@@ -9,9 +9,11 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
@@ -35,7 +37,8 @@ while True:
 class Plugin:
     """A `dfs.py volume-plugin` process with its state in a folder."""
 
-    def __init__(self, url: str, folder: Path) -> None:
+    def __init__(self, url: str, folder: Path, *options: str) -> None:
+        self.options = options
         self.url = url
         self.folder = folder
         self.socket = folder / "dfs.sock"
@@ -55,6 +58,7 @@ class Plugin:
                 [
                     sys.executable, str(ROOT / "dfs.py"), "--url", self.url, "volume-plugin",
                     "--socket", str(self.socket), "--folder", str(self.folder / "state"), "-o", "timeout=3",
+                    *self.options,
                 ],
                 stderr=log,
             )  # fmt: skip
@@ -93,9 +97,12 @@ class Plugin:
 @pytest.fixture
 def make_plugin(tmp_path: Path) -> Iterator[Callable[[str], Plugin]]:
     made: list[Plugin] = []
+    definitions = f"/volumes/.docker/{uuid4()}"  # tests share a cluster
 
-    def make(url: str) -> Plugin:
-        made.append(Plugin(url, tmp_path))
+    def make(url: str, *options: str) -> Plugin:
+        folder = tmp_path / f"plugin{len(made)}"
+        folder.mkdir()
+        made.append(Plugin(url, folder, "--definitions", definitions, *options))
         made[-1].start()
         return made[-1]
 
@@ -147,6 +154,20 @@ def test_volumes_are_directories_of_the_tree(cluster: Cluster, make_plugin: Call
     assert "no volume" in plugin("VolumeDriver.Mount", Name="web", ID="x")["Err"]
 
 
+def test_of_two_hosts_that_create_one_name_one_wins(cluster, make_plugin) -> None:
+    plugins = {subdir: make_plugin(cluster.url) for subdir in ("/one", "/two")}
+    with ThreadPoolExecutor() as pool:
+        for name in (f"v{number}" for number in range(10)):
+            answers = {
+                subdir: pool.submit(plugin, "VolumeDriver.Create", Name=name, Opts={"subdir": subdir})
+                for subdir, plugin in plugins.items()
+            }
+            (winner,) = [subdir for subdir, answer in answers.items() if not answer.result()["Err"]]
+            for subdir, plugin in plugins.items():
+                assert answers[subdir].result()["Err"] in ("", f"the volume {name} is {winner}")
+                assert plugin.driver("Get", Name=name)["Volume"]["Status"]["subdir"] == winner
+
+
 def test_bad_requests_change_nothing(cluster: Cluster, make_plugin: Callable[[str], Plugin]) -> None:
     plugin = make_plugin(cluster.url)
     for name, options in (
@@ -182,12 +203,13 @@ def test_each_volume_may_have_a_token_of_its_own(
         keeper.tee("/volumes/reads/f", b"content\n")
         for rights in ("ro", "rw"):
             (tmp_path / rights).write_text(keeper.create_token(rights=rights).token)
-    plugin = make_plugin(cluster.url)
+        (tmp_path / "plugin").write_text(keeper.create_token("/volumes/.docker").token)
+    plugin = make_plugin(cluster.url, "-o", f"token_file={tmp_path}/plugin")
     for name, rights in (("reads", "ro"), ("writes", "rw"), ("more", "rw")):
         plugin.driver("Create", Name=name, Opts={"token_file": str(tmp_path / rights)})
     plugin.driver("Create", Name="none", Opts={})
     assert "the token in" in plugin("VolumeDriver.Create", Name="reads", Opts={})["Err"]
-    assert "requires a token" in plugin("VolumeDriver.Mount", Name="none", ID="x")["Err"]
+    assert "Permission denied" in plugin("VolumeDriver.Mount", Name="none", ID="x")["Err"]
     places = {name: plugin.driver("Mount", Name=name, ID="x")["Mountpoint"] for name in ("reads", "writes", "more")}
     assert run(f"cat {places['reads']}/f") == "content\n"
     assert "Read-only" in attempt(f"mkdir {places['reads']}/d").stderr
@@ -196,7 +218,7 @@ def test_each_volume_may_have_a_token_of_its_own(
     assert len(trees) == 2
     plugin.driver("Unmount", Name="writes", ID="x")
     run(f"mkdir {places['more']}/e")
-    for name in ("more", "reads"):
+    for name in ("more", "reads", "none"):
         plugin.driver("Unmount", Name=name, ID="x")
     assert mounts_below(plugin.folder) == []
 
@@ -206,9 +228,9 @@ def test_tenants_have_volumes_that_none_of_the_others_reaches(
 ) -> None:
     cluster = make_cluster(1)
     with administering(cluster) as keeper:
-        for name in ("one", "two"):
+        for name in ("one", "two", "plugin"):
             (tmp_path / name).write_text(keeper.create_token(f"/{name}").token)
-    plugin, places = make_plugin(cluster.url), {}
+    plugin, places = make_plugin(cluster.url, "-o", f"token_file={tmp_path}/plugin", "--definitions", "/plugin"), {}
     for name in ("one", "two"):
         options = {"token_file": str(tmp_path / name), "subdir": f"/{name}/web"}
         plugin.driver("Create", Name=name, Opts=options)

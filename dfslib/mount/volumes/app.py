@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 
 from dfslib.errors import DfsError
+from dfslib.mount.volumes.catalog import Catalog
 from dfslib.mount.volumes.driver import Driver
 from dfslib.mount.volumes.state import DockerVolume
 from dfslib.runtime.logs import event
@@ -31,9 +32,9 @@ class _Request(msgspec.Struct, rename="pascal"):
 Answer = dict[str, Any]
 
 
-def make_app(driver: Driver) -> web.Application:
+def make_app(driver: Driver, catalog: Catalog) -> web.Application:
     async def create(request: _Request) -> Answer:
-        await driver.create(request.name, request.opts or {})
+        await catalog.create(request.name, request.opts or {})
         return {}
 
     async def remove(request: _Request) -> Answer:
@@ -48,12 +49,13 @@ def make_app(driver: Driver) -> web.Application:
         return {}
 
     async def path(request: _Request) -> Answer:
-        return {"Mountpoint": _mountpoint(driver, driver.get(request.name))}
+        return {"Mountpoint": _mountpoint(driver, catalog.known(request.name))}
 
     async def get(request: _Request) -> Answer:
-        return {"Volume": _describe(driver, driver.get(request.name))}
+        return {"Volume": _describe(driver, await catalog.find(request.name))}
 
     async def list_all(_: _Request) -> Answer:
+        await catalog.refresh()
         return {"Volumes": [_describe(driver, volume) for volume in driver.all()]}
 
     async def activate(_: _Request) -> Answer:

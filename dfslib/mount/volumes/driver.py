@@ -1,4 +1,4 @@
-"""What Docker asks of a volume plugin: volumes made and forgotten, mounted and unmounted.
+"""Mounts and unmounts Docker volumes on this host.
 
 All volumes of a host that have the same token share one mount of the tree, a process of its own that outlives the
 plugin. It is there as long as a container uses one of them. A volume is handed out as a mount of its own of a directory
@@ -15,18 +15,16 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dfslib.errors import Exists, InvalidArgument, NotFound, Unavailable
+from dfslib.errors import InvalidArgument, NotFound, Unavailable
 from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Flushed, Life, is_mounted, life_of, mounted
 from dfslib.mount.volumes.binding import bind, current, release
+from dfslib.mount.volumes.catalog import Catalog
 from dfslib.mount.volumes.state import DockerVolume, State
-from dfslib.runtime.clocks import Clock, format_utc
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.volumes")
 
-_NAME_MAX: Final = 255
-"""Bytes: of a directory's name."""
 _ANSWER_S: Final = 20.0
 """Docker waits for a plugin for about so long before it tries again."""
 
@@ -49,47 +47,23 @@ class PluginFolders(NamedTuple):
 class Driver:
     """Calls come one at a time."""
 
-    def __init__(self, state: State, place: PluginFolders, clock: Clock) -> None:
+    def __init__(self, state: State, place: PluginFolders, catalog: Catalog) -> None:
         self._state = state
         self._place = place
-        self._clock = clock
+        self._catalog = catalog
         self._turn = asyncio.Lock()
         for volume in self.all():
             if not is_mounted(self.path(volume)):  # the host was started anew, and Docker may never name these again
                 volume.users.clear()
 
-    async def create(self, name: str, options: dict[str, str]) -> None:
-        """Raises InvalidArgument; Exists where the volume is there with another directory, or another token. The
-        directory itself is made when the volume is mounted first."""
-        async with self._turn:
-            subdir, token_file = _subdir(name, options), _token_file(options)
-            known = self._state.volumes.get(name)
-            if known is not None:
-                if known.subdir != subdir:
-                    raise Exists(f"the volume {name} is {known.subdir}")
-                if known.token_file != token_file:
-                    raise Exists(f"the volume {name} has the token in {known.token_file or 'no file of its own'}")
-                return
-            created = format_utc(self._clock.wall_ns())
-            self._state.volumes[name] = DockerVolume(name, subdir, created, token_file=token_file)
-            self._state.save()
-
     async def remove(self, name: str) -> None:
-        """Forget a volume; its directory stays in the tree. Raises NotFound, InvalidArgument while it is used."""
+        """Remove a volume and keep its directory. Raises NotFound, Unavailable; InvalidArgument while it is in use."""
         async with self._turn:
-            volume = self.get(name)
+            volume = self._catalog.known(name)
             if volume.users:
                 raise InvalidArgument(f"the volume {name} is in use")
-            await self._take_off_unused(volume.token_file)  # where that was put off
-            del self._state.volumes[name]
-            self._state.save()
-
-    def get(self, name: str) -> DockerVolume:
-        """Raises NotFound."""
-        volume = self._state.volumes.get(name)
-        if volume is None:
-            raise NotFound(f"there is no volume {name}")
-        return volume
+            await self._take_off_unused(volume.token_file)  # an unmount may have been postponed
+            await self._catalog.remove(volume)
 
     def all(self) -> list[DockerVolume]:
         return list(self._state.volumes.values())
@@ -103,8 +77,11 @@ class Driver:
 
     async def mount(self, name: str, user: str) -> Path:
         """The volume's directory, for one more container. Raises NotFound, Unavailable where the cluster is away."""
+        await self._catalog.defined(name)  # outside the lock: it may wait for the cluster
         async with self._turn:
-            volume = self.get(name)
+            volume = self._catalog.known(name)
+            if volume.is_reserved:
+                raise NotFound(f"the volume {name} was removed")
             is_new = user not in volume.users
             if is_new:
                 volume.users.append(user)  # before it is mounted: nobody takes the mount away meanwhile
@@ -125,7 +102,7 @@ class Driver:
         """One container less. The tree's mount goes with the last one of all volumes that share it, unless
         the cluster lacks something of it."""
         async with self._turn:
-            volume = self.get(name)
+            volume = self._catalog.known(name)
             if user in volume.users:
                 volume.users.remove(user)
                 self._state.save()
@@ -164,25 +141,3 @@ def _take_off(tree: Path) -> None:
     if flushed is not Flushed.ALL:
         log.error(event("some changes are lost", mountpoint=tree, action="the mount's log tells which"))
     unmount(tree, lazy=True)
-
-
-def _subdir(name: str, options: dict[str, str]) -> str:
-    """Raises InvalidArgument."""
-    if not name or len(name.encode()) > _NAME_MAX or "/" in name or "\0" in name or name in (".", ".."):
-        raise InvalidArgument(f"{name!r} is no name of a volume")
-    unknown = set(options) - {"subdir", "token_file"}
-    if unknown:
-        raise InvalidArgument(f"unknown option {sorted(unknown)[0]!r}: there are `subdir` and `token_file`")
-    subdir = options.get("subdir") or f"/volumes/{name}"
-    parts = [part for part in subdir.split("/") if part not in ("", ".")]
-    if not subdir.startswith("/") or ".." in parts or "\0" in subdir:
-        raise InvalidArgument(f"subdir={subdir}: an absolute path of the tree, without '..'")
-    return "/" + "/".join(parts)
-
-
-def _token_file(options: dict[str, str]) -> str:
-    """Raises InvalidArgument."""
-    file = options.get("token_file", "")
-    if file and (not file.startswith("/") or "," in file or "\0" in file):
-        raise InvalidArgument(f"token_file={file}: an absolute path on this host, without commas")
-    return file

@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 from dfslib.errors import Unavailable
 from dfslib.mount.volumes.app import make_app
+from dfslib.mount.volumes.catalog import Catalog
+from dfslib.mount.volumes.definitions import SharedFile
 from dfslib.mount.volumes.driver import Driver, PluginFolders
 from dfslib.mount.volumes.state import State
 from dfslib.runtime.logs import event
@@ -31,7 +33,7 @@ class PluginSettings(NamedTuple):
     command: Sequence[str]
 
 
-def run_plugin(settings: PluginSettings) -> None:
+def run_plugin(settings: PluginSettings, definitions: SharedFile) -> None:
     """Serve until SIGTERM or SIGINT. Mounts stay: containers use them. Raises OSError, InputOutput."""
     settings.folder.mkdir(parents=True, exist_ok=True)
     mountpoint = settings.folder / "mnt"
@@ -52,7 +54,17 @@ def run_plugin(settings: PluginSettings) -> None:
         if process.returncode:
             raise Unavailable(said.decode("utf-8", "replace").strip().removeprefix("dfs: ") or "it cannot be mounted")
 
-    driver = Driver(state, PluginFolders(mountpoint, settings.folder / "volumes", attach), CLOCK)
+    catalog = Catalog(state, definitions, CLOCK)
+    driver = Driver(state, PluginFolders(mountpoint, settings.folder / "volumes", attach), catalog)
     settings.socket.parent.mkdir(parents=True, exist_ok=True)
     log.info(event("volume plugin", socket=settings.socket, namenode=settings.url, volumes=len(state.volumes)))
-    asyncio.run(serve_unix(make_app(driver), settings.socket, (signal.SIGTERM, signal.SIGINT)))
+
+    async def serve() -> None:
+        refreshing = asyncio.create_task(catalog.keep_refreshed(), name="volume definitions")
+        try:
+            await serve_unix(make_app(driver, catalog), settings.socket, (signal.SIGTERM, signal.SIGINT))
+        finally:
+            refreshing.cancel()
+            await asyncio.wait([refreshing])
+
+    asyncio.run(serve())

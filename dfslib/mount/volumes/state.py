@@ -1,4 +1,4 @@
-"""What a volume plugin has to know after a restart: its volumes, and which containers use them. One JSON file."""
+"""A volume plugin's local state: its copy of the volume definitions, and which containers use them. One JSON file."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 
 from dfslib.errors import InputOutput
+from dfslib.mount.volumes.definitions import Definition
 from dfslib.runtime.disk import Disk
 from dfslib.wire.undecodable import UNDECODABLE
 
@@ -21,6 +22,22 @@ class DockerVolume(msgspec.Struct):
     """When, as RFC 3339 has it."""
     users: list[str] = []
     token_file: str = ""
+    is_shared: bool = False
+    """Whether the cluster has had this definition."""
+
+    @property
+    def is_reserved(self) -> bool:
+        """Whether it is only a name, with no definition (catalog.py)."""
+        return not self.subdir
+
+    @property
+    def is_host_only(self) -> bool:
+        """Whether an older release defined it on this host, and the cluster has not taken it over."""
+        return not self.is_shared and not self.is_reserved
+
+    @property
+    def definition(self) -> Definition:
+        return Definition(self.subdir, self.created, self.token_file)
 
 
 class State:
