@@ -26,11 +26,12 @@ RUNTIME := $(VENV)/.runtime-installed
 DEV := $(VENV)/.dev-installed
 PACKER := build/python# what make dist works with, and nobody else
 PACKER_READY := $(PACKER)/.installed
+LOWEST := build/venv-lowest
 PYTHON_VERSION = $(shell sed -n 's/^ARG BASE_IMAGE=python:\([0-9.]*\).*/\1/p' Dockerfile)
 OTHER_PYTHON = $(CURDIR)/build/python-$(PYTHON_VERSION)
 
-# Every test belongs to exactly one of these targets (tests/suites.py). test-python repeats some with another Python.
-ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount test-python test-dist test-swarm test-mesh
+# Every test belongs to exactly one of these targets (tests/suites.py). test-python and test-lowest repeat some.
+ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount test-python test-lowest test-dist test-swarm test-mesh
 PYTEST := $(BIN)/python -m pytest
 SUITE = -m $(@:test-%=%) $(TESTS)
 
@@ -65,6 +66,10 @@ test-python: TESTS = $(addprefix tests/unit/,runtime transfer mount namenode/gro
 test-python: ## run the tests of tasks and connections with the image's Python, or PYTHON_VERSION=3.14: needs micromamba
 	test -x "$(OTHER_PYTHON)/bin/python" || micromamba create -q -y -p "$(OTHER_PYTHON)" --override-channels -c conda-forge python=$(PYTHON_VERSION)
 	$(MAKE) test PYTHON="$(OTHER_PYTHON)/bin/python" VENV=build/venv-$(PYTHON_VERSION) TESTS="$(TESTS)"
+
+test-lowest: TESTS = $(addprefix tests/unit/,runtime transfer client cli namenode/group) tests/contract/test_database_log.py $(addprefix tests/cluster/,test_group.py test_tls.py test_filesystem_spec.py test_relayed_exports.py) tests/mount/test_command.py
+test-lowest: $(LOWEST)/.installed ## test the code that uses libraries with the lowest version of each that pyproject.toml allows
+	$(LOWEST)/bin/python -m pytest $(PARALLEL) $(TESTS)
 
 test-dist: $(DEV) dist ## make dist, and run the tests of dist/dfs: needs root, Debian
 	$(PYTEST) $(SUITE)
@@ -144,6 +149,13 @@ $(PACKER_READY): requirements/runtime.lock requirements/dist.lock
 	$(PYTHON) -m venv --clear $(PACKER)
 	$(PACKER)/bin/python -m pip install -q --disable-pip-version-check --use-pep517 --require-hashes -r requirements/runtime.lock
 	$(PACKER)/bin/python -m pip install -q --disable-pip-version-check --require-hashes -r requirements/dist.lock
+	@touch $@
+
+$(LOWEST)/.installed: pyproject.toml tests/lowest_versions.py
+	$(PYTHON) -m venv --clear $(LOWEST)
+	$(LOWEST)/bin/python tests/lowest_versions.py > $(LOWEST)/constraints.txt
+	$(LOWEST)/bin/python -m pip install -q --disable-pip-version-check --use-pep517 -c $(LOWEST)/constraints.txt -e '.[all]' \
+		mfusepy 'pytest<9.2' pytest-xdist hypothesis pandas pyarrow 'dask[dataframe]'
 	@touch $@
 
 $(DEV): requirements/dev.lock $(RUNTIME)
