@@ -16,6 +16,7 @@ import msgspec
 
 from dfslib.model import REPLICATION_ALL, REPLICATION_MAX
 from dfslib.server_urls import DEFAULT_PORT, check_url, full_url, full_urls
+from dfslib.units import parse_duration, parse_rate, parse_size
 
 NO_SOCKET: Final = "off"
 """The value of `DFS_LOCAL_SOCKET` for no folder."""
@@ -67,12 +68,8 @@ def _port(value: str) -> int:
 
 
 def _seconds(value: str) -> float:
-    try:
-        seconds = float(value)
-    except ValueError:
-        seconds = -1.0
-    if not 0 < seconds < 1e9:
-        raise ValueError("must be a positive number of seconds")
+    if not 0 < (seconds := parse_duration(value)) < 1e9:
+        raise ValueError("must be more than 0 seconds and less than 31 years")
     return seconds
 
 
@@ -111,18 +108,8 @@ def _flag(value: str) -> bool:
     return value.lower() == "true"
 
 
-_SIZE = re.compile(r"(\d+)\s*([KMGT]?)(?:iB|B)?", re.IGNORECASE | re.ASCII)
-
-
-def _size(value: str) -> int:
-    match = _SIZE.fullmatch(value.strip())
-    if not match:
-        raise ValueError("must be a size such as 1073741824, 512M or 1GiB")
-    return int(match[1]) << {"": 0, "K": 10, "M": 20, "G": 30, "T": 40}[match[2].upper()]
-
-
 def _rate(value: str) -> int:
-    if (rate := _size(value)) < 1:
+    if (rate := parse_rate(value)) < 1:
         raise ValueError("must be at least one byte a second")
     return rate
 
@@ -379,7 +366,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "connections of each address; `0`: no limit",
     ),
     Setting(
-        "DFS_LIMIT_BYTES", _size, "0", ("namenode",),
+        "DFS_LIMIT_BYTES", parse_rate, "0", ("namenode",),
         "bytes a second that each client uploads, and that files have to which he is redirected; `0`: no limit",
     ),
     Setting("DFS_LIMIT_SESSIONS", _limit, "10000", ("namenode",), "mounts of each client at a time; `0`: no limit"),
@@ -461,7 +448,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_REPAIR_RATE", _rate, "256MiB", ("datanode",), "bytes a second at which a datanode copies what it lacks"
     ),
-    Setting("DFS_RESERVED_SPACE", _size, "64MiB", ("datanode",), "free space that blocks never use"),
+    Setting("DFS_RESERVED_SPACE", parse_size, "64MiB", ("datanode",), "free space that blocks never use"),
     Setting(
         "DFS_SCRUB_EVERY", _seconds, "604800", ("datanode",),
         "seconds in which every block is read and checked once, at 1 to 64 MiB a second",

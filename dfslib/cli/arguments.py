@@ -6,12 +6,16 @@ import argparse
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
-_UNITS: Final = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30}
+from dfslib.units import parse_duration, parse_rate
+
+T = TypeVar("T")
+
 _RANGE: Final = re.compile(r"(\d{0,18})-(\d{0,18})", re.ASCII)
 _RATE_MIN: Final = 16 << 10
 """With less a piece would take longer than a server waits for the next byte."""
+_PERIOD_MAX_S: Final = 100 * 366 * 86400
 
 
 def whole_number(least: int, most: int) -> Callable[[str], int]:
@@ -37,42 +41,34 @@ def byte_range(text: str) -> tuple[int, int | None]:
     return int(first), int(last) + 1 if last else None
 
 
-def rate(text: str) -> int:
-    """Bytes a second, such as 512K, 10M or 1.5G."""
-    number, unit = text.removesuffix("iB").removesuffix("B"), 1
-    if number[-1:].upper() in _UNITS:
-        number, unit = number[:-1], _UNITS[number[-1:].upper()]
+def parsed(parse: Callable[[str], T], text: str) -> T:
+    """Call a parser of dfslib.units, and report its ValueError through argparse."""
     try:
-        value = int(float(number) * unit)
-    except (ValueError, OverflowError):
-        value = 0
-    if value < _RATE_MIN:
-        raise argparse.ArgumentTypeError(f"{text!r} is no rate such as 512K or 10M, in bytes a second, of 16K or more")
+        return parse(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"{text!r} {error}") from None
+
+
+def rate(text: str) -> int:
+    """Bytes per second, such as 512K, 10M or 1.5G."""
+    if (value := parsed(parse_rate, text)) < _RATE_MIN:
+        raise argparse.ArgumentTypeError(f"{text!r} must be at least 16K, in bytes per second")
     return value
 
 
 def seconds(text: str) -> float:
-    """A positive number."""
-    try:
-        value = float(text)
-    except ValueError:
-        value = -1.0
-    if not 0 < value < 1e9:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a positive number of seconds")
+    """A positive duration."""
+    if not 0 < (value := parsed(parse_duration, text)) < 1e9:
+        raise argparse.ArgumentTypeError(f"{text!r} must be more than 0 seconds and less than 31 years")
     return value
-
-
-_PERIODS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
-_PERIOD_MAX_S: Final = 100 * 366 * 86400
 
 
 def period(text: str) -> int:
-    """A whole number of seconds, such as 30d, 12h or 90s."""
-    number, unit = text[:-1], _PERIODS.get(text[-1:], 0)
-    value = int(number) * unit if number.isascii() and number.isdigit() and len(number) < 12 else 0
-    if not 0 < value <= _PERIOD_MAX_S:
-        raise argparse.ArgumentTypeError(f"{text!r} is no time such as 30d, 12h, 15m or 90s, of up to 100 years")
-    return value
+    """A lifetime such as 30d or 1.5h, in whole seconds. It needs a unit, because `30` could mean days."""
+    value = parsed(parse_duration, text)
+    if not 1 <= value <= _PERIOD_MAX_S or not text.strip()[-1].isalpha():
+        raise argparse.ArgumentTypeError(f"{text!r} must be from 1s to 100 years, with a unit as in 30d, 12h or 90s")
+    return round(value)
 
 
 def octal_mode(text: str) -> int:

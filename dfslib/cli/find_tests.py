@@ -8,9 +8,11 @@ import math
 import re
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from dfslib.cli.subtree import Found
+from dfslib.units import parse_size
 
 Test = Callable[[Found], bool]
 
@@ -47,8 +49,14 @@ def file_type(letters: str) -> Test:
 
 
 def size(text: str) -> Test:
-    """In units, of which one that is begun counts: -1M is what has no byte."""
-    compare, unit = _number(text, _UNITS, "a size such as +10M, -4k or 0")
+    """As in find(1), the size is rounded up to the unit: -1M matches only empty files. A size that find(1) does not
+    have, such as 1.5G or 10MiB, is compared in bytes."""
+    exact = text
+    if not text.lstrip("+-").rstrip("".join(_UNITS)).isdigit():
+        sign = text[0] if text.startswith(("+", "-")) else ""
+        with suppress(ValueError):  # refused below
+            exact = f"{sign}{parse_size(text.removeprefix(sign))}c"
+    compare, unit = _number(exact, _UNITS, "a size such as +10M, -4k, +1.5G or 0")
     return lambda found: compare(-(-found.info.size // unit))
 
 

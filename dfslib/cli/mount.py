@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import logging
 import logging.handlers
 import os
@@ -34,6 +35,7 @@ from dfslib.runtime.redaction import RedactingFormatter
 from dfslib.runtime.shown_token import ShownToken, TokenSource, token_of_file
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import DEFAULT_PORT, server_url
+from dfslib.units import parse_duration, parse_size
 
 if TYPE_CHECKING:
     from dfslib.cli.export import Folder
@@ -125,11 +127,11 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
         elif name == "gid":
             settings = settings._replace(gid=_number(f"-o {option}", value, 0, ID_MAX))
         elif name == "cache":
-            settings = settings._replace(cache_bytes=_number(f"-o {option}", value, 16, _CACHE_MAX_MIB) * _MIB)
+            settings = settings._replace(cache_bytes=_cache_bytes(value))
         elif name == "names":
             settings = settings._replace(names=_number(f"-o {option}", value, 0, _NAMES_MAX))
         elif name == "timeout":
-            settings = settings._replace(timeout_s=float(_number(f"-o {option}", value, 1, 3600)))
+            settings = settings._replace(timeout_s=_timeout_s(value))
         elif name == "token_file" and value:
             settings = settings._replace(token=partial(token_of_file, Path(value).absolute()))
         elif name == "tls_ca" and value:
@@ -166,6 +168,20 @@ def is_option(option: str) -> bool:
         or option == "remount"
         or option.partition("=")[0] in _OWN_OPTIONS
     )
+
+
+def _cache_bytes(value: str) -> int:
+    with contextlib.suppress(ValueError):
+        if 16 * _MIB <= (size := parse_size(value, _MIB)) <= _CACHE_MAX_MIB * _MIB:
+            return size
+    raise ValueError(f"-o cache={value}: must be from 16 to {_CACHE_MAX_MIB} MiB, such as 256 (MiB) or 1.5G")
+
+
+def _timeout_s(value: str) -> float:
+    with contextlib.suppress(ValueError):
+        if 1 <= (timeout_s := parse_duration(value)) <= 3600:
+            return timeout_s
+    raise ValueError(f"-o timeout={value}: must be from 1 to 3600 seconds, such as 30 or 2m")
 
 
 def _number(what: str, value: str, least: int, most: int) -> int:

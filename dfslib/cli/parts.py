@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import re
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -12,11 +11,10 @@ from typing import IO, Final
 
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
+from dfslib.units import parse_size
 
 PIECE_BYTES: Final = 256 << 10
 """What a datanode is asked for at once."""
-_COUNT: Final = re.compile(r"([+-]?)([0-9]{1,18})([kKMGT]?)")
-_UNITS: Final = {"": 1, "k": 1 << 10, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 
 def add_arguments(parser: argparse.ArgumentParser, which: str, signed: str) -> None:
@@ -31,10 +29,11 @@ def add_arguments(parser: argparse.ArgumentParser, which: str, signed: str) -> N
 
 def count(text: str) -> tuple[str, int]:
     """The sign and the number."""
-    match = _COUNT.fullmatch(text)
-    if match is None:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number such as 20 or 4K")
-    return match[1], int(match[2]) * _UNITS[match[3]]
+    sign = text[0] if text.startswith(("+", "-")) else ""
+    try:
+        return sign, parse_size(text.removeprefix(sign))
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number such as 20, 4K or 1.5M") from None
 
 
 def rewrite(words: list[str]) -> list[str]:

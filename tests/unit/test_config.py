@@ -45,7 +45,7 @@ GOOD: dict[str, dict[str, Any]] = {
     "DFS_DEAD_AFTER": {"60": 60.0},
     "DFS_STALL_TIMEOUT": {"10": 10.0},
     "DFS_BODY_TIMEOUT": {"60": 60.0},
-    "DFS_GARBAGE_DELAY": {"1e3": 1000.0},
+    "DFS_GARBAGE_DELAY": {"1e3": 1000.0, "1.5h": 5400.0},
     "DFS_CHECKPOINT_EVERY": {"0.5": 0.5},
     "DFS_LOG_COPIES": {"0": 0, "1": 1},
     "DFS_SESSION_GRACE": {"0.5": 0.5},
@@ -65,7 +65,7 @@ GOOD: dict[str, dict[str, Any]] = {
     "DFS_NAMENODE_URL": {"http://h": "http://h/", "https://h:1/p": "https://h:1/p/", "http://[::1]:8/": "http://[::1]:8/"},
     "DFS_ADVERTISE_HOST": {"node-1": "node-1"},
     "DFS_PUBLIC_URL": {"http://h:8181/": "http://h:8181/", "h:8181": "http://h:8181/"},
-    "DFS_REPAIR_RATE": {"1": 1, "100MiB": 100 << 20},
+    "DFS_REPAIR_RATE": {"1": 1, "1.5G/s": 3 << 29, "100MiB": 100 << 20},
     "DFS_RESERVED_SPACE": {"0": 0, "512M": 512 << 20, "1GiB": 1 << 30, "2 tb": 2 << 40, "1024k": 1 << 20},
     "DFS_EXPORT_RELAY": {"auto": "auto", "always": "always"},
     "DFS_EXPORT_ROOT": {"/srv": (Path("/srv"),), "a b\nc": (Path("a b"), Path("c"))},
@@ -80,7 +80,7 @@ GOOD: dict[str, dict[str, Any]] = {
     "DFS_FUSE_MINOR": {"31": 31, "47": 47},
 }  # fmt: skip
 
-SECONDS = ["0", "-1", "nan", "inf", "soon", "1e9", "5s"]
+SECONDS = ["0", "-1", "nan", "inf", "soon", "1e9", "5x", "0s"]
 URLS = [
     "8180", "h:8180x", "h/p:1", "ftp://h/", "http://", "http://h:99999/", "http://h:x/", "http://h/?q", "http://h/#f",
     "http://a b/",
@@ -142,7 +142,7 @@ BAD: dict[str, list[str]] = {
     "DFS_ADVERTISE_HOST": ["\t"],
     "DFS_PUBLIC_URL": ["h", *URLS],
     "DFS_REPAIR_RATE": ["0", "-1", "fast"],
-    "DFS_RESERVED_SPACE": ["-1", "1.5G", "many", "1P", "G", "\u0661"],
+    "DFS_RESERVED_SPACE": ["-1", "1.5", "many", "1X", "G", "\u0661"],
     "DFS_EXPORT_RELAY": ["1", "never"],
     "DFS_EXPORT_ROOT": ["a\0b", "a\n"],
     "DFS_EXPORT_PATH": ["/", "a", "/a/../b", "/a\n"],

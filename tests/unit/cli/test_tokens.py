@@ -105,7 +105,7 @@ def test_revoke(run: Run, cluster: FakeCluster, asked: Asked) -> None:
         "token", "token make", "token revoke", "token revoke a --path /b", "token ls a", "token create a",
         "token ls --ro", "token create --gid 5", "token create --admin --uid 5", "token create --uid 5 --groups a,b",
         "token revoke a --ttl 3d", "token ls --path /a", "token create --ro --rw",
-        "token create --ttl 30", "token create --ttl 0d", "token create --ttl 101w1d", "token create --ttl 99999d",
+        "token create --ttl 30", "token create --ttl 0d", "token create --ttl 5300w1d", "token create --ttl 99999d",
         "token create --name=", "token ls --data-dir /a --secret-file /b", "token ls --secret-file /dev/null",
     ],
 )  # fmt: skip

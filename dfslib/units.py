@@ -1,0 +1,44 @@
+"""Parsers for the sizes, rates and durations that people type, in variables, options and mount options."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_NUMBER: Final = r"([0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20})(?:e([+-]?[0-9]{1,2}))?"
+_SIZE: Final = re.compile(rf"{_NUMBER}\s*(?:([kmgtp])(?:i?b?)|(b))?", re.IGNORECASE | re.ASCII)
+_DURATION_PART: Final = rf"{_NUMBER}\s*(ms|min|s|m|h|d|w)\s*"
+_SECONDS: Final = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
+
+
+def parse_size(text: str, bare_unit_bytes: int = 1) -> int:
+    """Return the bytes in `4096`, `512M` or `1.5GiB`, rounded up. Units are powers of 1024, in any case. A number
+    without one counts in `bare_unit_bytes`. Raises ValueError."""
+    if match := _SIZE.fullmatch(text.strip()):
+        number, exponent, prefix, in_bytes = match.groups()
+        unit = 1024 ** ("kmgtp".index(prefix.lower()) + 1) if prefix else 1 if in_bytes else bare_unit_bytes
+        whole, _, fraction = number.partition(".")
+        power = int(exponent or 0) - len(fraction)  # in integers, since a float is inexact above 8 PiB
+        size, rest = divmod(int(whole + fraction) * unit * 10 ** max(power, 0), 10 ** max(-power, 0))
+        if size < 1 << 63 and not (rest and unit == 1):  # `1.5` has lost its unit
+            return int(size) + bool(rest)
+    raise ValueError("must be a size such as 4096, 512M or 1.5GiB")
+
+
+def parse_rate(text: str) -> int:
+    """Return the bytes per second in a size, which may end in `/s`. Raises ValueError."""
+    try:
+        return parse_size(text.strip().lower().removesuffix("/s"))
+    except ValueError:
+        raise ValueError("must be bytes per second, such as 512K, 1.5G or 10MiB/s") from None
+
+
+def parse_duration(text: str) -> float:
+    """Return the seconds in `90`, `500ms`, `1.5h` or `1h30m`. Raises ValueError."""
+    text = text.strip().lower()
+    if re.fullmatch(_NUMBER, text):
+        return float(text)
+    if not re.fullmatch(f"(?:{_DURATION_PART})+", text):
+        raise ValueError("must be a duration such as 90 (seconds), 500ms, 15m, 1.5h, 30d or 2w")
+    parts = re.findall(_DURATION_PART, text)
+    return sum(float(f"{number}e{exponent or 0}") * _SECONDS[unit] for number, exponent, unit in parts)
