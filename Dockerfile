@@ -13,7 +13,8 @@ RUN /opt/dfs/bin/python -m pip install --no-cache-dir --disable-pip-version-chec
 COPY server.py dfs.py name_node.py data_node.py export_node.py http_client.py /opt/dfs/app/
 COPY dfs /opt/dfs/app/dfs
 COPY dfslib /opt/dfs/app/dfslib
-RUN /opt/dfs/bin/python -m compileall -q --invalidation-mode unchecked-hash /opt/dfs/lib /opt/dfs/app
+RUN ln -s ../app/dfs.py /opt/dfs/bin/dfs \
+    && /opt/dfs/bin/python -m compileall -q --invalidation-mode unchecked-hash /opt/dfs/lib /opt/dfs/app
 
 FROM ${BASE_IMAGE}
 RUN groupadd --gid 8180 dfs && useradd --uid 8180 --gid dfs --no-create-home --home-dir /data --shell /usr/sbin/nologin dfs \

@@ -1,7 +1,7 @@
-# The cluster, for one host and for a swarm:
-#   DATA_HOST=localhost docker-compose up -d --build
-#   docker stack deploy -c <(DATA_HOST=<public address> docker-compose config) dfs
-# Settings of your own go into .env; .env.example names them all.
+# The cluster, on one host or on a swarm (docs/swarm.md):
+#   DATA_HOST=localhost docker compose up -d --build
+#   DATA_HOST=<public address> docker stack deploy -c docker-compose.yml dfs
+# .env.example lists all settings. `docker stack deploy` does not read .env, so load it first: set -a; . ./.env; set +a
 version: "3.8"
 
 x-logging: &logging
@@ -25,6 +25,11 @@ services:
         BASE_IMAGE: ${BASE_IMAGE:-python:3.12-slim-bookworm}
     environment:
       DFS_NODE_CLASS: name_node.NameNode
+      # Datanodes join here without a secret or an approval. NEVER publish this port.
+      DFS_JOIN_PORT: "8190"
+      DFS_AUTH: ${DFS_AUTH:-}
+      DFS_JOIN: ${DFS_JOIN:-}
+      DFS_AUDIT: ${DFS_AUDIT:-}
       DFS_REPLICATION: ${DFS_REPLICATION:-all}
       DFS_MIN_REPLICAS: ${DFS_MIN_REPLICAS:-}
       DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
@@ -64,8 +69,8 @@ services:
     environment:
       DFS_NODE_CLASS: data_node.DataNode
       DFS_PORT: "8181"
-      DFS_NAMENODE_URL: http://name:8180/
-      DFS_PUBLIC_URL: ${DATA_HOST:?set DATA_HOST to the address by which clients reach the datanodes}:${DATA_PORT:-8181}
+      DFS_NAMENODE_URL: http://name:8190/
+      DFS_PUBLIC_URL: ${DATA_HOST:?set DATA_HOST to the address by which clients reach the datanodes, or load .env into the shell}:${DATA_PORT:-8181}
       DFS_RESERVED_SPACE: ${DFS_RESERVED_SPACE:-64MiB}
       DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
       DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}

@@ -1,9 +1,10 @@
-# A folder of one host, offered to everybody who uses the tree (docs/exports.md).
-#   EXPORT_FOLDER=/srv/photos EXPORT_PATH=/machines/alice/photos EXPORT_HOST=<address of this host> \
-#     NAMENODE_URL=http://<address of the namenode>:8180/ docker-compose -f deploy/export.yml up -d
+# Exports a folder of one host into the tree (docs/exports.md). As an overlay, it joins over the stack's network:
+#   EXPORT_FOLDER=/srv/photos EXPORT_PATH=/machines/alice/photos EXPORT_HOST=<address of the host> EXPORT_NODE=<its name> \
+#     DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/export.yml dfs
+# By itself, it needs `dfs node approve`, or an admin token in EXPORT_TOKEN for its first start:
+#   EXPORT_FOLDER=... EXPORT_PATH=... EXPORT_HOST=... NAMENODE_URL=http://<address of the namenode>:8180/ \
+#     docker compose -f deploy/export.yml up -d
 # For others to change the files: EXPORT_PATH=/machines/alice/photos:rw EXPORT_READ_ONLY=false EXPORT_USER=<uid>:<gid>
-# On a swarm, where EXPORT_NODE is the host's name:
-#   docker stack deploy -c <(EXPORT_NODE=... EXPORT_FOLDER=... docker-compose -f deploy/export.yml config) photos
 version: "3.8"
 
 services:
@@ -17,7 +18,8 @@ services:
     environment:
       DFS_NODE_CLASS: export_node.ExportNode
       DFS_PORT: ${EXPORT_PORT:-8190}
-      DFS_NAMENODE_URL: ${NAMENODE_URL:?set NAMENODE_URL to where the namenode answers}
+      DFS_NAMENODE_URL: ${NAMENODE_URL:-http://name:8190/}
+      DFS_TOKEN: ${EXPORT_TOKEN:-}
       DFS_ADVERTISE_HOST: ${EXPORT_HOST:?set EXPORT_HOST to the address by which others reach this host}
       DFS_EXPORT_ROOT: /export
       DFS_EXPORT_PATH: ${EXPORT_PATH:?set EXPORT_PATH to where the folder is to be in the tree}

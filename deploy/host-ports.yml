@@ -1,7 +1,7 @@
 # Overlay: datanodes published on their own hosts, under the hosts' names, instead of through the routing mesh.
 # Clients are redirected to the very datanode that has the bytes. For swarms whose hosts' names resolve for clients,
 # and for kernels without IPVS.
-#   docker stack deploy -c <(DATA_HOST=host docker-compose -f docker-compose.yml -f deploy/host-ports.yml config) dfs
+#   DATA_HOST=unused docker stack deploy -c docker-compose.yml -c deploy/host-ports.yml dfs
 version: "3.8"
 
 services:

@@ -2,8 +2,7 @@
 # with the metadata that it has. All servers share a secret, in the file DFS_SECRET (./dfs.secret). Label the managers
 # first; `name` stays where its volume is:
 #   docker node update --label-add dfs.namenode=1 HOST        and 2 and 3 for the others
-#   docker stack deploy -c <(DATA_HOST=... docker-compose -f docker-compose.yml -f deploy/namenodes.yml config) dfs
-# Where `name` ends within 20 s of that, swarm goes back to the single one, which refuses a group's folder: deploy again.
+#   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/namenodes.yml dfs
 version: "3.8"
 
 x-group: &group
@@ -41,6 +40,9 @@ x-deploy: &deploy
 x-environment: &environment
   <<: *group
   DFS_NODE_CLASS: name_node.NameNode
+  DFS_AUTH: ${DFS_AUTH:-}
+  DFS_JOIN: ${DFS_JOIN:-}
+  DFS_AUDIT: ${DFS_AUDIT:-}
   DFS_REPLICATION: ${DFS_REPLICATION:-all}
   DFS_MIN_REPLICAS: ${DFS_MIN_REPLICAS:-}
   DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
@@ -49,7 +51,7 @@ x-environment: &environment
 
 services:
   name:
-    environment: {<<: *group, DFS_NODE_ID: "1"}
+    environment: {<<: *group, DFS_NODE_ID: "1", DFS_JOIN_PORT: ""}
     secrets: [dfs]
     deploy:
       placement: {constraints: [node.role == manager, node.labels.dfs.namenode == 1]}

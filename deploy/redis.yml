@@ -1,6 +1,6 @@
 # Overlay: the metadata is in a Redis, and a second namenode stands by on another manager. The namenodes' volumes may be lost;
 # that of the Redis may not (docs/operations.md, "Metadata in a database").
-#   docker stack deploy -c <(DATA_HOST=... docker-compose -f docker-compose.yml -f deploy/redis.yml config) dfs
+#   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/redis.yml dfs
 version: "3.8"
 
 services:

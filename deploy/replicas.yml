@@ -1,6 +1,6 @@
 # Overlay: a number of datanodes (DATA_REPLICAS) wherever swarm places them, instead of one a host. Each slot has a
 # volume of its own. For shared or network storage, and for trying a cluster on one host.
-#   docker stack deploy -c <(DATA_HOST=... docker-compose -f docker-compose.yml -f deploy/replicas.yml config) dfs
+#   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/replicas.yml dfs
 version: "3.8"
 
 services:

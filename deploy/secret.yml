@@ -1,6 +1,6 @@
-# Overlay: a secret that all servers share, in the file DFS_SECRET (./dfs.secret). Without it nobody adds a datanode, and
-# who has it may always make tokens.
-#   docker stack deploy -c <(DATA_HOST=... docker-compose -f docker-compose.yml -f deploy/secret.yml config) dfs
+# Overlay: a secret that all servers share, in the file DFS_SECRET (./dfs.secret). With it, datanodes outside the stack join
+# without an approval, and the stack's network alone no longer admits a server. The secret can always create tokens.
+#   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/secret.yml dfs
 version: "3.8"
 
 x-secret: &secret

@@ -16,12 +16,15 @@ x-secrets: &secrets
 
 services:
   name:
-    environment: *files
+    environment:
+      <<: *files
+      # For `docker exec CONTAINER dfs ...`. The certificate must therefore name localhost.
+      DFS_URL: https://localhost:8180/
     secrets: *secrets
   data:
     environment:
       <<: *files
-      DFS_NAMENODE_URL: https://name:8180/
+      DFS_NAMENODE_URL: https://name:8190/
     secrets: *secrets
 
 # DFS_TLS_EXTERNAL=true: `docker secret create` has made them, and the files are not read.

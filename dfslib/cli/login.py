@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, describe
+from dfslib.security.setup_codes import read_setup_code
 
 if TYPE_CHECKING:
     from dfslib.runtime.logins import Login
@@ -51,6 +52,23 @@ def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]
     return urls
 
 
+def add_setup_code(parser: argparse.ArgumentParser) -> None:
+    """Add `--code` to a command that is needed before the namenode can create tokens."""
+    parser.add_argument(
+        "--code",
+        dest="setup_code",
+        metavar="CODE",
+        type=_setup_code,
+        help="the setup code from the namenode's log, instead of a token, while its metadata is not open",
+    )
+
+
+def _setup_code(text: str) -> str:
+    if (code := read_setup_code(text)) is None:
+        raise argparse.ArgumentTypeError("a setup code has the form XXXX-XXXX-XXXX-XXXX")
+    return code
+
+
 def _configure(parser: argparse.ArgumentParser) -> None:
     add_address(parser)
     parser.add_argument("--code", type=nonempty, help="the setup code or a token (default: prompt, or standard input)")
@@ -66,15 +84,15 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.complain("no setup code or token was given: use the prompt, --code or standard input")
         raise SystemExit(2)
     logins.make_folder()  # fail before the code, which works only once, is spent
-    is_code = not secret.startswith("dfs_")
-    login = _exchange(secret, invocation) if is_code else _check(secret, invocation)
+    code = read_setup_code(secret)
+    login = _exchange(code, invocation) if code else _check(secret, invocation)
     if login is None:
         return
     try:
         logins.store(urls, login)
     except OSError as error:
         invocation.complain(f"cannot store the token: {describe(error)}")
-        if is_code:
+        if code:
             invocation.complain("the setup code is spent, so keep the admin token that follows")
             invocation.line(login.token)
         return
@@ -100,10 +118,19 @@ def _read_secret(given: str | None) -> str:
 
 def _exchange(code: str, invocation: Invocation) -> Login:
     from dfslib.client.tokens import exchange_setup_code
+    from dfslib.errors import Unavailable
     from dfslib.runtime.logins import Login, token_name
 
     invocation.token = str  # no token, whatever is stored or set
-    return Login(exchange_setup_code(invocation.namenode.transport, code, token_name()).token, is_admin=True)
+    try:
+        return Login(exchange_setup_code(invocation.namenode.transport, code, token_name()).token, is_admin=True)
+    except OSError as error:
+        if isinstance(error.__cause__, Unavailable):
+            invocation.complain(
+                "the namenode cannot create a token before its metadata is open: "
+                "until then, pass the code as --code to dfs status, node, restore and namenode open"
+            )
+        raise
 
 
 def _check(token: str, invocation: Invocation) -> Login | None:
@@ -114,7 +141,7 @@ def _check(token: str, invocation: Invocation) -> Login | None:
 
     parsed = read_token(token)
     if parsed is None:
-        invocation.complain("this token is incomplete or mistyped: a token is one word of 56 characters")
+        invocation.complain("this is neither a setup code (XXXX-XXXX-XXXX-XXXX) nor a complete token (dfs_...)")
         return None
     invocation.token = token
     try:

@@ -69,6 +69,7 @@ def _run(arguments: list[str]) -> int:
     try:
         args, url = parse(arguments)
         invocation = Invocation(url, args.timeout, wait=args.wait, quiet=args.quiet, shows_requests=args.requests)
+        invocation.token = getattr(args, "setup_code", None)
         args.run(args, invocation)
     except SystemExit as end:
         return int(end.code or 0)

@@ -13,6 +13,7 @@ from dfslib.cli import group
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.login import add_setup_code
 from dfslib.cli.servers import HERE, add_server_options, is_here, serve
 from dfslib.cli.status import describe_metadata
 from dfslib.server_urls import DEFAULT_PORT
@@ -36,6 +37,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "namenode", metavar="ID", nargs="?", type=nonempty, help="remove, transfer: its number; add: ID@HOST:PORT"
     )
     add_json(parser)
+    add_setup_code(parser)
     add_server_options(parser, DEFAULT_PORT, "metadata")
     parser.add_argument("--replication", metavar="N|all", type=nonempty, help="copies of each block (default: all)")
     parser.add_argument(

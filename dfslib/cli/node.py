@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.login import add_setup_code
 from dfslib.cli.sizes import human
 from dfslib.cli.status import moment
 from dfslib.cli.tables import align
@@ -33,6 +34,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "--force", action="store_true", help="revoke: also where it has the last copy of something, which is lost then"
     )
     add_json(parser)
+    add_setup_code(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli import group
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.login import add_setup_code
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import human, percent
 from dfslib.cli.tables import align
@@ -33,6 +34,7 @@ def duration(seconds: float) -> str:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
+    add_setup_code(parser)
 
 
 def moment(seconds: float) -> str:

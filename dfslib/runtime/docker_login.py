@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 LIMIT_S: Final = 30.0
 """For the whole lookup. A namenode that has just been deployed needs some seconds to open its store."""
-_CREATE: Final = ("dfs.py", "token", "create", "--admin", "--quiet", "--timeout", "20", "--name")
+_CREATE: Final = ("dfs", "token", "create", "--admin", "--quiet", "--timeout", "20", "--name")
 _NAMENODE_CLASSES: Final = ("name_node.NameNode", "dfslib.namenode.node.NameNode")
 _STACK_LABELS: Final = ("com.docker.stack.namespace", "com.docker.compose.project")
 _PROBE_S: Final = 1.0
@@ -167,7 +167,7 @@ def _mesh_ports(engine: APIClient, namenode: _Container) -> Iterator[_Published]
     label, name = namenode.stack
     if label != _STACK_LABELS[0] or not engine.info()["Swarm"].get("ControlAvailable"):
         return
-    for service in engine.services(filters={"label": f"{label}={name}"}):
+    for service in engine.services(filters={"label": f"{label}={name}"}):  # type: ignore[no-untyped-call]
         inside = _namenode_port(_variables(service["Spec"]["TaskTemplate"].get("ContainerSpec", {})))
         for port in service.get("Endpoint", {}).get("Ports") or ():
             if (port["PublishMode"], port["Protocol"], str(port["TargetPort"])) == ("ingress", "tcp", inside):
@@ -183,7 +183,7 @@ def _leads_to(url: str, addresses: set[_Address], names: set[str | None], publis
     """Return whether a connection to `url` can end nowhere but at one of the published ports."""
     host, port = place_of(url)
     assert port is not None
-    if urlsplit(url).path.strip("/") or (host not in names and host not in map(str, addresses)):
+    if urlsplit(url).path.strip("/") or (host not in names and host not in {str(one) for one in addresses}):
         return False
     others = [address for address in addresses if not any(one.covers(address, port) for one in published)]
     return len(others) < len(addresses) and not any(_listens(address, port) for address in others)
@@ -198,8 +198,8 @@ def _listens(address: _Address, port: int) -> bool:
 
 
 def _create_token(engine: APIClient, namenode: _Container) -> str:
-    run = engine.exec_create(namenode.id, [*_CREATE, token_name()])
-    out, err = (bytes(part or b"").decode(errors="replace").strip() for part in engine.exec_start(run, demux=True))
+    run = engine.exec_create(namenode.id, [*_CREATE, token_name()])["Id"]
+    out, err = ((part or b"").decode(errors="replace").strip() for part in engine.exec_start(run, demux=True))
     if read_token(out) is None:
         raise Unavailable(f"`dfs token create` failed in the container {namenode.id[:12]}: {err[-300:] or 'no token'}")
     return out

@@ -22,6 +22,7 @@ from dfslib.errors import NoToken, Unavailable
 from dfslib.runtime import logins
 from dfslib.runtime.logins import Login
 from dfslib.runtime.logs import event
+from dfslib.security.setup_codes import read_setup_code
 
 log = logging.getLogger("dfs.login")
 
@@ -81,6 +82,11 @@ class ShownToken:
         command = f"dfs login {shlex.quote(logins.as_typed(self._urls))}"
         if self._stored is not None:
             return NoToken(self._stored.advice(refused, command))
+        if read_setup_code(refused):
+            return NoToken(
+                "the namenode does not accept this setup code: it changes at each start, and replaces a token only "
+                f"until the metadata is open; after that, run `{command}`"
+            )
         if not refused:
             return NoToken(f"the namenode requires a token: run `{command}`")
         return NoToken(

@@ -6,18 +6,19 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.cluster.real_cluster import ROOT, alive_datanodes, free_ports, wait_until
+from tests.cluster.real_cluster import ROOT, free_ports, wait_until
 from tests.swarm import engine
+from tests.swarm.access import alive_datanodes, log_in
 
 OVERLAYS = {
     name: ROOT / "deploy" / f"{name}.yml" for name in ("host-ports", "namenodes", "redis", "replicas", "secret", "tls")
 }
 
 
-def files(overlays: Sequence[str | Path] = ()) -> list[str | Path]:
-    """Arguments of docker-compose for our file and these overlays: names below `deploy`, or paths."""
+def files(overlays: Sequence[str | Path] = (), option: str = "-f") -> list[str | Path]:
+    """Arguments that name our file and these overlays: names below `deploy`, or paths. `option`: -c for a stack."""
     paths = [OVERLAYS[overlay] if isinstance(overlay, str) else overlay for overlay in overlays]
-    return [part for path in [ROOT / "docker-compose.yml", *paths] for part in ("-f", path)]
+    return [part for path in [ROOT / "docker-compose.yml", *paths] for part in (option, path)]
 
 
 def settings(image: str, **changes: str) -> dict[str, str]:
@@ -40,6 +41,8 @@ class Project:
         self.name = name
         self.env = settings(image, **changes)
         self._overlays = overlays
+        self.token = ""
+        """An admin token, which is also stored as the login for `url`."""
         self.url = f"http://localhost:{self.env['NAME_PORT']}/"
 
     def compose(self, *arguments: str) -> str:
@@ -51,6 +54,7 @@ class Project:
         self.wait_alive()
 
     def wait_alive(self) -> None:
+        self.token = self.token or log_in(self.url, f"com.docker.compose.project={self.name}")
         wait_until(lambda: alive_datanodes(self.url) == 1, f"{self.name} has its datanode", pause_s=0.2)
 
     def down(self, *arguments: str) -> None:

@@ -1,4 +1,7 @@
-"""A Docker engine and the project's image on it, for tests: a running dockerd is used, else one is started and ended.
+"""A Docker engine and the project's image on it, for tests. The tests start their own dockerd.
+
+It listens on a socket of its own. Only `run` and `client` know that socket, so DFS clients in the tests find no engine
+unless a test gives them `variables()`.
 
 No image is pulled. The base is Debian, made with debootstrap once and kept by the engine under `BASE`.
 What the `docker` package has no call for (stacks, `run --rm` with its volumes) goes through the command line.
@@ -32,6 +35,14 @@ _CERTIFICATES = Path("/etc/ssl/certs/ca-certificates.crt")
 _DEBIAN = "http://deb.debian.org/debian"
 
 
+_own: dict[str, str] = {}
+
+
+def variables() -> dict[str, str]:
+    """The environment that points Docker's clients at the engine of the tests."""
+    return dict(_own)
+
+
 def missing() -> str:
     """Why no engine can be had here; empty where one can."""
     lacking = [name for name in _PROGRAMS if shutil.which(name) is None]
@@ -45,7 +56,7 @@ def run(
 ) -> str:
     """Standard output of a command; fails with its standard error."""
     done = subprocess.run(
-        words, env=os.environ | (env or {}), cwd=folder, capture_output=True, text=True, timeout=timeout_s
+        words, env=os.environ | variables() | (env or {}), cwd=folder, capture_output=True, text=True, timeout=timeout_s
     )
     assert done.returncode == 0, f"{' '.join(map(str, words))}: {done.returncode}\n{done.stdout}\n{done.stderr}"
     return done.stdout
@@ -56,28 +67,29 @@ def command(*arguments: str | Path, timeout_s: float = LONG_S) -> str:
     return run(["docker", *arguments], timeout_s=timeout_s).strip()
 
 
+def attempt(*arguments: str, timeout_s: float = DEADLINE_S) -> subprocess.CompletedProcess[str]:
+    """Run `docker ARGUMENTS`, which may fail."""
+    env = os.environ | variables()
+    return subprocess.run(["docker", *arguments], env=env, capture_output=True, text=True, timeout=timeout_s)
+
+
 @functools.cache
 def client() -> DockerClient:
     """For the engine that runs."""
-    return docker.from_env()
+    return docker.from_env(environment=variables())
 
 
 def answers() -> bool:
-    return subprocess.run(["docker", "version"], capture_output=True, timeout=DEADLINE_S).returncode == 0
+    return attempt("version").returncode == 0
 
 
 @contextlib.contextmanager
 def running_engine(folder: Path) -> Iterator[None]:
-    """An engine that answers. One that this started is ended with the context."""
-    if answers():
-        try:
-            yield
-        finally:
-            _forget_client()
-        return
+    """An engine that answers until the context ends. It fails to start if the machine's own engine is running."""
+    _own["DOCKER_HOST"] = f"unix:///run/dfs-test-docker-{os.getpid()}.sock"  # `folder` may be too long for a socket
     log = folder / "dockerd.log"
     with log.open("wb") as output:
-        process = subprocess.Popen(["dockerd"], stdout=output, stderr=output)
+        process = subprocess.Popen(["dockerd", "--host", _own["DOCKER_HOST"]], stdout=output, stderr=output)
     try:
 
         def started() -> bool:
@@ -88,6 +100,7 @@ def running_engine(folder: Path) -> Iterator[None]:
         yield
     finally:
         _forget_client()
+        _own.clear()
         process.send_signal(signal.SIGTERM)
         try:
             process.wait(DEADLINE_S)
@@ -146,4 +159,15 @@ def derive(tag: str, *instructions: str) -> str:
     name = f"{IMAGE.split(':')[0]}:{tag}"
     dockerfile = io.BytesIO("\n".join([f"FROM {IMAGE}", *instructions]).encode())
     client().images.build(fileobj=dockerfile, tag=name, rm=True)
+    return name
+
+
+def redis_image() -> str:
+    """The name of an image with Debian's Redis, which stands in for `redis:7`."""
+    name = "dfs-test-redis:latest"
+    if not client().images.list(name):
+        make_base()
+        install = "apt-get update && apt-get install -y --no-install-recommends redis-server"
+        lines = [f"FROM {BASE}", f"RUN {install} && install -d -o redis /data", "WORKDIR /data"]
+        client().images.build(fileobj=io.BytesIO("\n".join(lines).encode()), tag=name, rm=True, network_mode="host")
     return name

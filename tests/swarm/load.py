@@ -80,7 +80,9 @@ def write_and_read(number: int) -> None:
 
 def get_plainly() -> None:
     for _ in rounds():
-        with urllib.request.urlopen(f"{TARGET}fs/fixed", timeout=PATIENCE_S) as answer:
+        request = urllib.request.Request(f"{TARGET}fs/fixed")
+        request.add_unredirected_header("Authorization", f"Bearer {os.environ['DFS_TOKEN']}")
+        with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
             check(answer.read(), 7)
         counts["plain"] += 1
 

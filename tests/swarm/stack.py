@@ -12,9 +12,10 @@ from pathlib import Path
 
 from docker.models.containers import Container
 
-from tests.cluster.real_cluster import ROOT, alive_datanodes, wait_until
+from tests.cluster.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 from tests.swarm import engine
+from tests.swarm.access import alive_datanodes, log_in
 from tests.swarm.compose import files, settings
 
 INSIDE = ROOT / "tests" / "swarm" / "inside.yml"
@@ -30,21 +31,27 @@ class Stack:
     def __init__(self, name: str, image: str, overlays: Sequence[str | Path], **env: str) -> None:
         self.name = name
         self.overlays = overlays
+        self.token = ""
+        """An admin token, which is also stored as the login for `url`."""
         self.env = settings(image, **env)
         self.url = f"http://localhost:{self.env['NAME_PORT']}/"
 
     def deploy(self, datanodes: int, **env: str) -> None:
         """`docker stack deploy`, as docs/swarm.md has it; returns when so many datanodes are alive."""
         self.env |= env
-        command = ["docker", "stack", "deploy", "--resolve-image", "never", "-c", "-", self.name]
-        subprocess.run(command, input=self.config(), text=True, check=True, capture_output=True, timeout=_DEADLINE_S)
+        self.submit()
         self.wait_alive(datanodes)
 
-    def config(self) -> str:
-        """The compose files, as one."""
-        return engine.run(["docker-compose", *files(self.overlays), "config"], env=self.env)
+    def submit(self) -> None:
+        """Deploy without waiting or logging in."""
+        engine.run(["docker", "stack", "deploy", "--resolve-image", "never", *self.sources(), self.name], env=self.env)
+
+    def sources(self) -> list[str | Path]:
+        """The `-c` arguments."""
+        return files(self.overlays, "-c")
 
     def wait_alive(self, count: int) -> None:
+        self.token = self.token or log_in(self.url, f"com.docker.stack.namespace={self.name}")
         wait_until(lambda: alive_datanodes(self.url) == count, f"{count} datanodes alive", _DEADLINE_S, 0.3)
 
     def wait_settled(self) -> None:
@@ -81,7 +88,7 @@ class Stack:
 
     def _is_given_up(self) -> bool:
         """Once it is said to be: `docker stack rm` fails while a container that ends still uses a network."""
-        done = subprocess.run(["docker", "stack", "rm", self.name], capture_output=True, text=True, timeout=_DEADLINE_S)
+        done = engine.attempt("stack", "rm", self.name, timeout_s=_DEADLINE_S)
         if done.returncode != 0:
             print(f"docker stack rm {self.name}: {done.stderr.strip()}")
         return done.returncode == 0
@@ -116,8 +123,8 @@ class Stack:
     def update(self, service: str, image: str, state: str = "completed") -> None:
         """A rolling update of one service to another image; fails unless swarm says in the end that it is `state`."""
         name = f"{self.name}_{service}"
-        command = ["docker", "service", "update", "--quiet", "--no-resolve-image", "--image", image, name]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=5 * DEADLINE_S)
+        command = ["service", "update", "--quiet", "--no-resolve-image", "--image", image, name]
+        done = engine.attempt(*command, timeout_s=5 * DEADLINE_S)
 
         def status() -> dict[str, str]:
             found: dict[str, str] = engine.client().services.get(name).attrs["UpdateStatus"]
@@ -147,7 +154,9 @@ class Stack:
 
     def python(self, program: str, *arguments: str) -> str:
         """Output of a Python program in the client's container."""
-        status, out = self.client().exec_run(["python3", "-c", program, *arguments])
+        status, out = self.client().exec_run(
+            ["python3", "-c", program, *arguments], environment={"DFS_TOKEN": self.token}
+        )
         assert isinstance(out, bytes)  # in pieces only where that is asked for
         assert status == 0, out.decode()
         return out.decode().strip()
@@ -179,7 +188,8 @@ def load(on: Stack, *options: str, url: str = "http://name:8180/") -> Iterator[N
     client = on.client()
     client.exec_run(["rm", "-f", "/tmp/stop"])
     assert client.id is not None
-    command = ["docker", "exec", "-i", client.id, "python3", "-", url, *options]
+    command = ["docker", "-H", engine.variables()["DOCKER_HOST"], "exec", "-i", "-e", f"DFS_TOKEN={on.token}"]
+    command += [client.id, "python3", "-", url, *options]
     with _load(command, lambda: client.exec_run(["touch", "/tmp/stop"])):
         yield
 

@@ -17,6 +17,8 @@ from tests.swarm.compose import OVERLAYS, Project, files, project, settings
 
 _ADDED_BYTES_MAX = 80 << 20
 """What the image may be larger than its base: the locked packages and the project."""
+_COMPOSE = {"docker compose": "docker-compose"}
+"""Whichever version of Compose is first in PATH."""
 
 
 def test_the_image_is_small_and_runs_as_nobody_special(image: str) -> None:
@@ -38,13 +40,19 @@ def test_every_part_is_in_the_image(image: str) -> None:
 
 
 @pytest.mark.parametrize("overlays", [names for n in range(3) for names in combinations(sorted(OVERLAYS), n)])
-def test_every_combination_of_compose_files_is_valid(overlays: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("reader", ["compose", "stack"])
+def test_every_combination_of_compose_files_is_valid(overlays: tuple[str, ...], reader: str) -> None:
     if reason := engine.missing():
         pytest.skip(f"docker-compose cannot run here: {reason}")
-    config = engine.run(["docker-compose", *files(overlays), "config"], env=settings("dfs:latest"))
+    words = ["docker-compose", *files(overlays), "config"]
+    if reader == "stack":
+        words = ["docker", "stack", "config", *files(overlays, "-c")]
+    config = engine.run(words, env=settings("dfs:latest"))
     assert "stop-first" in config
     assert ("mode: host" in config) == ("host-ports" in overlays)
+    assert ("mode: ingress" in config) == ("host-ports" not in overlays or "namenodes" in overlays)
     assert ("replicas: 3" in config) == ("replicas" in overlays)
+    assert "target: 8190" not in config, "the join port is never published"
 
 
 def test_without_an_address_for_clients_nothing_is_started() -> None:
@@ -56,14 +64,14 @@ def test_without_an_address_for_clients_nothing_is_started() -> None:
 
 def test_down_and_up_again_keeps_the_data(image: str) -> None:
     content = os.urandom(3 << 20)
-    up, down = ([command] for command in documents.block("DATA_HOST=localhost docker-compose up"))
+    up, down = ([command] for command in documents.block("DATA_HOST=localhost docker compose up"))
     with project("dfs-one-host", image) as one:
         variables = {"COMPOSE_PROJECT_NAME": one.name} | one.env
         with HttpNameNode(one.url) as dfs:
             dfs.mkdir("/docs")
             dfs.tee("/docs/report", content)
-        documents.run(down, {}, ROOT, **variables)
-        documents.run(up, {}, ROOT, **variables)
+        documents.run(down, _COMPOSE, ROOT, **variables)
+        documents.run(up, _COMPOSE, ROOT, **variables)
         one.wait_alive()
         with HttpNameNode(one.url) as dfs:
             assert dfs.cat("/docs/report") == content
@@ -81,20 +89,16 @@ def test_a_container_may_do_no_more_than_it_needs(image: str) -> None:
 
 
 def test_with_a_secret_nobody_joins_without_it(image: str, tmp_path: Path) -> None:
-    """And who is in the namenode's container makes the first token."""
+    """Not even over the stack's own network."""
     secret = tmp_path / "dfs.secret"
-    make, up, token = ([command] for command in documents.block("head -c 32 /dev/urandom"))
+    make, up = ([command] for command in documents.block("head -c 32 /dev/urandom"))
     documents.run(make, {"dfs.secret": str(secret)})
     with project("dfs-closed", image, ["secret"], DFS_SECRET=str(secret)) as closed:
-        variables = {"COMPOSE_PROJECT_NAME": closed.name} | closed.env
-        documents.run(up, {}, ROOT, **variables)
+        documents.run(up, _COMPOSE, ROOT, COMPOSE_PROJECT_NAME=closed.name, **closed.env)
         closed.wait_alive()
-        assert Stranger(closed.url, "f" * 32).enrol().error == "EUNPROVEN"
-        made = documents.run(token, {"exec name": "exec -T name"}, ROOT, **variables).split()[-1]
-        with HttpNameNode(closed.url, token=made) as dfs:
-            assert dfs.ls("/") == []
-        with HttpNameNode(closed.url) as dfs, pytest.raises(PermissionError):
-            dfs.ls("/")
+        address = closed.compose("exec", "-T", "name", "hostname", "-i").split()[0]
+        for url in (closed.url, f"http://{address}:8190/"):
+            assert Stranger(url, "f" * 32).enrol().error == "EUNPROVEN"
 
 
 def test_a_folder_is_exported_by_its_owner_to_be_changed(image: str, tmp_path: Path) -> None:
@@ -107,6 +111,7 @@ def test_a_folder_is_exported_by_its_owner_to_be_changed(image: str, tmp_path: P
         variables = {
             "DFS_IMAGE": image,
             "NAMENODE_URL": f"http://{host}:{tree.env['NAME_PORT']}/",
+            "EXPORT_TOKEN": tree.token,
             "EXPORT_FOLDER": str(tmp_path),
             "EXPORT_PATH": "/alice:rw",
             "EXPORT_READ_ONLY": "false",

@@ -16,7 +16,6 @@ from dfslib.version import VERSION
 from http_client import HttpNameNode
 from tests.cluster.real_cluster import ROOT
 from tests.swarm import documents, engine
-from tests.swarm.compose import OVERLAYS
 from tests.swarm.registry import registry
 from tests.swarm.stack import Stack
 
@@ -73,12 +72,12 @@ def checkout(tmp_path: Path) -> Path:
 
 
 def set_up(checkout: Path, **changes: str) -> None:
-    """`.env.example` with these changes is `.env`. Ingress ports need a kernel with IPVS; `mesh_vm` has one."""
+    """Write `.env.example` with these changes as `.env`."""
     text = (ROOT / ".env.example").read_text()
     for name, value in changes.items():
         text, count = re.subn(rf"^{name}=.*$", f"{name}={value}", text, flags=re.MULTILINE)
         assert count == 1, name
-    (checkout / ".env").write_text(f"{text}\nCOMPOSE_FILE=docker-compose.yml:{OVERLAYS['host-ports']}\n")
+    (checkout / ".env").write_text(text)
 
 
 def test_from_a_bare_swarm_to_a_file_and_to_the_next_image(
@@ -109,11 +108,13 @@ def test_from_a_bare_swarm_to_a_file_and_to_the_next_image(
 
 
 def _deploy(stack: Stack, checkout: Path) -> None:
+    """Always with the ports of the host, since the mesh needs a kernel with IPVS; `mesh_vm` has one."""
     here = {" dfs$": f" {_NAME}"}
-    assert f"{_NAME}_data" in documents.run(
-        documents.block("docker stack deploy -c <(DATA_HOST=10.0.0.1"), here, checkout
-    )
-    documents.run(documents.block("docker stack deploy -c <(DATA_HOST=unused"), here, checkout)
+    on_host = {"-c docker-compose.yml": "-c docker-compose.yml -c deploy/host-ports.yml"} | here
+    first = documents.block("DFS_IMAGE=dfs:1 DATA_HOST")
+    assert f"{_NAME}_data" in documents.run(first, {"DFS_IMAGE=dfs:1 ": ""} | on_host, checkout, **stack.env)
+    documents.run(documents.block("set -a"), on_host, checkout)
+    documents.run(documents.block("DATA_HOST=unused"), here, checkout, **stack.env)
     stack.wait_alive(1)
     stack.wait_settled()
 
@@ -123,12 +124,12 @@ def _put_and_get(stack: Stack, checkout: Path) -> bytes:
     content = os.urandom(3 << 20)
     (checkout / "report.pdf").write_bytes(content)
     commands = documents.block("./dfs.py --url http://10.0.0.1:8180/ status")
-    status, *puts, get = commands
+    status, token, put, get = commands
     here = {"http://10.0.0.[12]:8180/": stack.url}
     assert "alive" in documents.run([status], here, checkout)
-    documents.run(puts, here, checkout)
+    documents.run([token, put], here, checkout)
     (checkout / "report.pdf").unlink()
-    documents.run([get], here, checkout)
+    documents.run([token, get], here, checkout)
     assert (checkout / "report.pdf").read_bytes() == content
     with HttpNameNode(stack.url) as dfs:
         (node,) = dfs.status().nodes

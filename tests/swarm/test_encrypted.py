@@ -80,7 +80,7 @@ def test_one_host_with_files(image: str, folder: Path) -> None:
     project.url = project.url.replace("http:", "https:")
     variables = {"COMPOSE_PROJECT_NAME": _NAME} | project.env
     try:
-        documents.run(documents.block("chown 8180"), {}, folder, **variables)
+        documents.run(documents.block("chown 8180"), {"docker compose": "docker-compose"}, folder, **variables)
         project.wait_alive()
         with HttpNameNode(project.url) as dfs:
             dfs.tee("/one", _CONTENT)

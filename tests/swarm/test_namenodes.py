@@ -12,6 +12,7 @@ import pytest
 from http_client import HttpNameNode
 from tests.cluster.real_cluster import free_ports, wait_until
 from tests.swarm import engine
+from tests.swarm.compose import OVERLAYS
 from tests.swarm.stack import INSIDE, Stack, load
 
 _ONE_HOST = INSIDE.with_name("one_host.yml")
@@ -34,8 +35,13 @@ for url in sys.argv[1].split(","):
 class Group(Stack):
     """Each of its namenodes asks for a host with another label."""
 
-    def config(self) -> str:
-        return re.sub(r"node\.labels\.dfs\.namenode == \d", "node.role == manager", super().config())
+    folder: Path
+
+    def sources(self) -> list[str | Path]:
+        relaxed = self.folder / "namenodes.yml"
+        text = OVERLAYS["namenodes"].read_text()
+        relaxed.write_text(re.sub(r", node\.labels\.dfs\.namenode == \d", "", text))
+        return [relaxed if word == OVERLAYS["namenodes"] else word for word in super().sources()]
 
     @property
     def urls(self) -> str:
@@ -44,7 +50,7 @@ class Group(Stack):
 
     def leader(self) -> str:
         """Its service, once all follow it and lack nothing."""
-        with HttpNameNode(self.urls) as dfs:
+        with HttpNameNode(self.urls, token=self.token) as dfs:
 
             def are_together() -> bool:
                 members = dfs.namenodes()
@@ -72,6 +78,7 @@ def group(on_swarm: str, tmp_path: Path) -> Iterator[Group]:
         NAME2_PORT=str(name2),
         NAME3_PORT=str(name3),
     )
+    made.folder = tmp_path
     try:
         made.deploy(2)
         made.python(_WRITE)
@@ -83,7 +90,7 @@ def group(on_swarm: str, tmp_path: Path) -> Iterator[Group]:
         made.remove(volumes=True)
 
 
-def test_one_becomes_three_and_goes_on_while_any_of_them_ends(group: Group) -> None:
+def test_one_becomes_three_and_goes_on_while_any_of_them_ends(group: Group, monkeypatch) -> None:
     group.overlays = ["host-ports", "replicas", "namenodes", _ONE_HOST, INSIDE]
     group.deploy(2)
     for service in ("name", "data"):  # else swarm takes the kill for a failed update, and goes back to one namenode
@@ -95,5 +102,6 @@ def test_one_becomes_three_and_goes_on_while_any_of_them_ends(group: Group) -> N
         leader = group.leader()
         group.update(leader, engine.derive("next", "LABEL version=next"))
         group.leader()
-    with HttpNameNode(group.urls) as dfs:
+    monkeypatch.setenv("DOCKER_HOST", engine.variables()["DOCKER_HOST"])
+    with HttpNameNode(group.urls) as dfs:  # gets a token for all three from the engine
         assert dfs.fsck().healthy

@@ -12,9 +12,10 @@ import pytest
 from docker.models.containers import Container
 
 from http_client import HttpNameNode
-from tests.cluster.real_cluster import alive_datanodes, wait_until
+from tests.cluster.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
 from tests.swarm import engine
+from tests.swarm.access import alive_datanodes
 from tests.swarm.stack import INSIDE, Stack, load, stack
 
 _ROUND = """

@@ -64,9 +64,24 @@ def settled() -> bool:
     return all(len(set(line.split()[0].split("/"))) == 1 for line in lines)
 
 
+def token() -> str:
+    """The admin token of this process and its children, created at the first call."""
+    if "DFS_TOKEN" not in os.environ:
+        wait_until(lambda: containers("name"), "the namenode runs")
+        create = ("dfs", "token", "create", "--admin", "--wait", "--timeout", str(DEADLINE_S))
+        os.environ["DFS_TOKEN"] = docker("exec", containers("name")[0], *create).strip()
+    return os.environ["DFS_TOKEN"]
+
+
+def with_token(url: str) -> urllib.request.Request:
+    request = urllib.request.Request(url)
+    request.add_unredirected_header("Authorization", f"Bearer {token()}")
+    return request
+
+
 def alive() -> int:
     try:
-        with urllib.request.urlopen(f"{URL}cluster", timeout=DEADLINE_S) as answer:
+        with urllib.request.urlopen(with_token(f"{URL}cluster"), timeout=DEADLINE_S) as answer:
             return sum(node["state"] == "alive" for node in json.load(answer)["nodes"])
     except OSError:
         return -1
@@ -74,8 +89,8 @@ def alive() -> int:
 
 def served(container: str) -> float:
     """Bytes of files that a datanode has sent to clients."""
-    read = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:8181/metrics').read().decode())"
-    metrics = docker("exec", container, "python3", "-c", read)
+    read = "import sys, requests as r; print(r.get('http://127.0.0.1:8181/metrics', auth=('', sys.argv[1])).text)"
+    metrics = docker("exec", container, "python3", "-c", read, token())
     (line,) = [line for line in metrics.splitlines() if line.startswith("dfs_datanode_sent_bytes_total")]
     return float(line.split()[-1])
 
@@ -86,7 +101,7 @@ def get(path: str) -> bytes:
     end = time.monotonic() + DEADLINE_S
     while True:
         try:
-            with urllib.request.urlopen(f"{URL}fs{path}", timeout=DEADLINE_S) as answer:
+            with urllib.request.urlopen(with_token(f"{URL}fs{path}"), timeout=DEADLINE_S) as answer:
                 content: bytes = answer.read()
             return content
         except urllib.error.HTTPError as error:
@@ -181,7 +196,7 @@ class Stream:
 def put(stream: Stream) -> None:
     """In one request: nothing is sent again."""
     connection = http.client.HTTPConnection(HOST, 8180, timeout=DEADLINE_S)
-    connection.request("PUT", "/fs/put", body=stream.pieces())
+    connection.request("PUT", "/fs/put", stream.pieces(), {"Authorization": f"Bearer {token()}"})
     answer = connection.getresponse()
     assert answer.status == 201, (answer.status, answer.read())
     connection.close()

@@ -1,0 +1,247 @@
+"""A deployed stack is closed to clients without a token, and open to whoever may use its Docker engine."""
+
+import asyncio
+import json
+import re
+import socket
+import sys
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+import requests
+from aiohttp import web
+
+from dfslib.client.async_namenode import AsyncNameNode
+from dfslib.datanode.node import DataNode
+from dfslib.namenode.node import NameNode
+from dfslib.runtime import logins
+from dfslib.runtime.docker_login import token_from_engine
+from dfslib.wire import routes
+from http_client import HttpNameNode
+from tests.cluster.real_cluster import ROOT, free_ports, wait_until
+from tests.cluster.stranger import Stranger
+from tests.deadline import DEADLINE_S
+from tests.mount.real_mount import Mount
+from tests.swarm import documents, engine
+from tests.swarm.compose import files
+from tests.swarm.stack import Stack
+
+_OVERLAYS = [] if Path("/proc/net/ip_vs").exists() else ["host-ports"]
+"""The mesh needs IPVS. Without it, the same ports are published on the host."""
+_OPEN = re.compile(r"/healthz|/login|/logout|/|/index.html|/favicon.ico|/assets/.*|/docs(/.*)?|/openapi.json")
+"""Health checks, and the login page with its static files. None of them may depend on what the cluster holds."""
+_SECRET = "secret-name"
+
+
+def new_stack(name, image, *overlays, **env):
+    made = Stack(name, image, [*_OVERLAYS, *overlays], **env)
+    made.url = made.url.replace("localhost", "127.0.0.1")
+    return made
+
+
+@pytest.fixture(autouse=True)
+def _nobody_is_logged_in(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+
+
+@pytest.fixture
+def with_engine(on_swarm, monkeypatch):
+    monkeypatch.setenv("DOCKER_HOST", engine.variables()["DOCKER_HOST"])
+
+
+@pytest.fixture(scope="module")
+def cluster(on_swarm):
+    """The default stack, with no login."""
+    made = new_stack("dfs-default", on_swarm)
+    try:
+        made.submit()
+        made.wait_settled()
+        yield made
+    finally:
+        made.remove(volumes=True)
+
+
+@pytest.fixture
+def deploy(on_swarm):
+    """Deploys a stack with overlays and without logging in."""
+    made = []
+
+    def start(*overlays, **env):
+        made.append(new_stack(f"dfs-overlay{len(made)}", on_swarm, *overlays, **env))
+        made[-1].submit()
+        return made[-1]
+
+    yield start
+    for one in made:
+        print(one.logs())
+        one.remove(volumes=True)
+
+
+def published_ports(stack):
+    """Return the published port for each port in a container, as swarm reports them."""
+    services = engine.client().services.list(filters={"label": f"com.docker.stack.namespace={stack.name}"})
+    ports = [port for service in services for port in service.attrs["Spec"]["EndpointSpec"].get("Ports", ())]
+    return {port["TargetPort"]: port["PublishedPort"] for port in ports}
+
+
+async def routes_of(node):
+    runner = web.AppRunner(node.app())
+    await runner.setup()
+    try:
+        return sorted({(route.method, route.resource.canonical) for route in runner.app.router.routes()})
+    finally:
+        await runner.cleanup()
+
+
+def requests_for(method, pattern):
+    """Yield method, path and the acceptable statuses for a route. Paths name a file that exists."""
+    path = re.sub(r"/?\{path\}", f"/{_SECRET}", pattern)
+    path = re.sub(r"\{\w+\}", "0" * 32, path)
+    if method != "*":
+        yield method, path, (401, 403)
+        return
+    for one in ("GET", "PUT", "POST", "PATCH", "DELETE"):  # a route that only rejects what no other one matches
+        yield one, path, (401, 403, 404, 405)
+
+
+def test_the_setup_code_logs_in_from_anywhere(cluster):
+    """Must run first: the code ends with the first admin token."""
+    find, login = documents.block("docker service logs dfs_name")
+    line = documents.run([find], {"dfs_name": f"{cluster.name}_name"})
+    code = re.findall(r"setup code (\S{4}-\S{4}-\S{4}-\S{4})", line)[-1]
+    with HttpNameNode(cluster.url) as dfs:
+        with pytest.raises(PermissionError, match=f"dfs login {urlsplit(cluster.url).netloc}"):
+            dfs.ls("/")
+        documents.run([f"echo {code.lower()} | {login}"], {"10.0.0.1": cluster.url})
+        assert dfs.ls("/") == []
+
+
+def test_every_route_of_every_published_port_is_closed(cluster, tmp_path):
+    token = documents.run(documents.block("docker exec"), {"dfs_name": f"{cluster.name}_name"}).strip()
+    with HttpNameNode(cluster.url, token=token) as dfs:
+        dfs.tee(f"/{_SECRET}", b"secret-content")
+    no_namenode = f"http://127.0.0.1:{free_ports(1)[0]}/"
+    nodes = {
+        8180: NameNode.from_env({"DFS_DB_PATH": str(tmp_path / "name")}),
+        8181: DataNode.from_env(
+            {"DFS_FS_ROOT": str(tmp_path / "data"), "DFS_NAMENODE_URL": no_namenode, "DFS_LOCAL_SOCKET": "off"}
+        ),
+    }
+    ports = published_ports(cluster)
+    default = engine.run(["docker", "stack", "config", *files(option="-c")], env=cluster.env)
+    assert ports.keys() == nodes.keys() == set(map(int, re.findall(r"target: (\d+)", default)))
+    answered, count = [], 0
+    for inside, node in nodes.items():
+        found = asyncio.run(routes_of(node))
+        assert ("GET", routes.HEALTHZ) in found
+        for method, path, refusals in (request for route in found for request in requests_for(*route)):
+            url, count = f"http://127.0.0.1:{ports[inside]}{path}", count + 1
+            body = json.dumps({"node_id": "f" * 32}) if path == routes.CLUSTER_ENROL else None
+            answer = requests.request(method, url, data=body, allow_redirects=False, timeout=DEADLINE_S)
+            assert "secret-content" not in answer.text
+            assert _SECRET in path or _SECRET not in answer.text
+            is_preflight = method == "OPTIONS" and not answer.content
+            if answer.status_code not in refusals and not _OPEN.fullmatch(path) and not is_preflight:
+                answered.append((inside, method, path, answer.status_code, answer.text[:80]))
+    print(f"{count} requests")
+    assert not answered, "\n".join(map(str, answered))
+    assert Stranger(cluster.url, "f" * 32).enrol().error == "EUNPROVEN"
+    with HttpNameNode(cluster.url, token=token) as dfs:
+        assert dfs.cat(f"/{_SECRET}") == b"secret-content"
+        assert len(dfs.status().nodes) == 1
+
+
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="/dev/fuse is missing: nothing can be mounted here")
+def test_a_mount_on_the_manager_needs_no_login(cluster, with_engine, tmp_path):
+    mount = Mount(cluster.url, tmp_path / "mnt")
+    try:
+        mount.start()
+        (tmp_path / "mnt" / "mounted").write_text("no login")
+        assert mount.stop() == 0
+    finally:
+        mount.clean_up()
+    login = logins.find(cluster.url)
+    assert engine.run([sys.executable, ROOT / "dfs.py", "--url", cluster.url, "cat", "/mounted"]) == "no login"
+    assert logins.find(cluster.url) == login
+
+
+def test_the_login_for_an_earlier_cluster_is_replaced(cluster, with_engine):
+    logins.store([cluster.url], logins.Login(f"dfs_{'0' * 8}_{'s' * 43}", is_admin=True))
+
+    async def exists():
+        async with AsyncNameNode(cluster.url) as dfs:
+            return await dfs.exists("/")
+
+    assert asyncio.run(exists())
+
+
+def test_no_token_is_created_for_any_other_server(cluster, with_engine, monkeypatch):
+    """Nothing is sent to these addresses: the lookup only resolves them."""
+    port, resolve = cluster.env["NAME_PORT"], socket.getaddrinfo
+    hosts = {"rebinding.test": ["127.0.0.1"], "localhost": ["127.0.0.1", "198.51.100.7"]}
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            socket,
+            "getaddrinfo",
+            lambda host, *more, **named: [
+                one for name in hosts.get(host, [host]) for one in resolve(name, *more, **named)
+            ],
+        )
+        for urls in (
+            [f"http://198.51.100.7:{port}/"],
+            [cluster.url, f"http://198.51.100.7:{port}/"],
+            [f"http://rebinding.test:{port}/"],
+            [f"http://localhost:{port}/"],
+            [f"http://127.0.0.1:{free_ports(1)[0]}/"],
+            [f"http://127.0.0.1:{cluster.env['DATA_PORT']}/"],
+            [f"{cluster.url}proxied/"],
+        ):
+            assert token_from_engine(urls) == "", urls
+    assert token_from_engine([f"http://localhost:{port}/"])
+
+
+def test_the_pipe_of_compose_1_gives_the_same_volumes(cluster, tmp_path):
+    if not engine.run(["docker-compose", "version", "--short"]).startswith("1."):
+        pytest.skip("docker-compose is not version 1")
+    old = new_stack("dfs-piped", cluster.env["DFS_IMAGE"])
+    (tmp_path / "stack.yml").write_text(engine.run(["docker-compose", *files(old.overlays), "config"], env=old.env))
+    try:
+        engine.command("stack", "deploy", "--resolve-image", "never", "-c", tmp_path / "stack.yml", old.name)
+        old.wait_alive(1)
+        with HttpNameNode(old.url) as dfs:
+            dfs.tee("/kept", b"content")
+        old.remove()
+        old.deploy(1)
+        with HttpNameNode(old.url) as dfs:
+            assert dfs.cat("/kept") == b"content"
+        volumes = engine.client().volumes.list(filters={"name": f"{old.name}_"})
+        assert {volume.name for volume in volumes} == {f"{old.name}_name", f"{old.name}_data"}
+    finally:
+        old.remove(volumes=True)
+
+
+def test_an_export_joins_as_an_overlay(deploy, with_engine, tmp_path):
+    """The client starts right after the deploy."""
+    folder = tmp_path / "photos"
+    folder.mkdir(0o755)
+    (folder / "one").write_text("exported")
+    host = socket.gethostname()
+    export = {"FOLDER": folder, "PATH": "/photos", "HOST": host, "NODE": host, "PORT": free_ports(1)[0]}
+    stack = deploy(ROOT / "deploy/export.yml", **{f"EXPORT_{name}": str(value) for name, value in export.items()})
+    with HttpNameNode(stack.url, 2 * DEADLINE_S) as dfs:
+        wait_until(lambda: any(one.state != "away" for one in dfs.status().exports), "it is exported", pause_s=0.5)
+
+
+def test_the_redis_overlay_is_closed_and_works(deploy, with_engine):
+    node = engine.client().nodes.list()[0]
+    node.update(node.attrs["Spec"] | {"Labels": {"dfs.redis": "true"}})
+    stack = deploy("redis", REDIS_IMAGE=engine.redis_image(), NAME_REPLICAS="1")
+    stack.wait_settled()
+    assert requests.get(f"{stack.url}fs/", timeout=DEADLINE_S).status_code == 401
+    assert Stranger(stack.url, "f" * 32).enrol().error == "EUNPROVEN"
+    assert published_ports(stack).keys() == {8180, 8181}
+    with HttpNameNode(stack.url, 2 * DEADLINE_S) as dfs:
+        dfs.tee("/one", b"content")
+        stack.kill("name")
+        assert dfs.cat("/one") == b"content"
