@@ -24,6 +24,7 @@ services:
     restart: unless-stopped
     deploy:
       replicas: 1
+      endpoint_mode: dnsrr # one task needs no virtual IP, so this also works on kernels without IPVS
       placement:
         # Its volume is on one host: `docker node update --label-add dfs.redis=true HOST`.
         constraints: [node.labels.dfs.redis == true]

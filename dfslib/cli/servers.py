@@ -18,6 +18,7 @@ from dfslib.config import ConfigError, load_for
 from dfslib.server_urls import DEFAULT_PORT, full_urls, is_local_url, server_url
 
 HERE: Final = "127.0.0.1"
+_REFRESH_S: Final = 1.0
 _CLASSES: Final = {
     "namenode": "dfslib.namenode.node.NameNode",
     "datanode": "dfslib.datanode.node.DataNode",
@@ -42,12 +43,23 @@ def add_server_options(parser: argparse.ArgumentParser, port: int, what: str) ->
     )
 
 
-def with_login(env: Mapping[str, str]) -> dict[str, str]:
-    """Add the user's stored login to a server's variables, so that an administrator's new server needs no approval."""
+def with_login(env: Mapping[str, str], *, refresh: bool = True) -> dict[str, str]:
+    """Add the user's stored login to a server's variables, so that an administrator's new server needs no approval.
+
+    `refresh`: first make a request as a client, which gets a missing or stale login from the local Docker engine.
+    """
+    from dfslib.client.namenode import HttpNameNode
     from dfslib.runtime.shown_token import ShownToken
 
-    token = ShownToken(None, full_urls(env["DFS_NAMENODE_URL"]))
-    return {**env, "DFS_TOKEN": token.text()} if token.is_stored and token.text() else dict(env)
+    urls = full_urls(env["DFS_NAMENODE_URL"])
+    if not ShownToken(None, urls).is_stored:
+        return dict(env)
+    if refresh and not env.get("DFS_SECRET_FILE"):
+        # The server itself reports a namenode that is away, or that makes it wait for an approval.
+        with contextlib.suppress(OSError), HttpNameNode(",".join(urls), _REFRESH_S) as namenode:
+            namenode.exists("/")
+    token = ShownToken(None, urls).text()
+    return {**env, "DFS_TOKEN": token} if token else dict(env)
 
 
 def serve(
@@ -80,7 +92,7 @@ def serve(
         invocation.complain(_as_typed(str(error), options))
         raise SystemExit(2) from error
     if role != "namenode":
-        env = with_login(env)
+        env = with_login(env, refresh=role == "exporter")
     url = server_url(env["DFS_HOST"], env["DFS_PORT"], "https" if env.get("DFS_TLS_CERT") else "http")
 
     def tell() -> None:

@@ -10,6 +10,7 @@ import logging.handlers
 import os
 import queue
 import secrets
+import shlex
 import signal
 import socket
 import subprocess
@@ -25,7 +26,7 @@ from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.footprint import Footprint
 from dfslib.cli.interruption import status_of
-from dfslib.cli.invocation import Invocation, write_error
+from dfslib.cli.invocation import Invocation, describe, write_error
 from dfslib.cli.processes import Child, labels
 from dfslib.cli.root_key import shown_by_environment
 from dfslib.client.namenode import HttpNameNode
@@ -34,6 +35,7 @@ from dfslib.config import PEERS_MAX, parse_replication
 from dfslib.errors import DfsError
 from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Life, life_of
+from dfslib.runtime import logins
 from dfslib.runtime.checkout import FOLDER, command_of
 from dfslib.runtime.shown_token import ShownToken
 from dfslib.runtime.system import SYSTEM
@@ -139,6 +141,9 @@ class Cluster:
         self._namenodes = sum(item.name.startswith(_NAMENODE) for item in plans)
         """They are the first of the plans, and of the processes."""
         self._url = ",".join(_url(near, item.port) for item in plans[: self._namenodes])
+        self._public_hosts = _public_hosts(args)
+        self._remote_address = ""
+        """What other machines log in to, if the cluster is closed."""
         self._namenode_folder: Path = args.data / _NAMENODE
         self._root_key = shown_by_environment(os.environ, self._namenode_folder)
         self._events: queue.SimpleQueue[object] = queue.SimpleQueue()
@@ -159,6 +164,7 @@ class Cluster:
                 if self._start():
                     self._ready = True
                     self._give_root()
+                    self._log_in()
                     self._mount()
                     self._tell()
                     self._serve()
@@ -278,6 +284,25 @@ class Cluster:
         except OSError as error:
             sys.stderr.write(f"dfs: the tree's root stays root's: {error}\n")
 
+    def _log_in(self) -> None:
+        """Store an admin token for the user if other machines can reach the cluster, which closes it."""
+        if not self._public_hosts or self._signals:
+            return
+        ports = [item.port for item in self._plans[: self._namenodes]]
+        urls = [*self._url.split(","), *(_url(host, port) for host in self._public_hosts for port in ports)]
+        try:
+            with HttpNameNode(self._url, timeout_s=_GIVE_S, token=self._root_key) as namenode:
+                if namenode.status().auth == "open":
+                    return
+                login = logins.find(urls[0])
+                if login is None or not login.is_admin or not _is_accepted(self._url, login.token):
+                    logins.make_folder()
+                    login = logins.Login(namenode.create_token("/", "admin", name=logins.token_name()).token, True)
+            logins.store(urls, login)
+        except OSError as error:
+            self._say(f"cannot log you in: {describe(error)}; create a token with the command below")
+        self._remote_address = logins.as_typed([_url(self._public_hosts[-1], port) for port in ports])
+
     def _mount(self) -> None:
         """At the directory asked for; the cluster goes on without, if it cannot be."""
         if self._mountpoint is None or self._signals:
@@ -330,6 +355,8 @@ class Cluster:
 
     def _tell(self) -> None:
         program = "curl --cacert $DFS_TLS_CA" if os.environ.get("DFS_TLS_CA") else "curl"
+        if self._remote_address:
+            program += ' -H "Authorization: Bearer $TOKEN"'
         any_url = self._url.partition(",")[0]
         curl = f"{program} -T FILE {any_url}fs/FILE; {program} -L {any_url}fs/FILE"
         command = "./dfs.py" if Path(FOLDER, "dfs.py").exists() else "dfs"
@@ -340,6 +367,11 @@ class Cluster:
         datanodes = f"{self._datanodes} datanodes" if self._datanodes > 1 else "a datanode"
         self._say(f"{namenodes} and {datanodes} are ready at {self._url}, with their state in {self._data}")
         sys.stdout.write(f"curl:    {curl}\nshell:   {shell}\nPython:  {script}\n{mounted}")
+        if self._remote_address:
+            create = f"{command} --url {self._url} token create --data-dir {shlex.quote(str(self._namenode_folder))}"
+            sys.stdout.write(
+                f"token:   {create}\nothers:  dfs login {self._remote_address}    # on their machines, with a token\n"
+            )
         sys.stdout.flush()
         self._say(f"Ctrl-C stops them{self._where()}")
 
@@ -424,6 +456,25 @@ class Cluster:
 
     def _say(self, text: str) -> None:
         write_error(f"dfs: {text}")
+
+
+def _public_hosts(args: argparse.Namespace) -> list[str]:
+    """Return the hosts by which a cluster beyond loopback is reached, the one for other machines last."""
+    if is_loopback(args.host):
+        return []
+    if args.host in ("0.0.0.0", "::"):
+        return ["localhost", args.public_host or _address_of_this_machine()]
+    return [args.public_host or args.host]
+
+
+def _is_accepted(url: str, token: str) -> bool:
+    """Return whether an admin token is valid. Raises OSError if the namenode does not answer."""
+    try:
+        with HttpNameNode(url, timeout_s=_GIVE_S, token=token) as namenode:
+            namenode.tokens()
+    except PermissionError:
+        return False
+    return True
 
 
 def _is_served(mountpoint: Path) -> bool:

@@ -28,6 +28,8 @@ class Policy(NamedTuple):
     needs_approval: bool | None
     """For new servers without the secret. None: once the first token exists."""
     join_port: int | None
+    has_secret: bool
+    """If so, the join port admits no server by itself: the operator has asked for more than trust in a network."""
 
     @classmethod
     def of(cls, settings: Mapping[str, Any]) -> Policy:
@@ -35,7 +37,11 @@ class Policy(NamedTuple):
         default = True if is_public else None
         auth, join = settings["DFS_AUTH"], settings["DFS_JOIN"]
         return cls(
-            is_public, default if auth is None else auth, default if join is None else join, settings["DFS_JOIN_PORT"]
+            is_public,
+            default if auth is None else auth,
+            default if join is None else join,
+            settings["DFS_JOIN_PORT"],
+            settings["DFS_SECRET_FILE"] is not None,
         )
 
     @property
@@ -48,7 +54,7 @@ class Policy(NamedTuple):
 
     def is_on_join_port(self, request: web.Request) -> bool:
         """Whether the request entered the cluster by the join port, also if another namenode has relayed it."""
-        if self.join_port is None or request.transport is None or routes.HEADER_PUBLIC in request.headers:
+        if self.has_secret or request.transport is None or routes.HEADER_PUBLIC in request.headers:
             return False
         port: int = request.transport.get_extra_info("sockname")[1]
         return port == self.join_port
