@@ -42,7 +42,6 @@ x-environment: &environment
   DFS_NODE_CLASS: name_node.NameNode
   DFS_AUTH: ${DFS_AUTH:-}
   DFS_JOIN: ${DFS_JOIN:-}
-  DFS_AUDIT: ${DFS_AUDIT:-}
   DFS_REPLICATION: ${DFS_REPLICATION:-all}
   DFS_MIN_REPLICAS: ${DFS_MIN_REPLICAS:-}
   DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}

@@ -113,7 +113,12 @@ def test_a_token_is_read_as_editors_save_it(run, url, monkeypatch, tmp_path, enc
 
 @pytest.mark.parametrize(
     ("secret", "says"),
-    [("0" * 16, "wrong setup code"), (STALE, "does not accept"), (ADMIN[:-1], "neither a setup code"), ("", "no setup code")],
+    [
+        ("0" * 16, "wrong setup code"),
+        (STALE, "does not accept"),
+        (ADMIN[:-1], "neither a setup code"),
+        ("", "no setup code"),
+    ],
 )
 def test_a_failed_login_changes_nothing(run, url, monkeypatch, secret, says):
     logins.store([url], Login(LIMITED, is_admin=False))
