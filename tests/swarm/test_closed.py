@@ -1,4 +1,4 @@
-"""A deployed stack is closed to clients without a token, and open to whoever may use its Docker engine."""
+"""A deployed stack is closed to clients without a token, and open to the users of its Docker engine."""
 
 import asyncio
 import json

@@ -136,7 +136,7 @@ def test_the_code_is_not_spent_if_nothing_can_be_stored(run, url, cluster, tmp_p
     assert cluster.namenode.seen == []
 
 
-def test_addresses_are_told_apart_by_everything_but_spelling():
+def test_addresses_differ_in_everything_but_spelling():
     logins.store(["https://Nas:443/dfs/"], Login(ADMIN, is_admin=True))
     assert logins.find("https://nas/dfs/") is not None
     for other in (
