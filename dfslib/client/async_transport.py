@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from concurrent.futures import Future
 from typing import Any, Final
 
 import aiohttp
 from yarl import URL
 
-from dfslib.client.bodies import Body, SourceFailed
+from dfslib.client.bodies import Payload, SourceFailed
 from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.retrying import Timing
 from dfslib.client.suspending import run, wait
@@ -101,6 +102,17 @@ class AsyncTransport(Transport):
         assert self._loop is not None
         return wait(asyncio.to_thread(function), self._loop)
 
+    def start(self, function: Callable[[], T]) -> Future[T]:
+        assert self._loop is not None
+        return asyncio.run_coroutine_threadsafe(run(function), self._loop)
+
+    def result(self, future: Future[T]) -> T:
+        async def outcome() -> T:
+            return await asyncio.shield(asyncio.wrap_future(future))  # others still set and read it
+
+        assert self._loop is not None
+        return wait(outcome(), self._loop)
+
     def _sleep(self, seconds: float) -> None:
         assert self._loop is not None
         wait(asyncio.sleep(seconds), self._loop)
@@ -110,7 +122,7 @@ class AsyncTransport(Transport):
         method: str,
         url: str,
         headers: Mapping[str, str],
-        body: Body | None,
+        body: Payload | None,
         answer_timeout_s: float,
         watched: str | None = None,
     ) -> Response:
@@ -145,7 +157,7 @@ class AsyncTransport(Transport):
                 await asyncio.wait([sending])
 
 
-async def _pieces(body: Body) -> AsyncIterator[bytes]:
+async def _pieces(body: Payload) -> AsyncIterator[bytes]:
     for piece in body:
         yield bytes(piece)
 

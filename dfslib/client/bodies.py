@@ -9,8 +9,9 @@ from __future__ import annotations
 import errno
 import io
 import os
-from collections.abc import Callable, Iterator
-from typing import BinaryIO, Final
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import BinaryIO, Final, NamedTuple, Protocol
 
 PIECE_BYTES: Final = 256 << 10
 """Large enough that system calls cost nothing beside copying, small enough to stay in the CPU's cache."""
@@ -32,17 +33,46 @@ class SourceFailed(Exception):
         super().__init__(str(error))
 
 
+class Payload(Protocol):
+    """What a transport needs of a request's body; see Body."""
+
+    @property
+    def size(self) -> int | None: ...
+    @property
+    def replayable(self) -> bool: ...
+    def rewind(self) -> bool: ...
+    def __iter__(self) -> Iterator[memoryview | bytes]: ...
+
+
+class Span(NamedTuple):
+    """Bytes [start, end) of a body. `read(offset, count)` returns 1 to `count` of them, or raises SourceFailed."""
+
+    start: int
+    end: int
+    read: Callable[[int, int], memoryview | bytes]
+
+
 class Body:
     """`data` from its present position on. `size` is None where it cannot be known before the end.
 
     `sent(n)` is called with the number of bytes of each piece that was handed over, and with a negative
     number when the body starts over. Raises TypeError for text.
+
+    `ranges`: the sorted (start, end) offsets of the data in a sparse source, which must be able to seek. The rest are
+    holes, which an upload in parts skips and does not report to `sent`. Each range takes at least one request.
     """
 
-    def __init__(self, data: Data, sent: Sent | None = None, size: int | None = None) -> None:
+    def __init__(
+        self,
+        data: Data,
+        sent: Sent | None = None,
+        size: int | None = None,
+        ranges: Sequence[tuple[int, int]] | None = None,
+    ) -> None:
         if isinstance(data, str) or not (isinstance(data, (bytes, bytearray, memoryview)) or hasattr(data, "read")):
             raise TypeError(f"a bytes-like object or a binary file is required, not {type(data).__name__!r}")
-        self._sent = sent or (lambda _count: None)
+        self.sent = sent or (lambda _count: None)
+        self._ranges = ranges
         self._done = 0
         self._started = False
         self._view: memoryview | None = None
@@ -70,6 +100,59 @@ class Body:
         """Whether the body can be sent a second time, however long it turns out to be."""
         return self._file is None or self._start is not None
 
+    @property
+    def holes(self) -> int:
+        """The number of bytes outside `ranges`."""
+        if self._ranges is None or self.size is None:
+            return 0
+        return self.size - sum(end - start for start, end in self._ranges)
+
+    def fits(self, limit: int) -> bool:
+        """Whether it has no holes and at most `limit` bytes (below KEPT_BYTES). A pipe is read ahead to find out."""
+        while self.size is None and self._kept is not None and len(self._kept) <= limit:
+            try:
+                piece = b"" if self._has_ended else self._read(PIECE_BYTES)
+            except SourceFailed as failure:
+                raise failure.error from failure
+            self._kept += piece
+            if not piece:
+                self._has_ended, self.size = True, len(self._kept)
+        return self.size is not None and self.size <= limit and not self.holes
+
+    def spans(self) -> Iterator[Span]:
+        """Yield the data for reading in any order, one thread at a time. Raises SourceFailed.
+
+        A pipe is read into memory, KEPT_BYTES at a time.
+        """
+        if self.replayable:
+            assert self.size is not None
+            self._started = True
+            read = self._read_at if self._view is None else partial(_slice, self._view, 0)
+            ranges = [(0, self.size)] if self._ranges is None else self._ranges
+            yield from (Span(start, end, read) for start, end in ranges if start < end)
+            return
+        self._started = True
+        offset, buffer = 0, bytearray()
+        for piece in self._pieces():
+            buffer += piece
+            while len(buffer) >= KEPT_BYTES:
+                yield Span(offset, offset + KEPT_BYTES, partial(_slice, memoryview(buffer), offset))
+                offset, buffer = offset + KEPT_BYTES, buffer[KEPT_BYTES:]
+        if buffer:
+            yield Span(offset, offset + len(buffer), partial(_slice, memoryview(buffer), offset))
+
+    def _read_at(self, offset: int, count: int) -> bytes:
+        assert self._file is not None
+        assert self._start is not None
+        try:
+            if self._file.tell() != self._start + offset:
+                self._file.seek(self._start + offset)
+        except Exception as error:
+            raise SourceFailed(error) from error
+        if piece := self._read(count):
+            return piece
+        raise SourceFailed(OSError(errno.EIO, f"the source ended after {offset} of its {self.size} bytes"))
+
     def rewind(self) -> bool:
         """Go back to the start. False where bytes are gone for good."""
         if self._started and self._file is not None and self._kept is None:
@@ -78,7 +161,7 @@ class Body:
             self._file.seek(self._start)
             self._has_ended = False
         if self._done:
-            self._sent(-self._done)
+            self.sent(-self._done)
         self._done, self._started = 0, False
         return True
 
@@ -89,7 +172,7 @@ class Body:
         for piece in self._pieces():
             yield piece
             self._done += len(piece)
-            self._sent(len(piece))
+            self.sent(len(piece))
 
     def _pieces(self) -> Iterator[memoryview | bytes]:
         if self._view is not None:
@@ -126,6 +209,10 @@ class Body:
         if not isinstance(piece, (bytes, bytearray, memoryview)):
             raise SourceFailed(TypeError(f"a binary file is required; read() gave {type(piece).__name__!r}"))
         return bytes(piece) if isinstance(piece, bytearray) else piece
+
+
+def _slice(view: memoryview, start: int, offset: int, count: int) -> memoryview:
+    return view[offset - start : offset - start + count]
 
 
 def _cut(view: memoryview) -> Iterator[memoryview]:

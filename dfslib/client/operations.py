@@ -28,6 +28,7 @@ from dfslib.client.transport import (
     Transport,
     os_error,
 )
+from dfslib.client.uploads import Limits, Upload, send_single
 from dfslib.errors import DfsError
 from dfslib.model import clamped_time
 from dfslib.wire import messages
@@ -37,8 +38,6 @@ from dfslib.wire.paths import decode_component, encode_name, encode_path
 PAGE_ENTRIES: Final = 1000
 """Entries asked for at once: some 500 KB of JSON, a few milliseconds."""
 _NAME_MAX: Final = 255
-SMALL_BODY_BYTES: Final = 8 << 20
-"""Disks have synced so much within a second; the last block of a long body may take them far longer."""
 
 
 class WriteOptions(msgspec.Struct, frozen=True):
@@ -115,12 +114,6 @@ def query(**parameters: str | int | bool | bytes | None) -> str:
     return "&".join(parts)
 
 
-def _answer_timeout_s(body: Body) -> float | None:
-    """How long the answer is waited for when the body is sent. None: as long as for any other, after which a
-    small one is soon sent again."""
-    return None if body.size is not None and body.size <= SMALL_BODY_BYTES else CHANGE_ANSWER_S
-
-
 def _before(name: bytes) -> bytes | None:
     """What stands behind every name that comes before this one. None where it may be the first."""
     last = name[-1] - 1 if name else 0
@@ -134,6 +127,7 @@ class Operations:
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
+        self.limits = Limits()
 
     # Reading
 
@@ -174,30 +168,34 @@ class Operations:
 
     def write(self, path: RemotePath, body: Body, options: WriteOptions) -> FileInfo:
         """Make `body` the content of a file, atomically: on any error the old content stays, or nothing."""
-        return self._change(
-            HttpRequest(
-                "PUT",
-                remote_paths.target(path, options.query()),
-                body=body,
-                headers=options.headers(),
-                repeat=Repeat.ONCE,
-                filename=os.fspath(path),
-                answer_timeout_s=_answer_timeout_s(body),
-            )
-        )
+        target = remote_paths.target(path, options.query())
+        request = HttpRequest("PUT", target, None, options.headers(), Repeat.ONCE, os.fspath(path))
+        begin = query(parents=options.parents, replication=options.replication)
+        return self._store(path, request, body, begin, options.query())
 
     def append(self, path: RemotePath, body: Body) -> FileInfo:
         """Add `body` to the end of a file, atomically."""
-        return self._change(
-            HttpRequest(
-                "POST",
-                remote_paths.target(path, "op=append"),
-                body=body,
-                repeat=Repeat.ONCE,
-                filename=os.fspath(path),
-                answer_timeout_s=_answer_timeout_s(body),
-            )
-        )
+        target = remote_paths.target(path, "op=append")
+        request = HttpRequest("POST", target, repeat=Repeat.ONCE, filename=os.fspath(path))
+        return self._store(path, request, body, "append=true", "append=true")
+
+    def _store(self, path: RemotePath, request: HttpRequest, body: Body, begin: str, commit: str) -> FileInfo:
+        """Send `body` with `request`, or else in parts, with these parameters to `begin` and `commit` the upload."""
+        if (answer := send_single(self.transport, self.limits, request, body)) is not None:
+            return self._info(answer)
+
+        def post(text: str) -> HttpRequest:
+            return HttpRequest("POST", remote_paths.target(path, text), filename=os.fspath(path))
+
+        upload = Upload(self.transport, self.limits, body, post)
+        try:
+            upload.begin(begin, request.headers)
+        except OSError as error:
+            if error.errno != errno.EXDEV:  # an export takes a file only whole
+                raise
+            return self._change(msgspec.structs.replace(request, body=body, answer_timeout_s=CHANGE_ANSWER_S))
+        info = self._info(upload.finish(commit, request.headers))
+        return msgspec.structs.replace(info, replicas=upload.replicas) if request.method == "PUT" else info
 
     # Names
 
@@ -321,4 +319,7 @@ class Operations:
         return self._change(HttpRequest("POST", target, repeat=Repeat.ONCE, filename=os.fspath(path)))
 
     def _change(self, request: HttpRequest) -> FileInfo:
-        return info_of_body(self.transport.decode(self._send(request), messages.AttrBody))
+        return self._info(self._send(request))
+
+    def _info(self, answer: HttpAnswer) -> FileInfo:
+        return info_of_body(self.transport.decode(answer, messages.AttrBody))

@@ -21,7 +21,7 @@ import urllib3
 from requests.adapters import HTTPAdapter
 from requests.structures import CaseInsensitiveDict
 
-from dfslib.client.bodies import Body
+from dfslib.client.bodies import Payload
 from dfslib.client.connections import Response, guarded
 from dfslib.runtime.tls import ClientTls
 
@@ -98,7 +98,7 @@ class Sender:
         method: str,
         url: str,
         headers: Mapping[str, str],
-        body: Body | None,
+        body: Payload | None,
         *,
         timeouts_s: tuple[float, float],
         with_credentials: bool,
@@ -137,7 +137,7 @@ def _prepare(
     method: str,
     url: str,
     headers: Mapping[str, str],
-    body: Body | None,
+    body: Payload | None,
     with_credentials: bool,
 ) -> requests.PreparedRequest:
     request: Any = requests.PreparedRequest()

@@ -15,8 +15,10 @@ import errno
 import http.client
 import os
 import ssl
+import threading
 import uuid
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
 from functools import partial
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -26,7 +28,7 @@ import requests
 import urllib3.exceptions
 
 from dfslib import errors
-from dfslib.client.bodies import Body, SourceFailed
+from dfslib.client.bodies import Payload, SourceFailed
 from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.retrying import Retries, Timing
 from dfslib.client.sessions import NETWORK_ERRORS, Sender
@@ -37,7 +39,7 @@ from dfslib.server_urls import full_urls
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.error_headers import message_in
-from dfslib.wire.servers import SPEAKS_HTTPS, another_server, wrong_server
+from dfslib.wire.servers import SPEAKS_HTTPS, another_server, proxy_failure, wrong_server
 from dfslib.wire.versions import Role
 
 T = TypeVar("T")
@@ -74,7 +76,7 @@ class HttpRequest(msgspec.Struct, frozen=True):
 
     method: str
     target: str
-    body: Body | None = None
+    body: Payload | None = None
     headers: Mapping[str, str] = {}
     repeat: Repeat = Repeat.ALWAYS
     filename: str | bytes | None = None
@@ -180,8 +182,8 @@ def _innermost(error: BaseException) -> BaseException:
 class WrongServer(NoAnswer):
     """Something else answers there, and will the next time. `what` goes on from its URL."""
 
-    def __init__(self, url: str, what: str) -> None:
-        super().__init__(url, what, never_sent=False, number=errno.EPROTO)
+    def __init__(self, url: str, what: str, number: int = errno.EPROTO) -> None:
+        super().__init__(url, what, never_sent=False, number=number)
         self.args = (f"{url} {what}",)
 
     def as_os_error(self) -> ConnectionError:
@@ -243,7 +245,7 @@ class Transport:
         self.url = self.urls[0]
         """The server that calls begin with."""
         self.timeout_s = timeout_s
-        self._timing = timing or Timing()
+        self.timing = timing or Timing()
         self._role = role
         self._given_token = token
         self._token = ShownToken(token, self.urls) if role is Role.NAMENODE else None
@@ -253,7 +255,7 @@ class Transport:
 
     def __reduce__(self) -> tuple[type[Transport], tuple[object, ...]]:
         """Pickled without connections: a copy opens its own. Nor with the environment's token: it has its own."""
-        timing = None if self._timing == Timing() else self._timing
+        timing = None if self.timing == Timing() else self.timing
         return type(self), (
             ",".join(self.urls),
             self.timeout_s,
@@ -276,8 +278,25 @@ class Transport:
         """Open new connections from now on. Those in use are closed when their requests have ended."""
         self._sender.renew_connections()
 
+    def start(self, function: Callable[[], T]) -> Future[T]:
+        """Run `function`, which may send requests, concurrently. It does not delay the end of the process."""
+        future: Future[T] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(function())
+            except BaseException as error:  # noqa: BLE001 - `result` raises it
+                future.set_exception(error)
+
+        threading.Thread(target=run, daemon=True).start()
+        return future
+
+    def result(self, future: Future[T]) -> T:
+        """Wait for `future`, and return or raise its outcome."""
+        return future.result()
+
     def retries(self) -> Retries:
-        return Retries(self.timeout_s, self._timing)
+        return Retries(self.timeout_s, self.timing)
 
     def send(self, request: HttpRequest) -> HttpAnswer:
         """The answer to `request`, repeated as it allows.
@@ -291,7 +310,7 @@ class Transport:
             answer_timeout_s = min(answer_timeout_s, CHANGE_ANSWER_S)
             named = {**request.headers, routes.HEADER_REQUEST_ID: uuid.uuid4().hex}
             request = msgspec.structs.replace(request, headers=named, answer_timeout_s=answer_timeout_s)
-        lost = _Lost(request, self._timing.clock, answer_timeout_s)
+        lost = _Lost(request, self.timing.clock, answer_timeout_s)
         server, asked = self.url, 1
         while True:
             error: OSError
@@ -345,7 +364,7 @@ class Transport:
         method: str,
         url: str,
         headers: Mapping[str, str],
-        body: Body | None = None,
+        body: Payload | None = None,
         answer_timeout_s: float | None = None,
         *,
         may_repeat: bool = False,
@@ -377,7 +396,7 @@ class Transport:
         method: str,
         url: str,
         headers: Mapping[str, str],
-        body: Body | None = None,
+        body: Payload | None = None,
         answer_timeout_s: float | None = None,
         *,
         may_repeat: bool = False,
@@ -398,7 +417,7 @@ class Transport:
         wrong = wrong_server(response.status_code, response.headers, self._role if ours else Role.DATANODE)
         if wrong:
             response.close()
-            raise WrongServer(ours or url, wrong)
+            raise WrongServer(ours or url, wrong, errno.EMSGSIZE if response.status_code == 413 else errno.EPROTO)
         return response
 
     def _connect_s(self, answer_timeout_s: float) -> float:
@@ -418,7 +437,7 @@ class Transport:
         method: str,
         url: str,
         headers: Mapping[str, str],
-        body: Body | None,
+        body: Payload | None,
         answer_timeout_s: float,
         watched: str | None = None,
     ) -> Response:
@@ -437,7 +456,7 @@ class Transport:
             raise failure_of(error, url) from error
 
 
-def _headers(method: str, headers: Mapping[str, str], body: Body | None) -> dict[str, str]:
+def _headers(method: str, headers: Mapping[str, str], body: Payload | None) -> dict[str, str]:
     sent = {**headers, "User-Agent": _USER_AGENT, "Accept-Encoding": "identity"}
     if body is not None and body.size is not None:
         sent["Content-Length"] = str(body.size)
@@ -463,9 +482,12 @@ def error_of(response: Response, data: bytes, url: str) -> DfsError | NoAnswer:
     code = response.headers.get(routes.HEADER_ERROR)
     if code and not data:
         return errors.from_code(code, message_in(response.headers))
-    if response.status_code in (502, 503, 504) and "json" not in response.headers.get("Content-Type", ""):
-        told = data[:200].decode(errors="replace").strip() if routes.HEADER_SERVER in response.headers else ""
-        return NoAnswer(url, told or f"HTTP status {response.status_code}", never_sent=False, number=errno.ECONNRESET)
+    if routes.HEADER_SERVER not in response.headers and not messages.is_error(data):
+        if reason := proxy_failure(response.status_code, response.headers):
+            return NoAnswer(url, reason, never_sent=False, number=errno.ECONNRESET)
+    elif response.status_code in (502, 503, 504) and "json" not in response.headers.get("Content-Type", ""):
+        reason = data[:200].decode(errors="replace").strip() or f"HTTP status {response.status_code}"
+        return NoAnswer(url, reason, never_sent=False, number=errno.ECONNRESET)
     if response.status_code == 404 and not messages.is_error(data):
         return WrongServer(url, another_server(404, response.headers, Role.NAMENODE))
     return messages.decode_error(data, response.status_code)

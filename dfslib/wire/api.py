@@ -59,6 +59,7 @@ class Endpoint(NamedTuple):
 
 PARAMETERS: Final = {
     "after": Parameter("path", "only what comes behind this name; of events, behind this position"),
+    "append": Parameter("flag", "add the upload to the end of the file"),
     "archive": Parameter("text", "`tar`: of a directory, all that is below it as one archive"),
     "atime": Parameter("seconds", "the time of the last access"),
     "cancel": Parameter("flag", "take it back"),
@@ -69,6 +70,7 @@ PARAMETERS: Final = {
     "from": Parameter("text", "the URL of the datanode whose copies are taken"),
     "gid": Parameter("number", "the group"),
     "groups": Parameter("text", "further groups, with commas between them"),
+    "holes": Parameter("number", "how many of the bytes were not sent, and read as zeros"),
     "id": Parameter("text", "a token's id"),
     "limit": Parameter("number", "so many entries at most, up to 10000"),
     "mode": Parameter("mode", "permissions"),
@@ -78,6 +80,7 @@ PARAMETERS: Final = {
     "mount": Parameter("text", "a mount's name: host:/mount/point"),
     "node": Parameter("text", "a datanode's id, at least 8 letters of its beginning, or its URL"),
     "noreplace": Parameter("flag", "fail where the new name is taken"),
+    "offset": Parameter("number", "where the part starts in the upload, in bytes"),
     "older": Parameter("flag", "also where datanodes were brought changes that it lacks"),
     "op": Parameter("text", "what to do"),
     "path": Parameter("path", "a directory, with all that is below it; `/` unless given"),
@@ -92,6 +95,7 @@ PARAMETERS: Final = {
     "to": Parameter("path", "the other path; of a symbolic link, where it leads"),
     "ttl": Parameter("number", "seconds for which it is good; forever unless given"),
     "uid": Parameter("number", "the owner"),
+    "upload": Parameter("text", "the id that `op=upload` returned"),
 }
 
 _FILE: Final = f"{routes.FS}/{{path}}"
@@ -129,6 +133,37 @@ ENDPOINTS: Final = (
     Endpoint(Who.CLIENT, "POST", _FILE, "A symbolic link", _ATTR, ("to",), "symlink", statuses=_MADE),
     Endpoint(Who.CLIENT, "POST", _FILE, "Cut it off, or make it longer with zeros", _ATTR, ("size",), "truncate"),
     Endpoint(Who.CLIENT, "POST", _FILE, "Add the body at the end", _ATTR, (), "append", "what is added"),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _FILE,
+        "Begin an upload in parts",
+        messages.UploadBody,
+        ("size", "parents", "replication", "append"),
+        "upload",
+        statuses=(201,),
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _FILE,
+        "Store a part of an upload",
+        messages.PartBody,
+        ("upload", "offset"),
+        "part",
+        "a part",
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        _FILE,
+        "Make an upload the file, atomically",
+        _ATTR,
+        ("upload", "size", "holes", "append", "parents", "replication", "mode", "mtime", "uid", "gid"),
+        "commit",
+        statuses=_MADE,
+    ),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Drop an upload", None, ("upload",), "abort", statuses=(204,)),
     Endpoint(
         Who.CLIENT,
         "POST",

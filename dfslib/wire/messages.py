@@ -93,6 +93,20 @@ class LocationBody(msgspec.Struct, frozen=True):
     location: str
 
 
+class UploadBody(msgspec.Struct, frozen=True):
+    """A new upload: its id, and the seconds without a part after which it is dropped."""
+
+    upload: str
+    idle_s: int
+
+
+class PartBody(msgspec.Struct, frozen=True):
+    """A stored part of an upload: its bytes, and the fewest datanodes that hold a block of it (0 if it is empty)."""
+
+    size: int
+    replicas: int
+
+
 class XattrsBody(msgspec.Struct, frozen=True):
     """Extended attributes; the values are base64."""
 

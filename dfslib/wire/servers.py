@@ -15,8 +15,34 @@ from dfslib.version import VERSION
 from dfslib.wire import routes
 from dfslib.wire.versions import Role
 
-_OF_ALL: Final = frozenset({416, 500, 502, 503, 504})
-"""Refusals that say nothing about a file: a server is ill, or a proxy while the one behind it is away."""
+_TIMED_OUT: Final = "the request took longer than the proxy allows, or was broken off: check the proxy's timeouts"
+_PROXY_FAILURES: Final = {
+    408: _TIMED_OUT,
+    429: "the proxy limits the rate of requests",
+    499: _TIMED_OUT,  # of nginx and Traefik
+    500: "the proxy has failed: see its log",
+    502: "the server behind the proxy is down, or the connection to it broke",
+    503: "the proxy has no healthy server to send the request to",
+    504: "the server behind the proxy did not answer in time, or the proxy's read timeout cut the request off",
+}
+"""The likely causes of a proxy's error pages that a retry may cure."""
+_NEEDS_LOGIN: Final = "a proxy in front of DFS probably demands credentials of its own, or blocks this client"
+_PROXY_REFUSALS: Final = {
+    401: _NEEDS_LOGIN,
+    403: _NEEDS_LOGIN,
+    407: _NEEDS_LOGIN,
+    411: "a proxy refuses chunked request bodies: allow them",
+    413: "a proxy limits the size of request bodies: raise the limit (client_max_body_size in nginx)",
+    414: "a proxy limits the length of URLs: raise the limit (large_client_header_buffers in nginx)",
+}
+"""The likely causes of those that no retry cures."""
+_HINTS: Final = {
+    400: "if that is a proxy, it may refuse characters in the path, or expect https://",
+    404: "if that is a proxy, it has no route for this host name or path",
+    **dict.fromkeys((301, 302, 307, 308), "if that is a proxy, it may redirect to https:// or to a login page"),
+}
+_OF_ALL: Final = frozenset({416, *_PROXY_FAILURES})
+"""Statuses that say nothing about a file, whichever server sends them."""
 NEEDS_TLS: Final = HTTPStatus.UPGRADE_REQUIRED
 """What a server that speaks HTTPS answers to plain HTTP (RFC 2817, 4.2)."""
 SPEAKS_HTTPS: Final = "speaks HTTPS: its URL begins with https://"
@@ -46,5 +72,21 @@ def wrong_server(status: int, headers: Mapping[str, str], wanted: Role) -> str:
 
 def another_server(status: int, headers: Mapping[str, str], wanted: Role) -> str:
     """As `wrong_server`, where the answer is known to be none of DFS."""
-    said = f"{status} {HTTPStatus(status).phrase}" if status in set(HTTPStatus) else str(status)
-    return f"is no {wanted} of DFS: {headers.get('Server') or 'another server'} answers there, with {said}"
+    if status in _PROXY_REFUSALS:
+        return f"refused the request with {_status(status, headers)}: {_PROXY_REFUSALS[status]}"
+    hint = f"; {_HINTS[status]}" if status in _HINTS else ""
+    server = headers.get("Server") or "another server"
+    return f"is no {wanted} of DFS: {server} answers there, with {_phrase(status)}{hint}"
+
+
+def proxy_failure(status: int, headers: Mapping[str, str]) -> str:
+    """Describe an error page that does not come from DFS, if a retry may cure it; else return ""."""
+    return f"{_status(status, headers)}: {_PROXY_FAILURES[status]}" if status in _PROXY_FAILURES else ""
+
+
+def _status(status: int, headers: Mapping[str, str]) -> str:
+    return f"HTTP status {_phrase(status)} from {headers.get('Server') or 'a proxy'}"
+
+
+def _phrase(status: int) -> str:
+    return f"{status} {HTTPStatus(status).phrase}" if status in set(HTTPStatus) else str(status)

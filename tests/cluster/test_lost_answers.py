@@ -174,14 +174,14 @@ def test_clients_that_append_through_cuts_lose_and_double_nothing(cluster: Clust
         assert own == [b"%d:%d" % (worker, number) for number in range(25)]
 
 
-def test_a_pipe_is_sent_again_unless_it_is_too_long(proxy: CuttingProxy, dfs: HttpNameNode) -> None:
-    proxy.cuts.append(Cut.UNHEARD)
-    with pytest.raises(ConnectionError):
-        dfs.tee("/from-a-pipe", Pipe(bytes(KEPT_BYTES + 1)))
-    assert not dfs.exists("/from-a-pipe")
-    proxy.cuts.append(Cut.UNHEARD)
-    dfs.tee("/from-a-pipe", Pipe(b"x" * 100_000))
-    assert dfs.cat("/from-a-pipe") == b"x" * 100_000
+@pytest.mark.parametrize("cut", Cut)
+def test_a_long_pipe_is_appended_once_whichever_request_is_cut(
+    proxy: CuttingProxy, dfs: HttpNameNode, cut: Cut
+) -> None:
+    data, path = b"0123456789" * (KEPT_BYTES // 15), f"/from-a-pipe-{cut.name}"
+    proxy.cuts.extend([None, cut, None, cut, None, cut])  # after creating the file: begin, the part, commit
+    dfs.append(path, Pipe(data))
+    assert dfs.cat(path) == data
 
 
 def test_changes_go_on_when_the_namenode_is_killed_and_restarted(make_cluster: MakeCluster) -> None:

@@ -27,6 +27,7 @@ from dfslib.namenode.files.looking import Looking
 from dfslib.namenode.files.parsing import split_url
 from dfslib.namenode.files.redirect import Popularity, Readers, choose_source
 from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
@@ -71,6 +72,7 @@ class FileRoutes:
         exported: ExportedFiles,
         fetcher: Fetcher,
         now_ns: Callable[[], int],
+        uploads: Uploads,
     ) -> None:
         self._exported = exported
         self._engine = engine
@@ -85,7 +87,7 @@ class FileRoutes:
         self._popularity = Popularity()
         self._looking = Looking(service, exported)
         self._changing = Changing(
-            service, self._looking, storing, writer, limits, body_timeout_s, exported, fetcher, now_ns
+            service, self._looking, storing, writer, limits, body_timeout_s, exported, fetcher, now_ns, uploads
         )
 
     def routes(self) -> list[web.RouteDef]:

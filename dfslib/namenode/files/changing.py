@@ -21,6 +21,7 @@ from dfslib.namenode.files.looking import Looking
 from dfslib.namenode.files.parsing import answer_change, change_of, split_url, to_of
 from dfslib.namenode.files.receive import ReceivedBody
 from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.uploads import IDLE_S, Uploads, digest_of, format_id, parse_id
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode
 from dfslib.namenode.namespace.immutable import require_mutable
@@ -43,11 +44,14 @@ from dfslib.namenode.operations.places import (
 from dfslib.namenode.operations.queries import FindWritable, Writable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import AskedPath, naming
+from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, FindUpload, WritePart
 from dfslib.namenode.params import Params
+from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.conditions import NO_CONDITIONS, parse_conditions
+from dfslib.wire.messages import PartBody, UploadBody
 from dfslib.wire.paths import parse_query
 
 _XATTR_BODY_MAX: Final = (64 << 10) + 1
@@ -67,6 +71,7 @@ class Changing:
         exported: ExportedFiles,
         fetcher: Fetcher,
         now_ns: Callable[[], int],
+        uploads: Uploads,
     ) -> None:
         self._service = service
         self._looking = looking
@@ -75,6 +80,7 @@ class Changing:
         self._limits = limits
         self._body_timeout_s = body_timeout_s
         self._fetcher = fetcher
+        self._uploads = uploads
         self._elsewhere = ExportedChanges(exported, service, lambda request: self._body(request, None), now_ns)
         self._posts: dict[str, Post] = {
             "mkdir": self._mkdir,
@@ -88,6 +94,10 @@ class Changing:
             "setxattr": self._setxattr,
             "removexattr": self._removexattr,
             "touch": self._touch,
+            "upload": self._begin_upload,
+            "part": self._write_part,
+            "commit": self._commit_upload,
+            "abort": self._abort_upload,
         }
 
     def routes(self, path: str) -> list[web.RouteDef]:
@@ -216,9 +226,7 @@ class Changing:
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
     async def _truncate(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
-        size = params.number("size", 0, FILE_SIZE_MAX)
-        if size is None:
-            raise InvalidArgument("parameter 'size' is missing", target.text)
+        size = _byte_count(params, "size", target)
         operation = attributes.SetAttributes(ByPath(target, followed), size=size)
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
@@ -282,10 +290,73 @@ class Changing:
         operation = attributes.Touch(ByPath(target, file_or_new))
         return answer_change(await self._run(request, target, params, operation), target.raw)
 
+    async def _begin_upload(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+        place, parents = ByPath(target, file_or_new), params.flag("parents")
+        if params.flag("append"):
+            self._looking.stat(request, target)
+        found = self._writable(request, place, parents)
+        replication = params.replication("replication")
+        secret = self._uploads.new_secret()
+        with naming(target.text):
+            copies = self._writer.copies(found.replication if replication is None else replication)
+            await self._storing.check_space(copies, params.number("size", 0, FILE_SIZE_MAX) or 0)
+            operation = BeginUpload(place, digest_of(secret, target), replication, parents)
+            attr = (await self._service.run(operation, Context(who=who_asks(request)))).done.attr
+        assert attr is not None
+        return answer_json(UploadBody(format_id(attr.ino, secret), IDLE_S), 201)
+
+    async def _write_part(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+        place, upload = ByPath(target, file_or_new), parse_id(params.required("upload"), target)
+        offset, size = _byte_count(params, "offset", target), 0
+
+        def write(part: ReceivedBody) -> WritePart:
+            nonlocal size
+            size = part.size
+            return WritePart(place, upload, offset, part.pieces, part.blocks)
+
+        with naming(target.text):
+            found = self._looking.look(request, FindUpload(place, upload))
+            copies = self._writer.copies(found.attr.replication)
+            origin, context = Origin(target.raw, InodeId(0), offset, 0), Context(who=who_asks(request))
+            with self._uploads.using(upload.ino):
+                await self._writer.until_back(copies)
+                stored = await self._storing.store_on_datanodes(
+                    self._body(request, None), request.content_length, origin, copies, context, write, found.home
+                )
+        return answer_json(PartBody(size, stored.replicas or 0))
+
+    async def _commit_upload(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+        operation = CommitUpload(
+            ByPath(target, file_or_new),
+            parse_id(params.required("upload"), target),
+            size=_byte_count(params, "size", target),
+            holes=params.number("holes", 0, FILE_SIZE_MAX) or 0,
+            append=params.flag("append"),
+            replication=params.replication("replication"),
+            change=change_of(params),
+            parents=target.path.names[:-1] if params.flag("parents") else (),
+        )
+        sets_more = operation.replication is not None or operation.change != AttrChange() or operation.parents
+        if operation.append and (operation.holes or sets_more):
+            raise InvalidArgument("append=true takes no holes, attributes or parents", target.text)
+        return answer_change(await self._run(request, target, params, operation), target.raw)
+
+    async def _abort_upload(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
+        operation = AbortUpload(ByPath(target, file_or_new), parse_id(params.required("upload"), target))
+        return answer_change(await self._run(request, target, params, operation), b"")
+
     def _body(self, request: web.Request, identified: IdentifiedRequest | None) -> AsyncIterator[bytes]:
         request[BODY_TAKEN] = True
         body = self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
         return identified.passing(body) if identified else body
+
+
+def _byte_count(params: Params, name: str, target: AskedPath) -> int:
+    """Return a required size or offset. Raises InvalidArgument."""
+    count = params.number(name, 0, FILE_SIZE_MAX)
+    if count is None:
+        raise InvalidArgument(f"parameter '{name}' is missing", target.text)
+    return count
 
 
 def _identified(request: web.Request, target: AskedPath, params: Params) -> IdentifiedRequest | None:

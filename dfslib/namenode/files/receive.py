@@ -40,10 +40,11 @@ class Receiver:
 
     @asynccontextmanager
     async def receive(
-        self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int
+        self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int, home: NodeId | None = None
     ) -> AsyncIterator[ReceivedBody]:
         """Store a body (of `size` bytes, where that was announced); inside the context the caller commits it
         to a file. What is not `used` at its end is given up, unless the transaction went through after all.
+        `home`: see BlockWriter.stream, if the body continues a file.
 
         Raises NotEnoughDatanodes, NoSpace, FileTooLarge, and what reading the body raises.
         """
@@ -56,7 +57,7 @@ class Receiver:
         if len(head) <= SMALL_BYTES:
             received = self._pack(bytes(head), origin, copies)
         else:
-            received = self._stream(chain(bytes(head), body), size, origin, copies)
+            received = self._stream(chain(bytes(head), body), size, origin, copies, home)
         async with received as content:
             yield content
 
@@ -74,9 +75,11 @@ class Receiver:
 
     @asynccontextmanager
     async def _stream(
-        self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int
+        self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int, home: NodeId | None
     ) -> AsyncIterator[ReceivedBody]:
-        upload = _Upload(lambda size, origin, home: self._writer.stream(size, [origin], copies, home), size, origin)
+        upload = _Upload(
+            lambda size, origin, first: self._writer.stream(size, [origin], copies, home or first), size, origin
+        )
         content: ReceivedBody | None = None
         try:
             async for chunk in body:
@@ -141,7 +144,7 @@ class _Upload:
         size = None
         if self._announced is not None:
             size = max(0, min(BLOCK_SIZE, self._announced - self._received))
-        origin = Origin(self._origin.path, self._origin.ino, self._received, size or BLOCK_SIZE)
+        origin = Origin(self._origin.path, self._origin.ino, self._origin.offset + self._received, size or BLOCK_SIZE)
         home = self._started[0].nodes[0] if self._started else None
         block = self._start(size, origin, home)
         self._started.append(block)

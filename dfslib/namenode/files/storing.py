@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError, NotEnoughDatanodes
-from dfslib.model import Extent, Origin
+from dfslib.model import Extent, NodeId, Origin
 from dfslib.namenode.blocks.deferral import DEFERRED_MAX, TOTAL_MAX, Deferral
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.files.receive import ReceivedBody, Receiver, chain
@@ -74,15 +74,37 @@ class Storing:
                 if done is not None:
                     return Stored(done, replicas if data else None)
             body = chain(data, body) if data else body
+        return await self.store_on_datanodes(body, size, origin, copies, context, operation)
+
+    async def store_on_datanodes(
+        self,
+        body: AsyncIterator[bytes],
+        size: int | None,
+        origin: Origin,
+        copies: int,
+        context: Context,
+        operation: Callable[[ReceivedBody], Operation],
+        home: NodeId | None = None,
+    ) -> Stored:
+        """As `store`, but nothing is deferred, and the caller has waited for `BlockWriter.until_back`."""
+        self._require_datanodes()
+        async with self._receiver.receive(body, size, origin, copies, home) as content:
+            outcome = await self._service.run(operation(content), context)
+            content.used = not outcome.repeated
+        return Stored(outcome.done, min((len(block.nodes) for block in content.blocks), default=None))
+
+    async def check_space(self, copies: int, size: int) -> None:
+        """Raise NotEnoughDatanodes or NoSpace if `size` bytes cannot be stored on datanodes now."""
+        await self._writer.until_back(copies)
+        self._require_datanodes()
+        self._writer.check_space(copies, size)
+
+    def _require_datanodes(self) -> None:
         if self._deferral.is_alone:
             raise NotEnoughDatanodes(
                 f"there are no datanodes: files of up to {DEFERRED_MAX >> 10} KiB are kept without, "
                 f"{TOTAL_MAX >> 20} MiB in all"
             )
-        async with self._receiver.receive(body, size, origin, copies) as content:
-            outcome = await self._service.run(operation(content), context)
-            content.used = not outcome.repeated
-        return Stored(outcome.done, min((len(block.nodes) for block in content.blocks), default=None))
 
     def _may_defer(self, copies: int) -> bool:
         return self._is_log_enough() and self._writer.required(copies) <= _DISKS

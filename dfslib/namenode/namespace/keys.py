@@ -21,6 +21,7 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 | `sc` block              | 0           | 0 < live < half of its size: to be rewritten |
 | `st` ino                | 0           | a directory cut off from the tree, with all below it: to be reaped |
 | `so` ino                | 0, 1        | a regular file without a name, nlink 0: kept while open; 1: freed in part |
+| `su` ino                | digest      | that orphan is an unfinished upload, and is kept (uploads.py) |
 | `sr` ino                | chunk       | the file asks for other copies: its blocks get a `u` from that chunk on |
 | `si` ino                | 0           | there if and only if the file is immutable |
 | `q` id                  | Done        | what a request with this id came to |
@@ -87,6 +88,7 @@ GARBAGE: Final = b"sg"
 SPARSE: Final = b"sc"
 DETACHED: Final = b"st"
 ORPHANS: Final = b"so"
+UPLOADS: Final = b"su"
 RECOPIED: Final = b"sr"
 IMMUTABLES: Final = b"si"
 REQUESTS: Final = b"q"
@@ -252,6 +254,10 @@ def orphan(ino: InodeId) -> bytes:
     return _STATE.pack(ORPHANS, ino)
 
 
+def upload(ino: InodeId) -> bytes:
+    return _STATE.pack(UPLOADS, ino)
+
+
 def recopied(ino: InodeId) -> bytes:
     return _STATE.pack(RECOPIED, ino)
 
@@ -261,7 +267,7 @@ def immutable(ino: InodeId) -> bytes:
 
 
 def state_id(state_key: bytes) -> int:
-    """The block or inode of a `sg`, `sc`, `st`, `so`, `sr`, `si` or `sl` key."""
+    """The block or inode of a `sg`, `sc`, `st`, `so`, `su`, `sr`, `si` or `sl` key."""
     return int(_STATE.unpack(state_key)[1])
 
 

@@ -101,9 +101,9 @@ def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
 
 
 def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> list[InodeId]:
-    """Up to `limit` files that have no name and are not open."""
+    """Up to `limit` files that have no name, are not open and are not unfinished uploads."""
     orphans = (InodeId(number) for number, _ in records.scan_state(txn, keys.ORPHANS))
-    return list(islice((ino for ino in orphans if ino not in is_open), limit))
+    return list(islice((ino for ino in orphans if ino not in is_open and txn.get(keys.upload(ino)) is None), limit))
 
 
 def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Container[InodeId] | None = None) -> int:
@@ -115,11 +115,18 @@ def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Conta
             break
         if among is None or ino in among:
             done += 1
-            if not release_content(txn, ino, _EXTENTS_MAX):
+            if not free_orphan(txn, ino):
                 break
-            _delete_file(txn, ino)
-            txn.delete(keys.orphan(ino))
     return done
+
+
+def free_orphan(txn: Txn, ino: InodeId) -> bool:
+    """Free a file that has no name. False if it is so large that a part is left for another transaction."""
+    if not release_content(txn, ino, _EXTENTS_MAX):
+        return False
+    _delete_file(txn, ino)
+    txn.delete(keys.orphan(ino))
+    return True
 
 
 def _delete_file(txn: Txn, ino: InodeId) -> None:

@@ -18,6 +18,7 @@ from dfslib.namenode.files.pack import Packer
 from dfslib.namenode.files.receive import Receiver
 from dfslib.namenode.files.redirect import Readers
 from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.files.whereabouts import WhereaboutsRoutes
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.parts.blocks import Blocks
@@ -37,6 +38,7 @@ from dfslib.runtime.clocks import Clocks
 
 _COLLECT_EVERY_S: Final = 2
 _SESSIONS_EVERY_S: Final = 0.5
+_UPLOADS_EVERY_S: Final = 60
 
 
 class Files:
@@ -95,6 +97,7 @@ class Files:
             given.may_answer,
         )
         receiver = Receiver(writer, packer)
+        uploads = Uploads(engine, monotonic_s, lambda: chance.randbytes(16).hex())
 
         def is_log_enough() -> bool:
             is_one_disk_enough = given.relies_on_own_disk and given.settings["DFS_MIN_REPLICAS"] is None
@@ -117,6 +120,7 @@ class Files:
             exported,
             Fetcher(exported, service, receiver, writer),
             wall_ns,
+            uploads,
         )
         whereabouts = WhereaboutsRoutes(
             engine, service, trust, registry, status, deferral, entries, monotonic_s, self.sessions.delegations
@@ -130,4 +134,5 @@ class Files:
         self.chores: Final = (
             Chore(collector.run_once, _COLLECT_EVERY_S, "garbage"),
             Chore(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
+            Chore(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
         )

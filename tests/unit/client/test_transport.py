@@ -18,6 +18,7 @@ from dfslib.client.bodies import KEPT_BYTES, Body
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.operations import format_time
 from dfslib.client.remote_paths import target
+from dfslib.client.uploads import SINGLE_BYTES
 from dfslib.errors import DfsError, IncompleteBody, NotEnoughDatanodes, NotFound, Unavailable
 from dfslib.wire import routes
 from dfslib.wire.messages import encode_error
@@ -236,20 +237,13 @@ def test_a_file_is_sent_again_from_where_it_was(dfs: HttpNameNode, cluster: Fake
     assert [seen.body for seen in cluster.namenode.seen] == [b"content" * 100_000] * 2
 
 
-@pytest.mark.parametrize("size", [0, 1, KEPT_BYTES])
-def test_a_pipe_is_sent_in_chunks_and_again(dfs: HttpNameNode, cluster: FakeCluster, size: int) -> None:
+@pytest.mark.parametrize("size", [0, 1, SINGLE_BYTES])
+def test_a_short_pipe_is_sent_again(dfs: HttpNameNode, cluster: FakeCluster, size: int) -> None:
     cluster.faults[("namenode", "PUT")] = [Reply(drop=True)]
     data = os.urandom(size)
     dfs.tee("/f", Pipe(data))
-    assert [seen.headers["transfer-encoding"] for seen in cluster.namenode.seen] == ["chunked"] * 2
+    assert [seen.headers["content-length"] for seen in cluster.namenode.seen] == [str(size)] * 2
     assert cluster.data[b"f"] == data
-
-
-def test_a_long_pipe_is_sent_once_only(dfs: HttpNameNode, cluster: FakeCluster) -> None:
-    cluster.faults[("namenode", "PUT")] = [Reply(drop=True)]
-    with pytest.raises(ConnectionError):
-        dfs.tee("/f", Pipe(bytes(KEPT_BYTES + 1)))
-    assert len(cluster.namenode.seen) == 1
 
 
 @pytest.mark.parametrize("size", [None, 2 * KEPT_BYTES])

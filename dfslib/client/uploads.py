@@ -1,0 +1,270 @@
+"""Uploads in resumable parts, so that the time and size limits of proxies do not matter (docs/protocol.md).
+
+A part is a chunked request that ends at a size limit or after PART_S, whichever comes first, so no rate has to be
+estimated. A 413 lowers the size limit; a part that is cut off lowers the time limit. The next part starts as soon as
+the previous one has been sent: one body is on the wire at a time, while the datanodes sync the ones before it.
+
+Sending a part twice is harmless, so every failure is retried with that part alone.
+"""
+
+from __future__ import annotations
+
+import errno
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.client.bodies import PIECE_BYTES, Body, SourceFailed, Span
+from dfslib.client.transport import CHANGE_ANSWER_S, HttpAnswer, HttpRequest, NoAnswer, Repeat, Transport
+from dfslib.errors import DfsError
+from dfslib.model import BLOCK_SIZE
+from dfslib.wire.messages import PartBody, UploadBody
+
+SINGLE_BYTES: Final = 8 << 20
+"""A body up to this size is tried as one request, which saves two round trips and two commits."""
+PART_S: Final = 10.0
+"""How long a request's body is sent for: well below the 60 s after which Traefik gives up by default."""
+_PART_MIN_S: Final = 0.25
+_RECOVERY: Final = 1.05
+"""The time limit grows by this factor with each stored part: a restart of the namenode lowers it too."""
+_PART_SIZES: Final = (BLOCK_SIZE, 16 << 20, 4 << 20, 1 << 20, 256 << 10, 64 << 10)
+"""Tried in turn after each 413. nginx accepts 1 MiB by default. Each divides BLOCK_SIZE, so parts stay aligned."""
+_IN_FLIGHT: Final = 3
+"""One part that is being sent and two that are being synced, as within a single request to the namenode."""
+_ABORT_S: Final = 2.0
+"""An abort is a courtesy: the namenode drops an abandoned upload by itself."""
+
+
+class Limits:
+    """What a client has learnt about the path to the namenode. Shared by its threads; the values only decrease."""
+
+    def __init__(self) -> None:
+        self.part_bytes = _PART_SIZES[0]
+        self.single_bytes = SINGLE_BYTES
+
+    def refused(self, size: int) -> bool:
+        """Note that a body of `size` bytes was too large. False if no smaller one can be tried."""
+        smaller = next((one for one in _PART_SIZES if one < size), None)
+        if smaller is None:
+            return False
+        self.part_bytes = min(self.part_bytes, smaller)
+        self.single_bytes = min(self.single_bytes, smaller)
+        return True
+
+
+class _TooSlow(Exception):
+    """A single request was broken off before the end of its body."""
+
+
+class _Single:
+    """A body for one request. It gives up if parts would do better, but only while the namenode cannot have it all."""
+
+    def __init__(self, body: Body, clock: Callable[[], float]) -> None:
+        self._body = body
+        self._clock = clock
+        self.size, self.replayable = body.size, body.replayable
+        self._count = 0
+        self.may_be_stored = False
+        self.was_cut = False
+
+    def rewind(self) -> bool:
+        self.may_be_stored |= self._count == self.size
+        self.was_cut = self._count > 0 and not self.may_be_stored
+        return not self.was_cut and self._body.rewind()
+
+    def __iter__(self) -> Iterator[memoryview | bytes]:
+        self._count, until_s = 0, self._clock() + PART_S
+        for piece in self._body:
+            self._count += len(piece)
+            if self._count != self.size and self._clock() > until_s and not self.may_be_stored:
+                raise SourceFailed(_TooSlow())
+            yield piece
+
+
+def send_single(transport: Transport, limits: Limits, request: HttpRequest, body: Body) -> HttpAnswer | None:
+    """Send `body` with one request if it is small. None: nothing has changed, and it has to be sent in parts."""
+    if not body.fits(limits.single_bytes):
+        return None
+    assert body.size is not None
+    single = _Single(body, transport.timing.clock)
+    try:
+        return transport.send(replace(request, body=single))
+    except _TooSlow:
+        limits.single_bytes = min(limits.single_bytes, PIECE_BYTES)
+    except OSError as error:
+        is_too_large = error.errno == errno.EMSGSIZE and not single.may_be_stored and limits.refused(body.size)
+        if not (is_too_large or single.was_cut):
+            raise
+    body.rewind()
+    return None
+
+
+class Upload:
+    """One upload in parts: `begin`, then `finish`. `request` returns a POST to the file's path with a query."""
+
+    def __init__(self, transport: Transport, limits: Limits, body: Body, request: Callable[[str], HttpRequest]) -> None:
+        self._transport = transport
+        self._body = body
+        self._request = request
+        self._id = ""
+        self._source = _Source(body, limits, transport.timing.clock)
+        self._limits = limits
+        self._copies: list[int] = []
+
+    @property
+    def replicas(self) -> int | None:
+        """The smallest number of datanodes that hold a part."""
+        return min(self._copies, default=None)
+
+    def begin(self, parameters: str, headers: Mapping[str, str]) -> None:
+        """Raises what a single request would raise before it reads the body."""
+        size = "" if self._body.size is None else f"size={self._body.size - self._body.holes}"
+        request = replace(self._request(_query("op=upload", size, parameters)), headers=headers)
+        self._id = self._transport.decode(self._transport.send(request), UploadBody).upload
+
+    def finish(self, parameters: str, headers: Mapping[str, str]) -> HttpAnswer:
+        """Send all parts and commit them."""
+        try:
+            end = self._send_parts()
+            size = end if self._body.size is None else self._body.size
+            query = _query(f"op=commit&upload={self._id}&size={size}&holes={self._body.holes}", parameters)
+            commit = replace(self._request(query), headers=headers, repeat=Repeat.ONCE)
+            return self._transport.send(replace(commit, answer_timeout_s=CHANGE_ANSWER_S))
+        except BaseException:
+            self._source.stop()
+            with suppress(NoAnswer, DfsError):
+                abort = replace(self._request(f"op=abort&upload={self._id}"), answer_timeout_s=_ABORT_S)
+                self._transport.attempt(abort)
+            raise
+
+    def _send_parts(self) -> int:
+        """Return the offset at which the data ends, once all of it is stored."""
+        running: deque[Future[None]] = deque()
+        position = 0
+        try:
+            spans = self._body.spans()
+            span = next(spans, None)
+            while span is not None:
+                current, position = span, span.start
+                while position < current.end:
+                    while running and (running[0].done() or len(running) >= _IN_FLIGHT):
+                        self._transport.result(running.popleft())
+                    sent: Future[int] = Future()
+                    running.append(self._transport.start(partial(self._send_range, current, position, sent)))
+                    if span is current:  # a pipe is read while the part before is sent
+                        span = next(spans, None)
+                    position = self._transport.result(sent)
+        except SourceFailed as failure:
+            raise failure.error from failure
+        for part in running:
+            self._transport.result(part)
+        return position
+
+    def _send_range(self, span: Span, start: int, sent: Future[int]) -> None:
+        """Store a part, in several requests if limits shrink meanwhile. `sent` gets its end, or its failure."""
+        try:
+            while start < (sent.result() if sent.done() else span.end):
+                part = _Part(self._source, span, start, sent)
+                request = self._request(f"op=part&upload={self._id}&offset={start}")
+                try:
+                    answer = self._transport.send(replace(request, body=part, answer_timeout_s=CHANGE_ANSWER_S))
+                except OSError as error:
+                    if error.errno != errno.EMSGSIZE or not self._limits.refused(part.planned):
+                        raise
+                    part.take_back()
+                    continue
+                stored = self._transport.decode(answer, PartBody)
+                if stored.size != part.count:
+                    raise OSError(errno.EIO, f"the namenode received {stored.size} of a part's {part.count} bytes")
+                self._copies.append(stored.replicas)
+                self._source.part_s = min(PART_S, self._source.part_s * _RECOVERY)
+                start += part.count
+        except BaseException as error:
+            if not sent.done():
+                sent.set_exception(error)
+            raise
+
+
+def _query(*parameters: str) -> str:
+    return "&".join(filter(None, parameters))
+
+
+class _Source:
+    """What the parts of one upload share. The lock serialises reads of the file and calls of the progress callback."""
+
+    def __init__(self, body: Body, limits: Limits, clock: Callable[[], float]) -> None:
+        self._body = body
+        self.limits = limits
+        self.clock = clock
+        self.part_s = PART_S
+        self.is_stopped = False
+        self._lock = threading.Lock()
+
+    def stop(self) -> None:
+        """Make parts that are still running fail, without touching the caller's file or callback again."""
+        with self._lock:
+            self.is_stopped = True
+
+    def read(self, span: Span, offset: int, count: int) -> memoryview | bytes:
+        with self._lock:
+            if self.is_stopped:
+                raise SourceFailed(OSError(errno.ECANCELED, "the upload was given up"))
+            return span.read(offset, count)
+
+    def report(self, count: int) -> None:
+        with self._lock:
+            if count and not self.is_stopped:
+                self._body.sent(count)
+
+
+class _Part:
+    """The body of one part request. Its length is decided while it is sent; `sent` gets the first end reached."""
+
+    size = None
+    replayable = True
+
+    def __init__(self, source: _Source, span: Span, start: int, sent: Future[int]) -> None:
+        self._source = source
+        self._span = span
+        self._start = start
+        self._sent = sent
+        self._began_s = 0.0
+        self.planned = self._plan()
+        self.count = 0
+
+    def _plan(self) -> int:
+        limit = self._source.limits.part_bytes
+        end = self._sent.result() if self._sent.done() else self._span.end
+        return min(end - self._start, limit - self._start % limit)
+
+    def take_back(self) -> None:
+        """Undo the progress that was reported."""
+        self._source.report(-self.count)
+        self.count = 0
+
+    def rewind(self) -> bool:
+        source = self._source
+        if self.count:  # a proxy's timeout may have ended it
+            source.part_s = max(_PART_MIN_S, min(source.part_s, source.clock() - self._began_s) / 2)
+        self.take_back()
+        return not source.is_stopped
+
+    def __iter__(self) -> Iterator[memoryview | bytes]:
+        source = self._source
+        self.take_back()
+        self._began_s, self.planned = source.clock(), self._plan()
+        while self.count < self.planned:
+            piece = source.read(self._span, self._start + self.count, min(PIECE_BYTES, self.planned - self.count))
+            yield piece
+            self.count += len(piece)
+            source.report(len(piece))
+            if source.clock() - self._began_s >= source.part_s:
+                break
+        if not self._sent.done():
+            self._sent.set_result(self._start + self.count)

@@ -1,0 +1,109 @@
+"""The steps of an upload in parts. Each names the target's `place`, so a token's scope is checked at every step."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from dfslib.errors import InvalidArgument
+from dfslib.model import Attr, BlockRef, Extent, NodeId
+from dfslib.namenode.metadata.engine import ReadTxn, Txn
+from dfslib.namenode.namespace import content, extents, records
+from dfslib.namenode.namespace.attrs import AttrChange
+from dfslib.namenode.namespace.uploads import Upload, begin_upload, end_upload, get_upload
+from dfslib.namenode.operations.contents import Put, Write
+from dfslib.namenode.operations.operation import Done, Operation, Query
+from dfslib.namenode.operations.places import ByPath
+from dfslib.namenode.operations.queries import FindWritable
+
+
+class BeginUpload(Operation, frozen=True):
+    """Create an upload for `place`, which stays as it is. `replication`: None for that of the place."""
+
+    place: ByPath
+    digest: bytes
+    replication: int | None
+    parents: bool
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        found = FindWritable(self.place, self.parents).read(txn)
+        replication = found.replication if self.replication is None else self.replication
+        return Done(begin_upload(txn, self.digest, replication, now_ns), created=True)
+
+
+class FoundUpload(NamedTuple):
+    """`home`: the first holder of its first block, if it has one."""
+
+    attr: Attr
+    home: NodeId | None
+
+
+class FindUpload(Query[FoundUpload], frozen=True):
+    """Raises Stale."""
+
+    place: ByPath
+    upload: Upload
+
+    def read(self, txn: ReadTxn) -> FoundUpload:
+        attr = get_upload(txn, self.upload)
+        first, _ = content.read_some(txn, attr.ino, 0, attr.size, 1)
+        holders = records.used_block(txn, first[0].block).nodes if first else ()
+        return FoundUpload(attr, holders[0] if holders else None)
+
+
+class WritePart(Operation, frozen=True):
+    """Lay stored bytes over an upload, from `offset` on."""
+
+    place: ByPath
+    upload: Upload
+    offset: int
+    pieces: Sequence[Extent]
+    blocks: Sequence[BlockRef]
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        get_upload(txn, self.upload)
+        for block in self.blocks:
+            extents.add_block(txn, block)
+        return Done(content.write_content(txn, self.upload.ino, self.offset, self.pieces, now_ns))
+
+
+class CommitUpload(Operation, frozen=True):
+    """Make an upload the content of `place`, as `Put` does, or `append` it.
+
+    The client states the `size` and how much of it are `holes`, so that a missing part is never taken for a hole.
+    """
+
+    place: ByPath
+    upload: Upload
+    size: int
+    holes: int
+    append: bool
+    replication: int | None
+    change: AttrChange
+    parents: Sequence[bytes]
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        parts = get_upload(txn, self.upload)
+        if parts.size > self.size or parts.allocated != self.size - self.holes:
+            raise InvalidArgument(
+                f"cannot commit {self.size} bytes with {self.holes} in holes: the upload has {parts.allocated} bytes "
+                f"and ends at {parts.size}; send the missing parts, or start the upload again"
+            )
+        pieces = content.read_extents(txn, parts.ino)
+        operation: Operation = Put(self.place, self.size, pieces, (), self.replication, self.change, self.parents)
+        if self.append:
+            operation = Write(self.place, pieces, append=True)
+        done = operation.run(txn, now_ns)
+        end_upload(txn, parts.ino)
+        return done
+
+
+class AbortUpload(Operation, frozen=True):
+    """Drop an upload. Raises Stale."""
+
+    place: ByPath
+    upload: Upload
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        end_upload(txn, get_upload(txn, self.upload).ino)
+        return Done(None)
