@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import BinaryIO, Final, NamedTuple, Protocol
@@ -16,8 +17,8 @@ from typing import BinaryIO, Final, NamedTuple, Protocol
 PIECE_BYTES: Final = 256 << 10
 """Large enough that system calls cost nothing beside copying, small enough to stay in the CPU's cache."""
 KEPT_BYTES: Final = 16 << 20
-"""So much of a pipe stays in memory, to be sent again. A longer one is not spooled: it may be larger than any disk
-here."""
+"""The unit in which a pipe is kept in memory, to be sent again. It is not spooled: it may be larger than any local
+disk."""
 
 LocalFile = str | os.PathLike[str] | BinaryIO
 """A path, or a binary file."""
@@ -127,19 +128,25 @@ class Body:
         if self.replayable:
             assert self.size is not None
             self._started = True
-            read = self._read_at if self._view is None else partial(_slice, self._view, 0)
+            read = self._read_at if self._view is None else partial(_slice, [self._view], [0])
             ranges = [(0, self.size)] if self._ranges is None else self._ranges
             yield from (Span(start, end, read) for start, end in ranges if start < end)
             return
         self._started = True
-        offset, buffer = 0, bytearray()
+        pieces: list[bytes] = []
+        offsets = [0]  # of each piece, and of the end
         for piece in self._pieces():
-            buffer += piece
-            while len(buffer) >= KEPT_BYTES:
-                yield Span(offset, offset + KEPT_BYTES, partial(_slice, memoryview(buffer), offset))
-                offset, buffer = offset + KEPT_BYTES, buffer[KEPT_BYTES:]
-        if buffer:
-            yield Span(offset, offset + len(buffer), partial(_slice, memoryview(buffer), offset))
+            rest = bytes(piece)
+            while rest:
+                space = offsets[0] + KEPT_BYTES - offsets[-1]
+                pieces.append(rest[:space])
+                offsets.append(offsets[-1] + len(pieces[-1]))
+                rest = rest[space:]
+                if len(pieces[-1]) == space:
+                    yield Span(offsets[0], offsets[-1], partial(_slice, pieces, offsets))
+                    pieces, offsets = [], offsets[-1:]
+        if pieces:
+            yield Span(offsets[0], offsets[-1], partial(_slice, pieces, offsets))
 
     def _read_at(self, offset: int, count: int) -> bytes:
         assert self._file is not None
@@ -211,8 +218,10 @@ class Body:
         return bytes(piece) if isinstance(piece, bytearray) else piece
 
 
-def _slice(view: memoryview, start: int, offset: int, count: int) -> memoryview:
-    return view[offset - start : offset - start + count]
+def _slice(pieces: Sequence[bytes | memoryview], offsets: Sequence[int], offset: int, count: int) -> memoryview:
+    """Return up to `count` bytes from the piece that contains `offset`. `offsets`: where each piece starts."""
+    index = bisect_right(offsets, offset) - 1
+    return memoryview(pieces[index])[offset - offsets[index] :][:count]
 
 
 def _cut(view: memoryview) -> Iterator[memoryview]:

@@ -1,8 +1,9 @@
 """Uploads in resumable parts, so that the time and size limits of proxies do not matter (docs/protocol.md).
 
-A part is a chunked request that ends at a size limit or after PART_S, whichever comes first, so no rate has to be
-estimated. A 413 lowers the size limit; a part that is cut off lowers the time limit. The next part starts as soon as
-the previous one has been sent: one body is on the wire at a time, while the datanodes sync the ones before it.
+A part is a chunked request that ends at a size limit or after PART_S, whichever comes first. Once the link has proved
+fast, parts announce their length instead, because chunked encoding doubles the CPU time of the client. A 413
+lowers the size limit; a part that is cut off lowers the time limit. The next part starts as soon as the previous one
+has been sent: one body is on the wire at a time, while the datanodes sync the ones before it.
 
 Sending a part twice is harmless, so every failure is retried with that part alone.
 """
@@ -35,6 +36,8 @@ _RECOVERY: Final = 1.05
 """The time limit grows by this factor with each stored part: a restart of the namenode lowers it too."""
 _PART_SIZES: Final = (BLOCK_SIZE, 16 << 20, 4 << 20, 1 << 20, 256 << 10, 64 << 10)
 """Tried in turn after each 413. nginx accepts 1 MiB by default. Each divides BLOCK_SIZE, so parts stay aligned."""
+_MEASURED_BYTES: Final = 16 << 20
+"""Less may only have filled the socket's buffers."""
 _IN_FLIGHT: Final = 3
 """One part that is being sent and two that are being synced, as within a single request to the namenode."""
 _ABORT_S: Final = 2.0
@@ -42,11 +45,13 @@ _ABORT_S: Final = 2.0
 
 
 class Limits:
-    """What a client has learnt about the path to the namenode. Shared by its threads; the values only decrease."""
+    """What a client has learnt about the path to the namenode. Shared by its threads."""
 
     def __init__(self) -> None:
         self.part_bytes = _PART_SIZES[0]
         self.single_bytes = SINGLE_BYTES
+        self.rate_bytes_s = 0.0
+        """Of the last part that was large enough to measure; 0 if unknown."""
 
     def refused(self, size: int) -> bool:
         """Note that a body of `size` bytes was too large. False if no smaller one can be tried."""
@@ -224,9 +229,8 @@ class _Source:
 
 
 class _Part:
-    """The body of one part request. Its length is decided while it is sent; `sent` gets the first end reached."""
+    """The body of one part request. Without a `size` it may end early. `sent` gets the first end that it reaches."""
 
-    size = None
     replayable = True
 
     def __init__(self, source: _Source, span: Span, start: int, sent: Future[int]) -> None:
@@ -235,13 +239,15 @@ class _Part:
         self._start = start
         self._sent = sent
         self._began_s = 0.0
-        self.planned = self._plan()
+        self._prepare()
         self.count = 0
 
-    def _plan(self) -> int:
-        limit = self._source.limits.part_bytes
+    def _prepare(self) -> None:
+        limits = self._source.limits
         end = self._sent.result() if self._sent.done() else self._span.end
-        return min(end - self._start, limit - self._start % limit)
+        self.planned = min(end - self._start, limits.part_bytes - self._start % limits.part_bytes)
+        is_quick = self.planned <= limits.rate_bytes_s * self._source.part_s
+        self.size = self.planned if is_quick else None
 
     def take_back(self) -> None:
         """Undo the progress that was reported."""
@@ -252,19 +258,24 @@ class _Part:
         source = self._source
         if self.count:  # a proxy's timeout may have ended it
             source.part_s = max(_PART_MIN_S, min(source.part_s, source.clock() - self._began_s) / 2)
+            source.limits.rate_bytes_s = 0.0
         self.take_back()
+        self._prepare()
         return not source.is_stopped
 
     def __iter__(self) -> Iterator[memoryview | bytes]:
         source = self._source
         self.take_back()
-        self._began_s, self.planned = source.clock(), self._plan()
+        self._began_s = source.clock()
         while self.count < self.planned:
             piece = source.read(self._span, self._start + self.count, min(PIECE_BYTES, self.planned - self.count))
             yield piece
             self.count += len(piece)
             source.report(len(piece))
-            if source.clock() - self._began_s >= source.part_s:
+            if self.size is None and source.clock() - self._began_s >= source.part_s:
                 break
+        elapsed_s = source.clock() - self._began_s
+        if elapsed_s > 0 and (self.count >= _MEASURED_BYTES or elapsed_s >= source.part_s):
+            source.limits.rate_bytes_s = self.count / elapsed_s
         if not self._sent.done():
             self._sent.set_result(self._start + self.count)
