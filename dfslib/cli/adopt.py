@@ -18,20 +18,17 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    from dfslib.client.trees.comparing import Options, compare  # a fifth of a second, which help does not take
-    from dfslib.client.trees.sides import RemoteSide
-    from dfslib.client.trees.syncing import Syncer, plan
+    from dfslib.client.trees.copier import Mirroring, copy_trees  # help does not load the client
+    from dfslib.client.trees.remote_side import RemoteSide
 
     source = invocation.namenode.stat(args.source)  # what is not there is no empty directory
     destination = args.destination
     if not source.is_dir and invocation.namenode.isdir(destination):
         destination = posixpath.join(destination, posixpath.basename(args.source))
-    a, b = RemoteSide(invocation.namenode, args.source), RemoteSide(invocation.namenode, destination)
+    a, b = (RemoteSide(invocation.namenode.transport, path) for path in (args.source, destination))
     with transferring(invocation, "adopt", args) as transfer:
-        outcome = compare(a, b, Options(jobs=args.jobs, on_error=transfer.fail))
-        transfer.skipped = len(outcome.equal)
-        options = transfer.options._replace(keep_modes=True, checked=True)
-        Syncer(invocation.namenode, a, b, options).run(plan(outcome, delete=False), outcome.directories)
+        options = transfer.options._replace(follow_sources=True, skip_equal=True, checked=True)
+        transfer.skipped = copy_trees([(a, b)], options, Mirroring()).skipped
 
 
 COMMAND = Command(

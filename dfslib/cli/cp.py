@@ -15,11 +15,12 @@ from dfslib.cli.get import download_pairs
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import SidedPath, beside_local, either_path, explained, to_change
 from dfslib.cli.put import put_data, upload_pairs
-from dfslib.cli.transferring import add_transfer_arguments, counting, transferring
+from dfslib.cli.transferring import add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.client.parallel import Tally
 
 if TYPE_CHECKING:
     from dfslib.client.transfers import TransferOptions
+    from dfslib.client.trees.carrying import Summary
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -28,10 +29,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "destination", metavar="DST", type=either_path, help="existing directory, or the new name of a single source"
     )
     parser.add_argument("-r", "-R", "--recursive", action="store_true", help="directories with all that is in them")
+    add_archive_argument(parser)
     add_transfer_arguments(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    args.recursive |= args.archive
     sources, destination = two_sides(invocation, args.sources, args.destination)
     if sources[0].is_remote and destination.is_remote:
         _copy_within(args, invocation, [source.path for source in sources], destination.path)
@@ -43,7 +46,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         pairs = pairs_across(invocation, sources, destination, recursive=args.recursive)
         with transferring(invocation, "cp", args) as transfer:
             options = transfer.options._replace(recursive=args.recursive, keep_modes=args.recursive)
-            copy_across(invocation, pairs, options, to_remote=destination.is_remote)
+            transfer.add(copy_across(invocation, pairs, options, to_remote=destination.is_remote))
 
 
 def two_sides(invocation: Invocation, sources: Sequence[str], destination: str) -> tuple[list[SidedPath], SidedPath]:
@@ -69,12 +72,11 @@ def pairs_across(
 
 def copy_across(
     invocation: Invocation, pairs: Sequence[tuple[str, str]], options: TransferOptions, *, to_remote: bool
-) -> None:
+) -> Summary:
     """Upload or download."""
     if to_remote:
-        invocation.namenode.upload([(source, os.fsencode(place)) for source, place in pairs], options)
-    else:
-        invocation.namenode.download([(os.fsencode(source), place) for source, place in pairs], options)
+        return invocation.namenode.upload([(source, os.fsencode(place)) for source, place in pairs], options)
+    return invocation.namenode.download([(os.fsencode(source), place) for source, place in pairs], options)
 
 
 def _copy_within(args: argparse.Namespace, invocation: Invocation, sources: Sequence[str], destination: str) -> None:
@@ -85,7 +87,7 @@ def _copy_within(args: argparse.Namespace, invocation: Invocation, sources: Sequ
         source_is_directory=remote_source_is_directory(invocation) if args.recursive else None,
     )
     with counting(invocation, args) as transfer:
-        jobs, pace = transfer.options.jobs, Tally(None, args.bwlimit).pace
+        pace = Tally(None, args.bwlimit).pace
         for source, place in pairs:
 
             def fail(error: OSError, source: str = source) -> None:
@@ -93,9 +95,8 @@ def _copy_within(args: argparse.Namespace, invocation: Invocation, sources: Sequ
 
             try:
                 if args.recursive:
-                    invocation.namenode.copy_tree(
-                        source, place, fail, transfer.count, jobs=jobs, rate_bytes_s=args.bwlimit
-                    )
+                    options = transfer.options._replace(on_error=fail, keep_times=False)
+                    transfer.add(invocation.namenode.copy_within(source, place, options))
                 else:
                     transfer.count(source, invocation.namenode.copy(source, place, pace).size)
             except OSError as error:
@@ -106,6 +107,7 @@ COMMAND = Command(
     examples="""\
   dfs cp /notes.txt /notes.bak            within DFS, where no data moves
   dfs cp -r /projects/site /archive
+  dfs cp -a /home /home.old               also times, hard links and extended attributes
   dfs cp notes.txt dfs:/                  from a local disk
   dfs cp -r 'dfs:/projects/*' backup      to a local disk
 

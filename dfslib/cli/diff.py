@@ -31,7 +31,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     is_file = found is not None and not stat.S_ISDIR(found.st_mode)
     reading = Reading.ALWAYS if args.checksum or is_file else Reading.UNSURE
     outcome = compare(a, b, Options(reading, selection_of(args), on_error=invocation.report))
-    told = [step for step in outcome.differences if step.kind is not Kind.ATTRIBUTES]
+    told = outcome.differences
     invocation.failed = invocation.failed or bool(told)
     if args.json:
         invocation.json([{"path": step.path, "difference": step.kind.value} for step in told])

@@ -29,6 +29,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    args.recursive |= args.archive
     if not args.sources:
         invocation.complain(f"what is to be had, and where? As in: dfs get {quote(args.destination)} .")
         raise SystemExit(2)
@@ -39,7 +40,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     with transferring(invocation, "get", args) as transfer:
         skip_equal = args.recursive and not args.force
         options = transfer.options._replace(recursive=args.recursive, skip_equal=skip_equal)
-        transfer.skipped = invocation.namenode.download(pairs, options)
+        transfer.add(invocation.namenode.download(pairs, options))
     tell_left_out(invocation, transfer)
 
 
@@ -58,6 +59,7 @@ COMMAND = Command(
   dfs get /notes.txt .
   dfs get /notes.txt copy.txt
   dfs get -r /projects/src /projects/docs backup/
+  dfs get -a /home /restored
   dfs get /src.tar - | tar x
 
 Modes and times are kept. With -r what is there already with the same size and time is skipped, and counted. A large

@@ -81,13 +81,13 @@ def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str,
         with suppress(FileNotFoundError):
             dfs.lstat(place)
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
-    from dfslib.client.trees.moving import copy_within, remove_copied, require_no_link  # a rename reads none of this
-    from dfslib.client.trees.sides import RemoteSide
+    from dfslib.client.trees.moving import remove_copied, require_no_link  # a rename reads none of this
+    from dfslib.client.trees.remote_side import RemoteSide
 
     dfs.lstat(source)  # what is not there is no empty directory
-    a, b, failed = RemoteSide(dfs, source), RemoteSide(dfs, place), transfer.failed
+    a, b, failed = RemoteSide(dfs.transport, source), RemoteSide(dfs.transport, place), transfer.failed
     require_no_link(a, b)
-    copy_within(dfs, a, b, transfer.options)
+    transfer.add(dfs.copy_within(source, place, transfer.options._replace(archive=True)))
     if transfer.failed == failed:
         remove_copied(a, b, transfer.options)
 
@@ -96,24 +96,25 @@ def _move_across(
     args: argparse.Namespace, invocation: Invocation, sources: Sequence[SidedPath], destination: SidedPath
 ) -> None:
     """One source after the other: what has arrived is gone from here also where a later one fails."""
+    from dfslib.client.trees.local_side import LocalSide
     from dfslib.client.trees.moving import remove_copied, require_no_link  # a move within DFS reads none of this
-    from dfslib.client.trees.sides import LocalSide, RemoteSide
+    from dfslib.client.trees.remote_side import RemoteSide
 
     pairs = pairs_across(invocation, sources, destination, recursive=True)
     if not args.no_clobber:
         _require_apart(pairs)
     with transferring(invocation, "mv", args) as transfer:
-        options = transfer.options._replace(keep_owners=True)
+        options = transfer.options = transfer.options._replace(archive=True)
         for source, place in pairs:
             remote, local = (place, source) if destination.is_remote else (source, place)
-            sides = LocalSide(local), RemoteSide(invocation.namenode, remote)
+            sides = LocalSide(local), RemoteSide(invocation.namenode.transport, remote)
             a, b = sides if destination.is_remote else sides[::-1]
             try:
                 if args.no_clobber and b.status("") is not None:
                     raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
                 require_no_link(a, b)
                 failed = transfer.failed
-                copy_across(invocation, [(source, place)], options, to_remote=destination.is_remote)
+                transfer.add(copy_across(invocation, [(source, place)], options, to_remote=destination.is_remote))
                 if transfer.failed == failed:
                     remove_copied(a, b, options)
             except OSError as error:
@@ -127,8 +128,8 @@ COMMAND = Command(
   dfs mv photos dfs:/                     from a local disk
   dfs mv dfs:/photos /mnt/disk            to a local disk
 
-Within DFS each is renamed, atomically. From or to a local disk or an export it is copied, read again on both sides and
-compared; only then the source is removed: an interruption loses nothing.""",
+Within DFS each is renamed, atomically. From or to a local disk or an export it is copied as by cp -a, read again on
+both sides and compared; only then the source is removed: an interruption loses nothing.""",
     configure=_configure,
     run=_run,
 )

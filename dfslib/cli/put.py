@@ -14,7 +14,7 @@ from dfslib.cli.destinations import local_source_is_directory, places, remote_is
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import quote
-from dfslib.cli.transferring import Transfer, add_transfer_arguments, counting, transferring
+from dfslib.cli.transferring import Transfer, add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.client.owners import own_user
 from dfslib.client.parallel import Tally
 
@@ -28,6 +28,7 @@ def add_tree_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "-f", "--force", action="store_true", help="with -r: also what has the same size and time already"
     )
+    add_archive_argument(parser)
     add_transfer_arguments(parser)
 
 
@@ -53,6 +54,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    args.recursive |= args.archive
     if args.text is not None or not args.sources:
         _put_text(args, invocation)
         return
@@ -70,7 +72,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             keep_modes=args.recursive or args.preserve,
             keep_owners=args.preserve,
         )
-        transfer.skipped = invocation.namenode.upload(pairs, options)
+        transfer.add(invocation.namenode.upload(pairs, options))
     tell_left_out(invocation, transfer)
 
 
@@ -109,6 +111,7 @@ COMMAND = Command(
   dfs put notes.txt /                     to /notes.txt
   dfs put notes.txt /todo.txt             under another name
   dfs put -r src docs /projects           two trees into a directory
+  dfs put -a /home /backup                with owners, hard links and extended attributes
   tar c src | dfs put - /src.tar          from a pipe
   dfs put --text "my value" /mykey        a few words
 

@@ -3,23 +3,18 @@
 from __future__ import annotations
 
 import argparse
-import stat
-from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import either_path
-from dfslib.cli.transferring import Transfer, add_transfer_arguments, transferring
+from dfslib.cli.transferring import add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_trees
-
-if TYPE_CHECKING:
-    from dfslib.client.trees.comparing import Outcome
-    from dfslib.client.trees.syncing import Plan
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("a", metavar="A", type=either_path, help="the source: dfs:/x is of DFS, another one local")
     parser.add_argument("b", metavar="B", type=either_path, help="what becomes equal to it; made where it is missing")
+    add_archive_argument(parser)
     parser.add_argument("--delete", action="store_true", help="also remove from B what A does not have")
     parser.add_argument("-n", "--dry-run", action="store_true", help="only say what would be done")
     parser.add_argument(
@@ -31,47 +26,34 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    a, b = two_trees(invocation, args.a, args.b, may_be_new=True)
-    from dfslib.client.trees.comparing import Options, Reading, compare  # a fifth of a second, which help does not take
-    from dfslib.client.trees.syncing import Syncer, plan
+    a, b = two_trees(invocation, args.a, args.b, may_be_new=True, lists_xattrs=args.archive)
+    from dfslib.client.trees.comparing import Reading  # help does not load the client
+    from dfslib.client.trees.copier import EmptySource, Mirroring, copy_trees
 
-    with transferring(invocation, "sync", args) as transfer:
-        reading = Reading.ALWAYS if args.checksum else Reading.NEVER
-        jobs, rate = transfer.options.jobs, transfer.options.rate_bytes_s
-        options = Options(reading, selection_of(args), jobs=jobs, on_error=transfer.fail, rate_bytes_s=rate)
-        outcome = compare(a, b, options)
-        unread = transfer.failed > 0
-        todo = plan(outcome, delete=args.delete and not unread)
-        if _would_empty(outcome, todo) and not args.force:
+    changes: list[dict[str, str]] = []
+
+    def show(verb: str, path: str, is_directory: bool) -> None:
+        if args.json:
+            changes.append({"change": verb, "path": path})
+        else:
+            invocation.line(f"{verb:6} {invocation.name(path or '.')}{'/' * is_directory}")
+
+    reading = Reading.ALWAYS if args.checksum else Reading.NEVER
+    mirroring = Mirroring(args.delete, args.force, reading, selection_of(args), show if args.dry_run else None)
+    with counting(invocation, args) if args.dry_run else transferring(invocation, "sync", args) as transfer:
+        try:
+            summary = copy_trees([(a, b)], transfer.options._replace(follow_sources=True, skip_equal=True), mirroring)
+        except EmptySource:
             invocation.complain(f"{args.a} is empty: --delete would remove all that is in {args.b}; with -f it does")
-            raise SystemExit(1)
-        transfer.skipped = len(outcome.equal)
-        syncer = Syncer(invocation.namenode, a, b, transfer.options._replace(keep_modes=True))
+            raise SystemExit(1) from None
+        transfer.add(summary)
         if args.dry_run:
-            syncer.refuse(todo)
-            _show(invocation, todo, transfer)
+            transfer.is_told = False
+            transfer.more["changes"] = changes
             return
-        syncer.run(todo, outcome.directories)
-        transfer.more["deleted"] = syncer.deleted
-        if args.delete and (unread or syncer.has_spared):
+        transfer.more["deleted"] = summary.deleted
+        if summary.has_spared:
             invocation.complain("nothing was deleted, as not everything could be read and copied")
-
-
-def _would_empty(outcome: Outcome, todo: Plan) -> bool:
-    """Most often a disk that is not mounted, or the wrong direction."""
-    return bool(todo.delete) and not outcome.equal and set(outcome.directories) <= {""} and not todo.copy
-
-
-def _show(invocation: Invocation, todo: Plan, transfer: Transfer) -> None:
-    steps = todo.steps()
-    transfer.is_told = False
-    if transfer.as_json:
-        changes: list[dict[str, Any]] = [{"change": verb, "path": step.path} for verb, step in steps]
-        transfer.more["changes"] = changes
-        return
-    for verb, step in steps:
-        is_directory = any(found is not None and stat.S_ISDIR(found.st_mode) for found in (step.a, step.b))
-        invocation.line(f"{verb:6} {invocation.name(step.path or '.')}{'/' * is_directory}")
 
 
 COMMAND = Command(
@@ -79,6 +61,7 @@ COMMAND = Command(
   dfs sync site dfs:/site                 B gets what is new or changed in A
   dfs sync --delete site dfs:/site        and loses what A does not have
   dfs sync -n --delete dfs:/site site     what that would do, the other way
+  dfs sync -a --delete dfs:/ /backup      a faithful backup, if run as root
   dfs sync --exclude .git --exclude '*.o' src dfs:/src
 
 Files of the same size and time are taken for equal. Run again, it does only what is left. Nothing is deleted before

@@ -19,6 +19,7 @@ from dfslib.client.transfers import JOBS, TransferOptions
 
 if TYPE_CHECKING:
     from dfslib.client.parallel import Progress
+    from dfslib.client.trees.carrying import Summary
 
 _SLOW_BYTES_S: Final = 1 << 20
 """Below it one file at a time is enough, and none waits so long for its turn that its connection is given up."""
@@ -39,8 +40,17 @@ def add_transfer_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
+def add_archive_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "-a",
+        "--archive",
+        action="store_true",
+        help="whole trees, with owners, modes, times, hard links, extended attributes and special files",
+    )
+
+
 class Transfer:
-    """One command's transfers. `options` count them; who carries them out sets `skipped` and adds to `more`.
+    """One command's transfers. `options` count them; the command calls `add` and fills `more`.
     `is_told`: whether there is a summary for people."""
 
     def __init__(
@@ -52,6 +62,7 @@ class Transfer:
         self.as_json: bool = args.json
         self.is_told = is_told
         self.files = self.bytes = self.failed = self.skipped = 0
+        self._dropped = {"owners_dropped": 0, "links_dropped": 0}
         self.more: dict[str, Any] = {}
         """Further results, by their names."""
         slow = args.bwlimit is not None and args.bwlimit < _SLOW_BYTES_S
@@ -61,6 +72,7 @@ class Transfer:
             progress=progress,
             on_error=self.fail,
             on_file=self.count,
+            archive=getattr(args, "archive", False),
         )
 
     def fail(self, error: OSError) -> None:
@@ -75,18 +87,31 @@ class Transfer:
             self.files += 1
             self.bytes += size_bytes
 
+    def add(self, summary: Summary) -> None:
+        """Include the counts of a tree copy."""
+        self.skipped += summary.skipped
+        self._dropped["owners_dropped"] += summary.owners_dropped
+        self._dropped["links_dropped"] += summary.links_dropped
+
+    def _not_kept(self) -> list[str]:
+        counts = zip(self._dropped.values(), ("owner", "hard link"), strict=True)
+        lost = " and ".join(f"{count} {what}{'s' * (count > 1)}" for count, what in counts if count)
+        advice = "only root can set owners" if self.options.archive else "use -a to keep them"
+        return [f"not kept: {lost} ({advice})"] if lost else []
+
     def tell(self) -> None:
         """The end of the command."""
         took_s = time.monotonic() - self._started_s
         if self.as_json:
             counted = {"files": self.files, "bytes": self.bytes, "seconds": round(took_s, 3)}
-            self._invocation.json({**counted, "skipped": self.skipped, "failed": self.failed, **self.more})
+            dropped = {name: count for name, count in self._dropped.items() if count}
+            self._invocation.json({**counted, "skipped": self.skipped, "failed": self.failed, **dropped, **self.more})
         elif self.is_told:
             files = "1 file" if self.files == 1 else f"{self.files} files"
             told = [f"{files}, {human(self.bytes)}B in {took_s:.1f} s, {human(round(self.bytes / took_s))}B/s"]
             told += [f"{name} {count}" for name, count in self.more.items() if isinstance(count, int) and count]
             told += [f"skipped {self.skipped}"] * bool(self.skipped) + [f"failed {self.failed}"] * bool(self.failed)
-            self._invocation.write_error("; ".join(told))
+            self._invocation.write_error("; ".join(told + self._not_kept()))
 
 
 @contextlib.contextmanager

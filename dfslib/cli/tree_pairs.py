@@ -32,13 +32,15 @@ def add_selection_arguments(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(option, metavar="PATTERN", dest="rules", type=nonempty, action=_Rule, help=text)
 
 
-def selection_of(args: argparse.Namespace) -> Selection:
+def selection_of(args: argparse.Namespace) -> Selection | None:
     from dfslib.client.trees.selection import Rule, Selection
 
-    return Selection([Rule(*rule) for rule in args.rules])
+    return Selection([Rule(*rule) for rule in args.rules]) if args.rules else None
 
 
-def two_trees(invocation: Invocation, first: str, second: str, *, may_be_new: bool) -> tuple[Side, Side]:
+def two_trees(
+    invocation: Invocation, first: str, second: str, *, may_be_new: bool, lists_xattrs: bool = False
+) -> tuple[Side, Side]:
     """A and B. Raises SystemExit where it is not clear which is of DFS, and OSError where A is missing, or B unless it
     `may_be_new`, where one alone is a directory, and where they are the same or one is in the other."""
     places = beside_local([first, second])
@@ -46,7 +48,7 @@ def two_trees(invocation: Invocation, first: str, second: str, *, may_be_new: bo
     if both and not all(word.startswith(("/", SCHEME)) for word in (first, second)):
         invocation.complain("which side is in DFS? Begin it with dfs:, as in dfs:/projects")
         raise SystemExit(2)
-    a, b = (_side(invocation, place) for place in places)
+    a, b = (_side(invocation, place, lists_xattrs=lists_xattrs) for place in places)
     found, there = a.status("", follow=True), b.status("", follow=True)
     if found is None:
         if both and os.path.lexists(places[0].path):
@@ -65,10 +67,13 @@ def two_trees(invocation: Invocation, first: str, second: str, *, may_be_new: bo
     return a, b
 
 
-def _side(invocation: Invocation, place: SidedPath) -> Side:
-    from dfslib.client.trees.sides import LocalSide, RemoteSide
+def _side(invocation: Invocation, place: SidedPath, *, lists_xattrs: bool) -> Side:
+    from dfslib.client.trees.local_side import LocalSide
+    from dfslib.client.trees.remote_side import RemoteSide
 
-    return RemoteSide(invocation.namenode, place.path) if place.is_remote else LocalSide(place.path)
+    if place.is_remote:
+        return RemoteSide(invocation.namenode.transport, place.path, lists_xattrs=lists_xattrs)
+    return LocalSide(place.path)
 
 
 def _check_apart(invocation: Invocation, a: str, b: str) -> None:

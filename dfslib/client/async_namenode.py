@@ -16,7 +16,7 @@ from dfslib.runtime.shown_token import TokenSource
 
 _ITERATORS: Final = frozenset({"read_many", "scandir", "walk"})
 _IN_THREADS: Final = frozenset(
-    {"backup", "check_backup", "copy_tree", "cp", "download", "fetch", "get", "put", "restore", "upload"}
+    {"backup", "check_backup", "copy_tree", "copy_within", "cp", "download", "get", "put", "restore", "upload"}
 )
 """These read and write local files, and most have threads of their own."""
 _END: Final = object()

@@ -18,18 +18,20 @@ from dfslib.client import file_objects, remote_paths, walking
 from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
 from dfslib.client.content import ContentChanged, RemoteContent
-from dfslib.client.copying import copy_file, copy_tree
+from dfslib.client.copying import check_not_inside, copy_file
 from dfslib.client.entry import Entry, local_path
-from dfslib.client.getting import Downloader
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Progress
-from dfslib.client.putting import Uploader
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.client.retrying import Timing
 from dfslib.client.special_files import Sink, write_all
 from dfslib.client.transfers import JOBS, TransferOptions, pass_over, raise_error
 from dfslib.client.transport import Transport
+from dfslib.client.trees.carrying import Summary
+from dfslib.client.trees.copier import copy_trees
+from dfslib.client.trees.local_side import LocalSide
+from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.client.watching import Watch
 from dfslib.runtime.shown_token import TokenSource
 
@@ -204,19 +206,21 @@ class HttpNameNode(Administration):
             if not missing_ok:
                 raise
 
-    def cp(self, src: RemotePath, dst: RemotePath) -> None:
+    def cp(self, src: RemotePath, dst: RemotePath, *, archive: bool = False) -> None:
         """Copy a file, or a directory with all that is in it, within the cluster; no data moves.
 
         Into `dst` where that is a directory, as cp(1) does; a file in the way is replaced. A symbolic link
         named as `src` is followed where it leads to a file; below a directory links stay links.
+        `archive`: also keep times, hard links, extended attributes and special files, and follow no link.
         """
         destination = self._into(src, dst)
+        if archive:
+            self.copy_tree(src, destination, archive=True)
+            return
         try:
             copy_file(self._operations, src, destination)
         except IsADirectoryError:
-            copy_tree(
-                self._operations, remote_paths.to_bytes(src), remote_paths.to_bytes(destination), TransferOptions()
-            )
+            self.copy_tree(src, destination)
 
     def mv(self, src: RemotePath, dst: RemotePath, replace: bool = True) -> FileInfo:
         """Rename, atomically. Into `dst` where that is a directory, as mv(1) does.
@@ -461,14 +465,16 @@ class HttpNameNode(Administration):
         *,
         skip_equal: bool = False,
         preserve: bool = False,
+        archive: bool = False,
     ) -> None:
         """Upload a local file, or a directory with all that is in it; times are kept.
 
         What is put belongs to the user of this process. A directory's modes are kept, a single file's are its
-        permissions less the umask. `preserve`: as cp -p, its modes too, and for root the owners.
+        permissions less the umask. `preserve`: as cp -p, its modes too, and for root the owners. `archive`: also
+        keep owners, hard links, extended attributes and special files. Holes always stay holes.
 
         A file goes into `path` where that is a directory; a directory becomes `path`, or is merged into it.
-        Each file appears at once; symbolic links stay links; devices, sockets and FIFOs raise
+        Each file appears at once; symbolic links stay links; without `archive`, special files raise
         OSError(EOPNOTSUPP). `progress(bytes_done, bytes_total, path)` is called after each piece, for the
         whole call. `skip_equal` leaves out files of equal size and time. The first error ends the call.
         """
@@ -483,11 +489,18 @@ class HttpNameNode(Administration):
             progress=progress,
             keep_modes=preserve or is_directory,
             keep_owners=preserve,
+            archive=archive,
         )
-        Uploader(self._operations, options).run([(source, remote)])
+        self.upload([(source, remote)], options)
 
     def get(
-        self, path: RemotePath, local: LocalPath, progress: Progress | None = None, *, skip_equal: bool = False
+        self,
+        path: RemotePath,
+        local: LocalPath,
+        progress: Progress | None = None,
+        *,
+        skip_equal: bool = False,
+        archive: bool = False,
     ) -> None:
         """Download a file, or a directory with all that is in it; as `put` does, the other way.
 
@@ -499,20 +512,25 @@ class HttpNameNode(Administration):
             name = remote_paths.last_name(path)
             remote_paths.check_local_name(name)
             destination = str(Path(destination) / os.fsdecode(name))
-        options = TransferOptions(follow_sources=True, skip_equal=skip_equal, progress=progress)
-        Downloader(self._operations, options).run([(remote, destination)])
+        options = TransferOptions(follow_sources=True, skip_equal=skip_equal, progress=progress, archive=archive)
+        self.download([(remote, destination)], options)
 
-    def upload(self, pairs: builtins.list[tuple[str, bytes]], options: TransferOptions) -> int:
-        """Upload each (local path, exact remote path), as `options` say. Returns how many were left out as equal."""
-        return Uploader(self._operations, options).run(pairs)
+    def upload(self, pairs: builtins.list[tuple[str, bytes]], options: TransferOptions) -> Summary:
+        """Upload each (local path, exact remote path)."""
+        sides = [(LocalSide(local, hides_parts=False), self._side(remote, options)) for local, remote in pairs]
+        return copy_trees(sides, options)
 
-    def download(self, pairs: builtins.list[tuple[bytes, str]], options: TransferOptions) -> int:
-        """Download each (remote path, exact local path), as `options` say. Returns how many were left out as equal."""
-        return Downloader(self._operations, options).run(pairs)
+    def download(self, pairs: builtins.list[tuple[bytes, str]], options: TransferOptions) -> Summary:
+        """Download each (remote path, exact local path)."""
+        return copy_trees([(self._side(remote, options), LocalSide(local)) for remote, local in pairs], options)
 
-    def fetch(self, files: builtins.list[tuple[bytes, str, FileInfo]], options: TransferOptions) -> None:
-        """Download files and symbolic links whose attributes are known: each (remote path, local path, attributes)."""
-        Downloader(self._operations, options).fetch(files)
+    def copy_within(self, src: RemotePath, dst: RemotePath, options: TransferOptions) -> Summary:
+        """Copy `src` to exactly `dst`. Raises OSError(EINVAL) if `dst` is in `src`."""
+        check_not_inside(remote_paths.to_bytes(src), remote_paths.to_bytes(dst))
+        return copy_trees([(self._side(src, options), self._side(dst, options))], options)
+
+    def _side(self, path: RemotePath, options: TransferOptions) -> RemoteSide:
+        return RemoteSide(self.transport, os.fsdecode(remote_paths.to_bytes(path)), lists_xattrs=options.archive)
 
     def rename(self, src: RemotePath, dst: RemotePath, replace: bool = True) -> FileInfo:
         """rename(2), atomic: `src` becomes exactly `dst`, as os.rename has it; see `mv` for into a directory."""
@@ -532,11 +550,14 @@ class HttpNameNode(Administration):
         *,
         jobs: int = JOBS,
         rate_bytes_s: int | None = None,
+        archive: bool = False,
     ) -> None:
         """Copy what is at `src` to exactly `dst`; `on_error` is called for what failed, before going on, and
-        `on_file(path, size)` for each file that was copied. `jobs`, `rate_bytes_s`: as in TransferOptions."""
-        options = TransferOptions(jobs=jobs, rate_bytes_s=rate_bytes_s, on_error=on_error, on_file=on_file)
-        copy_tree(self._operations, remote_paths.to_bytes(src), remote_paths.to_bytes(dst), options)
+        `on_file(path, size)` for each file that was copied. The others are as in TransferOptions."""
+        options = TransferOptions(
+            jobs=jobs, rate_bytes_s=rate_bytes_s, on_error=on_error, on_file=on_file, archive=archive, keep_times=False
+        )
+        self.copy_within(src, dst, options)
 
     # Watching
 

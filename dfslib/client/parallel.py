@@ -6,7 +6,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, Self
 
 Task = Callable[[], None]
 Progress = Callable[[int, int, str], None]
@@ -41,12 +41,16 @@ class Tally:
 
     def add(self, count: int, path: str) -> None:
         """`count` bytes of `path` are done; negative where they start over. Raises Stopped."""
+        self.skip(count, path)
+        self.pace(count)
+
+    def skip(self, count: int, path: str) -> None:
+        """As `add`, for bytes that do not count against the rate, such as holes."""
         self.check()
         with self._lock:
             self._done += count
             if self._progress is not None:
                 self._progress(self._done, self._total, path)
-        self.pace(count)
 
     def pace(self, count: int) -> None:
         """As `add`, of bytes that count for the rate alone."""
@@ -71,53 +75,77 @@ class Tally:
         self._stop.set()
 
 
-def run_all(tasks: Iterable[Task], jobs: int, tally: Tally) -> None:
-    """Run `tasks` in `jobs` threads. Raises the first exception of any, when the others have stopped.
+class Workers:
+    """Runs tasks in up to `jobs` threads, with a bounded queue. A context manager, used by one thread.
 
-    An exception in this thread (KeyboardInterrupt) stops them as well.
+    The first exception of a task stops the others, and `submit`, `drain` or the end of the block raises it. An
+    exception in the block (KeyboardInterrupt) stops them as well.
     """
-    todo: queue.SimpleQueue[Task | None] = queue.SimpleQueue()
-    failures: list[BaseException] = []
-    count = 0
-    for task in tasks:
-        todo.put(task)
-        count += 1
-    # Not Thread.join: one that KeyboardInterrupt ends takes a thread that still runs for stopped (Python 3.11).
-    ended = threading.Semaphore(0)
-    started = 0
-    for _ in range(min(jobs, count)):
-        todo.put(None)
-    try:
-        for _ in range(min(jobs, count)):
-            started += 1  # first: `start` waits for the thread, which may be at work when that wait is interrupted
-            threading.Thread(target=_work, args=(todo, failures, tally, ended), daemon=True).start()
-        while started:
-            ended.acquire()
-            started -= 1
-    except BaseException:
-        tally.stop()
-        deadline = time.monotonic() + _JOIN_S
-        for _ in range(started):
-            ended.acquire(timeout=max(0.0, deadline - time.monotonic()))
-        raise
-    if failures:
-        raise failures[0]
+
+    def __init__(self, jobs: int, tally: Tally) -> None:
+        self._jobs = jobs
+        self._tally = tally
+        self._todo: queue.SimpleQueue[Task | None] = queue.SimpleQueue()
+        self._failures: list[BaseException] = []
+        self._finished = threading.Semaphore(0)
+        # Not Thread.join: if KeyboardInterrupt ends it, it considers a running thread stopped (Python 3.11).
+        self._exited = threading.Semaphore(0)
+        self._threads = self._pending = 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        try:
+            if error is None:
+                self.drain()
+        finally:
+            if self._pending:
+                self._tally.stop()
+            for _ in range(self._threads):
+                self._todo.put(None)
+            deadline = time.monotonic() + _JOIN_S
+            for _ in range(self._threads):
+                self._exited.acquire(timeout=max(0.0, deadline - time.monotonic()))
+        if isinstance(error, Stopped) and self._failures:
+            raise self._failures[0]
+
+    def submit(self, task: Task) -> None:
+        """Queue a task. Waits while the queue is full."""
+        self._wait(2 * self._jobs - 1)
+        self._pending += 1
+        self._todo.put(task)
+        if self._threads < min(self._jobs, self._pending):
+            self._threads += 1  # first: the thread may already run when `start` is interrupted
+            threading.Thread(target=self._work, daemon=True).start()
+
+    def drain(self) -> None:
+        """Wait for all submitted tasks."""
+        self._wait(0)
+
+    def _wait(self, pending_max: int) -> None:
+        while self._pending > pending_max and not self._failures:
+            self._finished.acquire()
+            self._pending -= 1
+        if self._failures:
+            raise self._failures[0]
+
+    def _work(self) -> None:
+        while (task := self._todo.get()) is not None:
+            try:
+                self._tally.check()
+                task()
+            except Stopped:
+                pass
+            except BaseException as error:  # noqa: BLE001  raised again in the submitting thread
+                self._failures.append(error)
+                self._tally.stop()
+            self._finished.release()
+        self._exited.release()
 
 
-def _work(
-    todo: queue.SimpleQueue[Task | None],
-    failures: list[BaseException],
-    tally: Tally,
-    ended: threading.Semaphore,
-) -> None:
-    try:
-        while (task := todo.get()) is not None:
-            tally.check()
-            task()
-    except Stopped:
-        pass
-    except BaseException as error:  # noqa: BLE001  run_all raises it in the caller's thread
-        failures.append(error)
-        tally.stop()
-    finally:
-        ended.release()
+def run_all(tasks: Iterable[Task], jobs: int, tally: Tally) -> None:
+    """Run `tasks` in `jobs` threads. Raises as `Workers` does."""
+    with Workers(jobs, tally) as workers:
+        for task in tasks:
+            workers.submit(task)

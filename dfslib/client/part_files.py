@@ -13,7 +13,7 @@ import hashlib
 import os
 import secrets
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -26,8 +26,6 @@ except ImportError:  # Windows: nobody can tell there whether another process ha
 
 RESUME_FROM_BYTES: Final = 4 << 20
 """Smaller files are sooner fetched anew than looked after."""
-_SAFE_BITS: Final = 0o1777
-"""Set-user-id and set-group-id stay behind: the owner does too (as `cp -p` does where it cannot chown)."""
 
 
 def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
@@ -96,6 +94,12 @@ class PartFile:
             while view:
                 view = view[os.write(self._fd, view) :]
 
+    def skip_to(self, offset: int) -> None:
+        """Extend the part with a hole up to `offset`."""
+        with naming(self._path):
+            os.ftruncate(self._fd, offset)
+            os.lseek(self._fd, offset, os.SEEK_SET)
+
     def restart(self) -> None:
         """Forget what was written: it was other content, and the tag is that one's."""
         self._forget_tag()
@@ -104,11 +108,10 @@ class PartFile:
         os.lseek(self._fd, 0, os.SEEK_SET)
         self.offset = 0
 
-    def finish(self, mode: int, mtime_ns: int) -> None:
-        """Give the file its mode, its time and its name, replacing what has that name."""
+    def finish(self, set_metadata: Callable[[int], object]) -> None:
+        """Call `set_metadata` with the descriptor, then rename the file into place."""
         with naming(self._path):
-            os.fchmod(self._fd, mode & _SAFE_BITS)
-            os.utime(self._fd, ns=(mtime_ns, mtime_ns))
+            set_metadata(self._fd)
             os.rename(self._part, self._path)
         self._forget_tag()
         self.close()

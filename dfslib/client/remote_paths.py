@@ -33,9 +33,9 @@ def to_bytes(path: RemotePath) -> bytes:
     return raw
 
 
-def target(path: RemotePath, query: str = "") -> str:
+def target(path: RemotePath, query: str = "", route: str = routes.FS) -> str:
     """`/fs/PATH`, percent-encoded, with its query."""
-    url = routes.fs(_rooted(path))
+    url = routes.fs(_rooted(path), route)
     return f"{url}?{query}" if query else url
 
 

@@ -26,28 +26,32 @@ def pass_over(_path: str, _size: int) -> None:
 
 
 class TransferOptions(NamedTuple):
-    """`recursive`: take directories, and keep symbolic links as such, the named sources included; otherwise
-    a directory is an error and a link named as a source is followed. `follow_sources`: follow it even so.
-    `skip_equal`: leave out files whose size and time of change are equal on both sides. `on_error(error)`:
-    called for each file or directory that failed, before going on with the others; may raise to end it all.
-    Of uploads: `keep_modes`: modes as they are, else as cp(1) does without -p: permissions less the umask.
-    `keep_owners`: owners as they are, for root; else what is put belongs to who puts it.
-    `rate_bytes_s`: the most that is sent or fetched in a second, of all files together. `on_file(path, size)`: called
-    for each file that is in its place, by any thread.
-    Of copies within DFS: `checked`: what was copied is read on both sides, and has the extended attributes, too.
-    """
+    """What a copy takes, what it keeps, and how it runs."""
 
     recursive: bool = True
+    """Copy directories, and symbolic links as links. Otherwise a directory is an error and a link is followed."""
     follow_sources: bool = False
+    """Follow a symbolic link that is named as a source, even with `recursive`."""
     skip_equal: bool = False
+    """Skip files that have the same size and modification time on both sides."""
     jobs: int = JOBS
     progress: Progress | None = None
     on_error: Callable[[OSError], None] = raise_error
+    """Called for each entry that failed, before the copy continues. It may raise to end the copy."""
     keep_modes: bool = True
+    """Otherwise an uploaded file gets its permissions less the umask, as with cp(1)."""
     keep_owners: bool = False
+    """Uploads by root keep owners. Otherwise an upload belongs to the user of this process."""
     rate_bytes_s: int | None = None
+    """The limit for all files together."""
     on_file: Callable[[str, int], None] = pass_over
+    """Called with the source path and size of each copied file, from any thread."""
     checked: bool = False
+    """Within DFS: also copy extended attributes, and compare each copy with its source before setting its time."""
+    archive: bool = False
+    """Keep owners, modes, times, hard links, extended attributes and special files."""
+    keep_times: bool = True
+    """Otherwise, within DFS, copies get the current time and replaced files keep their modes, as with cp(1)."""
 
 
 def not_copied(what: str, path: str) -> OSError:

@@ -14,7 +14,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import messages, routes
+from dfslib.wire import messages, routes, trees
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
@@ -62,6 +62,7 @@ PARAMETERS: Final = {
     "append": Parameter("flag", "add the upload to the end of the file"),
     "archive": Parameter("text", "`tar`: of a directory, all that is below it as one archive"),
     "atime": Parameter("seconds", "the time of the last access"),
+    "below": Parameter("path", "a directory, relative to the one in the address"),
     "cancel": Parameter("flag", "take it back"),
     "create": Parameter("flag", "fail where there is one"),
     "download": Parameter("flag", "have browsers save the file and not show it"),
@@ -89,6 +90,9 @@ PARAMETERS: Final = {
     "recursive": Parameter("flag", "a directory with all that is in it"),
     "redirect": Parameter("flag", "`false`: tell the address in an answer of 200"),
     "replace": Parameter("flag", "fail where there is none"),
+    "source": Parameter("path", "the directory from which the batch copies files"),
+    "start": Parameter("number", "the offset to begin at"),
+    "xattrs": Parameter("flag", "include extended attributes"),
     "replication": Parameter("text", "copies of each block: a number, `all`, or `default`"),
     "rights": Parameter("text", "`ro`: to read, `rw`: to change files as well, `admin`: everything"),
     "size": Parameter("number", "bytes"),
@@ -203,6 +207,32 @@ ENDPOINTS: Final = (
         "Changes as they are made, as Server-Sent Events; `Last-Event-ID` goes before `after`",
         CONTENT_TYPE,
         ("path", "after"),
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "GET",
+        f"{routes.TREE}/{{path}}",
+        "List a directory and the directories that follow it, for copying a tree",
+        trees.CONTENT_TYPE,
+        ("below", "after", "xattrs"),
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        f"{routes.TREE}/{{path}}",
+        "Create or change many entries below a directory in one transaction",
+        None,
+        ("source",),
+        body="a batch of changes, as msgpack",
+        statuses=(204,),
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "GET",
+        f"{routes.RANGES}/{{path}}",
+        "The parts of a file that are not holes",
+        trees.DataRanges,
+        ("start",),
     ),
     Endpoint(Who.CLIENT, "GET", f"{routes.BROWSE}/{{path}}", "A directory as links, whoever asks", "text/html"),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER, "The datanodes, and how the cluster is", _CLUSTER),

@@ -27,6 +27,10 @@ EVENTS: Final = "/events"
 """Changes as they are made."""
 BATCH: Final = "/batch"
 """Many files with one request, as one archive."""
+TREE: Final = "/tree"
+"""Listings and changes of many entries per request (trees.py)."""
+RANGES: Final = "/ranges"
+"""The parts of a file that are not holes."""
 LOGIN: Final = "/login"
 LOGOUT: Final = "/logout"
 PAGE: Final = "/page"
@@ -183,9 +187,9 @@ ORIGIN_OVERHEAD: Final = 32
 """Bytes of an origin beside its path, msgpack's framing included."""
 
 
-def fs(path: bytes) -> str:
-    """`/fs/PATH` for an absolute or relative path of the tree."""
-    return f"{FS}/{encode_path(path.lstrip(b'/'))}"
+def fs(path: bytes, route: str = FS) -> str:
+    """`/fs/PATH`, or the same below another route, for an absolute or relative path of the tree."""
+    return f"{route}/{encode_path(path.lstrip(b'/'))}"
 
 
 def tree(path: bytes, within: bytes = b"") -> str:

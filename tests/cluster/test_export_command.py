@@ -129,7 +129,7 @@ def test_no_empty_copy_is_made_of_an_export_that_is_away(cluster: Cluster, away:
 KILLED = """
 import os
 from dfslib.cli.starting import main
-from dfslib.client.trees.sides import RemoteSide
+from dfslib.client.trees.remote_side import RemoteSide
 digest = RemoteSide.digest
 RemoteSide.digest = lambda side, path, moved: os.kill(os.getpid(), 9) if path == "b" else digest(side, path, moved)
 main()

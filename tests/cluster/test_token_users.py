@@ -9,6 +9,9 @@ import pytest
 import requests
 
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.trees.remote_side import RemoteSide
+from dfslib.model import FileType
+from dfslib.wire.trees import Action, Change, Metadata
 from tests.cluster.admin_token import administering
 from tests.cluster.real_cluster import Cluster, MakeCluster
 
@@ -132,3 +135,23 @@ def test_conditions_tell_nothing_of_where_she_may_not_search(
         ann.symlink(f"/home/bob/{name}", "/home/ann/link")
         assert requests.delete(f"{guarded.url}fs/home/ann/link", headers=headers).status_code == 403, name
         ann.rm("/home/ann/link")
+
+
+def test_tree_copies_obey_the_tokens_user_and_scope(guarded: Cluster, ann: HttpNameNode, keeper: HttpNameNode) -> None:
+    ann.tee("/home/ann/a/locked/mine", b"mine", parents=True)
+    ann.chmod("/home/ann/a/locked", 0o555)
+    keeper.tee("/home/ann/a/drop", b"secret", mode=0o622)
+    for text in ("old", "new"):
+        ann.write_text("/home/ann/a/locked/mine", text)
+        errors: list[OSError] = []
+        ann.copy_tree("/home/ann/a", "/home/ann/b", errors.append, archive=True)
+        assert [type(error) for error in errors] == [PermissionError]
+        assert (ann.read_text("/home/ann/b/locked/mine"), ann.stat("/home/ann/b/locked").mode) == (text, 0o555)
+    assert not keeper.exists("/home/ann/b/drop")
+    with HttpNameNode(guarded.url, token=keeper.create_token("/home/ann").token) as scoped:
+        inside, outside = (RemoteSide(scoped.transport, path) for path in ("/home/ann/b", "/home/bob"))
+        copy = [Change(Action.COPY, b"f", FileType.FILE, Metadata())]
+        for target, source in ((inside, outside), (outside, RemoteSide(scoped.transport, "/home/ann"))):
+            with pytest.raises(PermissionError):
+                target.apply(copy, source)
+        assert list(RemoteSide(scoped.transport, "/home").entries("")) == ["ann"]

@@ -17,7 +17,8 @@ from dfslib.cli.main import main
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.trees import moving
 from dfslib.client.trees.comparing import Options, Outcome, compare
-from dfslib.client.trees.sides import LocalSide, Side
+from dfslib.client.trees.local_side import LocalSide
+from dfslib.client.trees.sides import Side
 from tests.cluster.real_cluster import ROOT, Cluster
 from tests.cluster.test_cli import tree
 from tests.unit.cli.command import Result, Run

@@ -1,4 +1,9 @@
-"""Files and symbolic links from one side to the other, several at once: an upload, a download, or copies within DFS."""
+"""Carries out the steps of a tree copy in worker threads.
+
+Steps into DFS are sent in batches where possible. A batch is one transaction, and begins with the directories that it
+needs, so batches may arrive in any order. If one fails, nothing has changed, and its steps run one by one: that finds
+the entries at fault, and it works in exports too. Other steps create their directories on demand as well.
+"""
 
 from __future__ import annotations
 
@@ -6,65 +11,357 @@ import errno
 import functools
 import os
 import stat
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Container, Iterator
+from typing import Final
 
-from dfslib.client.bodies import Sent
-from dfslib.client.namenode import HttpNameNode
-from dfslib.client.parallel import Tally, run_all
+import msgspec
+from msgspec.structs import replace
+
+from dfslib.client import special_files
+from dfslib.client.copying import copy_file
+from dfslib.client.getting import Downloader
+from dfslib.client.holes import may_be_sparse
+from dfslib.client.operations import WriteOptions
+from dfslib.client.parallel import Stopped, Tally, Workers
+from dfslib.client.putting import put_file
 from dfslib.client.results import FileInfo
 from dfslib.client.transfers import TransferOptions
-from dfslib.client.trees.sides import MODE_BITS, RemoteSide, Side, Status
+from dfslib.client.trees.comparing import same_content
+from dfslib.client.trees.local_side import LocalSide, set_local_metadata
+from dfslib.client.trees.remote_side import RemoteSide, type_of
+from dfslib.client.trees.sides import Side, Status, is_directory
+from dfslib.model import FIRST_EXPORT_INODE, FileType
+from dfslib.wire.trees import CHANGES_MAX, FILE_BYTES_MAX, Action, Change, Metadata
+
+_BATCH_STEPS: Final = CHANGES_MAX // 2
+"""The other half is for the directories that the steps need."""
+_BATCH_BYTES: Final = 2 << 20
+_BATCHES_AT_ONCE: Final = 3
+"""One is read, one goes to the datanodes, one is committed. More would only delay other clients' commits."""
+_SHARED_BYTES_MAX: Final = 1 << 30
+"""A larger file has so many extents that its copy within DFS gets a transaction of its own."""
+_READ_FLAGS: Final = os.O_RDONLY | sum(getattr(os, name, 0) for name in ("O_NOFOLLOW", "O_NONBLOCK", "O_BINARY"))
+"""A listed file may have been replaced by a symbolic link or a FIFO since."""
 
 
-def carry(
-    namenode: HttpNameNode, a: Side, b: Side, found: Sequence[tuple[str, Status]], options: TransferOptions
-) -> None:
-    """Have B's `path` be what A's is, with its mode and time, for each (path, attributes in A). One side is of DFS."""
-    if not isinstance(a, RemoteSide):
-        if any(not path and not stat.S_ISLNK(status.st_mode) for path, status in found):  # the top may be a link to it
-            options = options._replace(follow_sources=True)
-        namenode.upload([(a.place(path), os.fsencode(b.place(path))) for path, _ in found], options)
-        return
-    known = [(path, info) for path, info in found if isinstance(info, FileInfo)]
-    if not isinstance(b, RemoteSide):
-        namenode.fetch([(os.fsencode(a.place(path)), b.place(path), info) for path, info in known], options)
-        return
-    tally = Tally(None, options.rate_bytes_s)
-    done = Tally(options.progress)  # by whole files: of most no byte moves
-    done.expect(sum(info.size for _, info in known))
+class Directory(msgspec.Struct, eq=False):
+    """A directory of the destination. `setup` makes it writable: by creating it, or by setting the mode of an existing
+    one. It is None once that is done."""
 
-    def copy(path: str, info: FileInfo) -> None:
+    path: str
+    parent: Directory | None
+    setup: Metadata | None
+    exists: bool
+    has_failed: bool = False
+
+
+class Step(msgspec.Struct):
+    """One change of the destination, in `directory`; that is None for the top.
+
+    `source` and `present` are what the two sides have. `linked`: the path that a LINK names. `if_equal`: compare the
+    contents first, and only set these attributes if they are equal.
+    """
+
+    action: Action
+    path: str
+    directory: Directory | None
+    source: Status
+    present: Status | None
+    metadata: Metadata
+    linked: str = ""
+    if_equal: Metadata | None = None
+
+
+class Summary(msgspec.Struct):
+    """The counts of one call. `owners_dropped`, `links_dropped`: copies that lost their owner or their hard link.
+    `has_spared`: deletions were left out because something failed."""
+
+    skipped: int = 0
+    deleted: int = 0
+    failed: int = 0
+    owners_dropped: int = 0
+    links_dropped: int = 0
+    has_spared: bool = False
+
+
+class Run:
+    """What the copies of one call share."""
+
+    def __init__(self, options: TransferOptions) -> None:
+        self.options: Final = options
+        self.tally: Final = Tally(options.progress, options.rate_bytes_s)
+        self.workers: Final = Workers(options.jobs, self.tally)
+        self.downloader: Final = Downloader(self.tally)
+        self.batches: Final = threading.Semaphore(_BATCHES_AT_ONCE)
+        self.summary: Final = Summary()
+        self.ending: BaseException | None = None
+        """The first exception that `on_error` raised."""
+        self._lock = threading.Lock()
+
+    def count(self, *, skipped: int = 0, deleted: int = 0, failed: int = 0, owners_dropped: int = 0) -> None:
+        with self._lock:
+            self.summary.skipped += skipped
+            self.summary.deleted += deleted
+            self.summary.failed += failed
+            self.summary.owners_dropped += owners_dropped
+
+    def fail(self, error: OSError) -> None:
+        """Report an error. Raises Stopped if `on_error` raises, or if an interruption caused the error."""
+        self.tally.check()
+        self.count(failed=1)
         try:
-            _copy(namenode, (a, b), path, info, tally.pace, checked=options.checked)
-            options.on_file(a.place(path), info.size)
+            self.options.on_error(error)
+        except BaseException as ending:  # noqa: BLE001  copy_trees raises it
+            self.ending = self.ending or ending
+            self.tally.stop()
+            raise Stopped from None
+
+
+class Carrier:
+    """Applies steps to `b`. One thread submits them. `failed_links` has the paths of files with several names that
+    could not be copied."""
+
+    def __init__(self, a: Side, b: Side, run: Run) -> None:
+        self._a, self._b = a, b
+        self._run = run
+        self._tally = run.tally
+        self._setting_up = threading.Lock()
+        self._may_batch = isinstance(b, RemoteSide) and not run.options.checked
+        rate = run.options.rate_bytes_s
+        self._batch_bytes_max = _BATCH_BYTES if rate is None else min(_BATCH_BYTES, rate // 16)
+        self._batch: list[Step] = []
+        self._batch_bytes = 0
+        self.failed_links: Final[set[str]] = set()
+
+    def submit(self, step: Step) -> None:
+        if not self._is_batchable(step):
+            self._run.workers.submit(functools.partial(self._run_alone, step))
+            return
+        self._batch.append(step)
+        self._batch_bytes += len(step.path) + (step.source.st_size if step.action is Action.WRITE else 0)
+        if step.metadata.xattrs:
+            self._batch_bytes += sum(len(name) + len(value or b"") for name, value in step.metadata.xattrs.items())
+        if len(self._batch) >= _BATCH_STEPS or self._batch_bytes >= self._batch_bytes_max:
+            self._flush()
+
+    def settle(self) -> None:
+        """Wait for all submitted steps."""
+        self._flush()
+        self._run.workers.drain()
+
+    def prepare(self, directory: Directory | None) -> bool:
+        """Make a directory and its ancestors exist and be writable. Return False if that has failed."""
+        if directory is None or directory.setup is None:
+            return True
+        with self._setting_up:
+            for one in reversed(list(_unprepared(directory))):
+                if one.has_failed:
+                    return False
+                try:
+                    self._set_up(one)
+                except OSError as error:
+                    one.has_failed = True
+                    self._run.fail(error)
+                    return False
+                one.setup = None
+        return True
+
+    def _set_up(self, directory: Directory) -> None:
+        if (setup := directory.setup) is None:  # a batch has done it meanwhile
+            return
+        if not directory.exists:
+            try:
+                self._b.make_directory(directory.path, setup.mode or 0)
+            except FileExistsError:
+                if not is_directory(self._b.status(directory.path, follow=not directory.path)):
+                    raise
+            setup = replace(setup, mode=None)
+        try:
+            self._b.set_metadata(directory.path, setup)
+        except PermissionError:  # another user's directory may be writable anyway; otherwise its entries report it
+            if not directory.exists:
+                raise
+
+    # Batches
+
+    def _is_batchable(self, step: Step) -> bool:
+        if not self._may_batch or not step.path or step.if_equal is not None:
+            return False
+        if step.action not in (Action.WRITE, Action.COPY):
+            return True
+        source = step.source
+        if _has_other_names(step.present):
+            return False
+        if isinstance(source, FileInfo):
+            return source.ino < FIRST_EXPORT_INODE and source.size <= _SHARED_BYTES_MAX
+        return source.st_size <= FILE_BYTES_MAX and not may_be_sparse(source)
+
+    def _flush(self) -> None:
+        steps, self._batch, self._batch_bytes = self._batch, [], 0
+        if steps:
+            self._run.workers.submit(functools.partial(self._run_batch, steps))
+
+    def _run_batch(self, steps: list[Step]) -> None:
+        with self._run.batches:
+            left = self._send(steps) if self._may_batch else steps
+        for step in left:
+            self._tally.check()
+            self._run_alone(step)
+
+    def _send(self, steps: list[Step]) -> list[Step]:
+        """Send steps as one batch. Return those that must run alone."""
+        assert isinstance(self._b, RemoteSide)
+        changes: list[Change] = []
+        directories: set[Directory] = set()
+        sent: list[tuple[Step, int]] = []
+        left: list[Step] = []
+        for step in steps:
+            needed = list(_unprepared(step.directory, directories))
+            fits = len(changes) + len(needed) < CHANGES_MAX and not any(one.has_failed for one in needed)
+            if not fits or (change := self._change_of(step)) is None:
+                left.append(step)
+                continue
+            directories.update(needed)
+            changes += map(_setup_of, reversed(needed))
+            changes.append(change)
+            sent.append((step, len(change.data) if step.action is Action.WRITE else step.source.st_size))
+        if not changes:
+            return left
+        self._tally.pace(sum(len(change.data) for change in changes))
+        try:
+            self._b.apply(changes, self._a if isinstance(self._a, RemoteSide) else None)
         except OSError as error:
-            options.on_error(error)
-        done.add(info.size, a.place(path))
+            if isinstance(error, ConnectionError):  # single steps would each wait as long, and fail too
+                self.failed_links.update(step.path for step, _ in sent if step.source.st_nlink > 1)
+                self._run.fail(error)
+                return left
+            if error.errno in (errno.EXDEV, errno.ENOTSUP):
+                self._may_batch = False
+            return steps
+        for directory in directories:
+            directory.setup = None
+        for step, size in sent:
+            if step.action in (Action.WRITE, Action.COPY):
+                self._tally.skip(size, self._a.place(step.path))
+                self._run.options.on_file(self._a.place(step.path), size)
+        return left
 
-    run_all([functools.partial(copy, path, info) for path, info in known], options.jobs, tally)
+    def _change_of(self, step: Step) -> Change | None:
+        """Return None if the step must run alone, which also reports why its source cannot be read."""
+        data, source = b"", step.source
+        try:
+            if step.action is Action.WRITE:
+                descriptor = os.open(self._a.place(step.path), _READ_FLAGS)
+                try:
+                    data = os.read(descriptor, source.st_size + 1)
+                finally:
+                    os.close(descriptor)
+                if len(data) != source.st_size:
+                    return None
+            elif step.action is Action.LINK:
+                data = os.fsencode(step.linked)
+            elif step.action is Action.MAKE and stat.S_ISLNK(source.st_mode):
+                data = os.fsencode(self._a.target(step.path, source))
+        except OSError:
+            return None
+        rdev = getattr(source, "st_rdev", 0) if step.action is Action.MAKE else 0
+        return Change(step.action, os.fsencode(step.path), type_of(source), step.metadata, data, rdev)
+
+    # Single steps
+
+    def _run_alone(self, step: Step) -> None:
+        try:
+            if step.if_equal is not None and same_content(self._a, self._b, step.path, self._tally):
+                self._run.count(skipped=1)
+                self._tally.skip(step.source.st_size, self._a.place(step.path))
+                self._set(step, step.if_equal)
+                return
+            if self.prepare(step.directory):
+                self._apply(step)
+                return
+        except OSError as error:
+            self._run.fail(error)
+        if step.source.st_nlink > 1 and not stat.S_ISDIR(step.source.st_mode):
+            self.failed_links.add(step.path)
+
+    def _apply(self, step: Step) -> None:
+        source = step.source
+        if step.action is Action.SET:
+            self._set(step, step.metadata)
+        elif step.action is Action.LINK:
+            self._b.link(step.linked, step.path)
+        elif step.action is Action.MAKE:
+            target = self._a.target(step.path, source) if stat.S_ISLNK(source.st_mode) else ""
+            self._b.make_node(step.path, source, target)
+            self._set(step, step.metadata)
+        else:
+            size = self._download(step) if isinstance(self._b, LocalSide) else self._store(step)
+            self._run.options.on_file(self._a.place(step.path), size)
+
+    def _set(self, step: Step, metadata: Metadata) -> None:
+        if not self._b.set_metadata(step.path, metadata, is_link=stat.S_ISLNK(step.source.st_mode)):
+            self._run.count(owners_dropped=1)
+
+    def _download(self, step: Step) -> int:
+        assert isinstance(self._a, RemoteSide) and isinstance(step.source, FileInfo)
+        given = self._b.place(step.path)
+        local = given if step.path else special_files.resolved(given)  # a link that the user names is followed
+        arguments = self._a.operations, self._a.place(step.path), local, step.source
+
+        def set_metadata(descriptor: int, info: FileInfo) -> None:
+            if not set_local_metadata(descriptor, replace(step.metadata, mtime_ns=info.mtime_ns)):
+                self._run.count(owners_dropped=1)
+
+        try:
+            if not step.path and special_files.is_special(local):
+                self._run.downloader.write_into(*arguments)
+            else:
+                self._run.downloader.get(*arguments, set_metadata)
+        except OSError as error:
+            if error.filename == local:
+                error.filename = given
+            raise
+        return step.source.size
+
+    def _store(self, step: Step) -> int:
+        """Upload a file, or copy it within DFS."""
+        b, path, metadata, present = self._b, step.path, step.metadata, step.present
+        assert isinstance(b, RemoteSide)
+        if path and present is not None and not stat.S_ISREG(present.st_mode):  # a write would follow a link
+            b.remove(path, present)
+        elif path and present is not None and _has_other_names(present):
+            b.set_apart(path, present)
+        source = self._a.place(path)
+        if isinstance(step.source, FileInfo):
+            size = copy_file(b.operations, source, b.place(path), self._tally.pace, step.source).size
+            self._tally.skip(step.source.size, source)
+            if self._run.options.checked and not same_content(self._a, b, path, self._tally):
+                raise OSError(errno.ESTALE, "not adopted, it was changed meanwhile", source)
+            self._set(step, metadata)  # last: the time marks the copy as complete
+            return size
+        if not path and special_files.is_special(place := special_files.resolved(source)):
+            source = place
+        if not self._run.options.archive:
+            options = WriteOptions(mode=metadata.mode, uid=metadata.uid, gid=metadata.gid)
+            return put_file(b.operations, source, b.place(path), options, self._tally)
+        # Private until it has its owner. The owner may be refused, which must not fail the upload.
+        size = put_file(b.operations, source, b.place(path), WriteOptions(mode=0o600), self._tally)
+        self._set(step, metadata)
+        return size
 
 
-def _copy(
-    namenode: HttpNameNode, sides: tuple[Side, Side], path: str, info: FileInfo, moved: Sent, *, checked: bool
-) -> None:
-    a, b = sides
-    if info.is_symlink:
-        _replace(namenode, b.place(path), lambda place: namenode.symlink(info.target, place))
-        return
-    made = namenode.copy(a.place(path), b.place(path), moved)
-    if checked:
-        b.complete(path, info, a.extended(path))
-        if a.digest(path, moved) != b.digest(path, moved):
-            raise OSError(errno.ESTALE, "not adopted, it was changed meanwhile", a.place(path))
-    if made.mode & MODE_BITS != info.mode & MODE_BITS:
-        namenode.chmod(b.place(path), info.mode & MODE_BITS)
-    # Last of all: by it the next run knows that nothing is left to do.
-    namenode.utime(b.place(path), ns=(info.mtime_ns, info.mtime_ns))
+def _unprepared(directory: Directory | None, known: Container[Directory] = ()) -> Iterator[Directory]:
+    """Yield a directory and its ancestors, as long as they need a setup and are not `known`."""
+    while directory is not None and directory.setup is not None and directory not in known:
+        yield directory
+        directory = directory.parent
 
 
-def _replace(namenode: HttpNameNode, place: str, make: Callable[[str], object]) -> None:
-    try:
-        make(place)
-    except FileExistsError:
-        namenode.unlink(place)
-        make(place)
+def _setup_of(directory: Directory) -> Change:
+    action = Action.SET if directory.exists else Action.MAKE
+    return Change(action, os.fsencode(directory.path), FileType.DIRECTORY, directory.setup or Metadata())
+
+
+def _has_other_names(found: Status | None) -> bool:
+    return found is not None and stat.S_ISREG(found.st_mode) and found.st_nlink > 1

@@ -20,8 +20,10 @@ from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place
 from dfslib.namenode.operations.queries import GetAttr, Page, ReadDirectory
 from dfslib.namenode.operations.requested import Follow
+from dfslib.namenode.operations.trees import ApplyBatch
 from dfslib.runtime.audit import NOBODY_KNOWN, audit
 from dfslib.runtime.logs import Event, event
+from dfslib.wire.trees import Action, Change
 
 _Fields = dict[str, object]
 _CREATES: Final = {FileType.DIRECTORY: "mkdir", FileType.SYMLINK: "symlink"}
@@ -71,6 +73,12 @@ class _Recorded(Operation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         operation = self.operation
+        if isinstance(operation, ApplyBatch):
+            done = operation.run(txn, now_ns)
+            self.lines.extend(
+                event("change", **_describe_change(operation, one), **self.actor) for one in operation.changes
+            )
+            return done
         fields = self._describe()
         done = operation.run(txn, now_ns)
         if isinstance(operation, names.Create | names.MakeDirectories) and not done.created:
@@ -133,6 +141,26 @@ class _Recorded(Operation, frozen=True):
         if isinstance(where, Named):
             return _text(self.known.path(self.unrestricted, where.parent, where.name))
         return _text(self.known.path(self.unrestricted, where.number(self.unrestricted)))  # type: ignore[union-attr]
+
+
+def _describe_change(batch: ApplyBatch, change: Change) -> _Fields:
+    def path(top: ByPath, below: bytes) -> str:
+        return _text(top.target.raw.rstrip(b"/") + b"/" + below if below else top.target.raw)
+
+    place, metadata = path(batch.inode, change.path), change.metadata
+    fields: _Fields = {"action": "setattr", "path": place}
+    if change.action is Action.WRITE:
+        fields = {"action": "put", "path": place, "size": len(change.data)}
+    elif change.action is Action.COPY and batch.source is not None:
+        fields = {"action": "copy", "path": path(batch.source, change.path), "to": place}
+    elif change.action is Action.LINK:
+        fields = {"action": "link", "path": path(batch.inode, change.data), "to": place}
+    elif change.action is Action.MAKE:
+        link = {"target": _text(change.data)} if change.type is FileType.SYMLINK else {}
+        fields = {"action": _CREATES.get(change.type, "create"), "path": place, **link}
+    xattrs = ",".join(map(_text, metadata.xattrs)) if metadata.xattrs else None
+    values = asdict(metadata) | {"mode": None if metadata.mode is None else f"{metadata.mode:04o}", "xattrs": xattrs}
+    return fields | {name: value for name, value in values.items() if value is not None}
 
 
 def _actor(txn: ReadTxn, context: Context) -> _Fields:

@@ -43,9 +43,10 @@ class _Noting:
 
 
 async def free_for(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
-    """`free_paths` for the paths of a request to /fs or /browse."""
-    if delegations and request.path.startswith((routes.FS, routes.BROWSE)):
+    """`free_paths` for the paths of a request to /fs, /browse, /tree or /ranges."""
+    if delegations and request.path.startswith((routes.FS, routes.BROWSE, routes.TREE, routes.RANGES)):
         is_deep = request.method not in ("GET", "HEAD") or "archive" in request.query
+        is_deep = is_deep or request.path.startswith(routes.TREE)
         await free_paths(engine, delegations, _paths(request), is_deep=is_deep)
 
 
@@ -66,7 +67,8 @@ async def free_paths(
 def _paths(request: web.Request) -> list[TreePath]:
     try:
         target, query = split_url(request)
-        to = parse_query(query).get("to", b"")
+        parameters = parse_query(query)
+        to = parameters.get("to") or parameters.get("source", b"")
         return [target.path, parse_target(encode_path(to)).path] if to.startswith(b"/") else [target.path]
     except DfsError:  # its handler reports that
         return []

@@ -9,6 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from dfslib.errors import DfsError
@@ -28,6 +31,14 @@ class Packed(NamedTuple):
 
     ref: BlockRef
     block_offset: int
+
+
+@dataclass
+class HeldBodies:
+    """Where some bodies went. The caller sets `used` once they are committed to files."""
+
+    places: list[Packed]
+    used: bool = False
 
 
 class _Kind(NamedTuple):
@@ -63,19 +74,40 @@ class Packer:
 
         Raises NotEnoughDatanodes or NoSpace.
         """
-        packed: asyncio.Future[Packed] = asyncio.get_running_loop().create_future()
-        kind = _Kind(copies, sync)
-        self._waiting.setdefault(kind, deque()).append(_Waiting(data, origin, packed))
-        if kind not in self._running:
-            self._running.add(kind)
-            self._tasks.spawn(self._run(kind), "pack")
+        (packed,) = self._enqueue([(data, origin)], _Kind(copies, sync))
         try:
             return await packed
         except asyncio.CancelledError:
-            if packed.done() and not packed.cancelled() and packed.exception() is None:
-                ref = packed.result().ref  # it was written in the very moment the caller went away
-                self._writer.release(ref.block, ref.nodes, used=False)
+            self._release(packed, used=False)  # it may have been written just as the caller was cancelled
             raise
+
+    @asynccontextmanager
+    async def holding(self, bodies: Sequence[tuple[bytes, Origin]], copies: int) -> AsyncIterator[HeldBodies]:
+        """Write many small bodies, and hold their blocks in flight while the caller commits them. Raises as `store`."""
+        futures = self._enqueue(bodies, _Kind(copies, sync=True))
+        held = HeldBodies([])
+        try:
+            held.places = [await packed for packed in futures]
+            yield held
+        finally:
+            for packed in futures:
+                self._release(packed, used=held.used)
+
+    def _enqueue(self, bodies: Sequence[tuple[bytes, Origin]], kind: _Kind) -> list[asyncio.Future[Packed]]:
+        loop = asyncio.get_running_loop()
+        waiting = [_Waiting(data, origin, loop.create_future()) for data, origin in bodies]
+        self._waiting.setdefault(kind, deque()).extend(waiting)
+        if kind not in self._running:
+            self._running.add(kind)
+            self._tasks.spawn(self._run(kind), "pack")
+        return [body.packed for body in waiting]
+
+    def _release(self, packed: asyncio.Future[Packed], *, used: bool) -> None:
+        """Release a written body's block, or withdraw a body that is not written yet."""
+        packed.cancel()
+        if not packed.cancelled() and packed.exception() is None:
+            ref = packed.result().ref
+            self._writer.release(ref.block, ref.nodes, used=used)
 
     async def _run(self, kind: _Kind) -> None:
         try:

@@ -23,10 +23,10 @@ def split_url(request: web.Request) -> tuple[AskedPath, str]:
     return parse_target(raw[1:].partition("/")[2]), query
 
 
-def to_of(params: Params) -> AskedPath:
-    to = params.required("to")
+def to_of(params: Params, name: str = "to") -> AskedPath:
+    to = params.required(name)
     if not to.startswith(b"/"):
-        raise InvalidArgument("parameter 'to' must be an absolute path")
+        raise InvalidArgument(f"parameter {name!r} must be an absolute path")
     return parse_target(encode_path(to))
 
 

@@ -18,6 +18,7 @@ from dfslib.namenode.files.pack import Packer
 from dfslib.namenode.files.receive import Receiver
 from dfslib.namenode.files.redirect import Readers
 from dfslib.namenode.files.storing import Storing
+from dfslib.namenode.files.trees import TreeRoutes
 from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.files.whereabouts import WhereaboutsRoutes
 from dfslib.namenode.operations.service import Service
@@ -127,6 +128,7 @@ class Files:
         )
         self.routes: Final = [
             *file_routes.routes(),
+            *TreeRoutes(service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
             *session_routes.routes(),
             *whereabouts.routes(),
             *RelayRoutes(exported, trust).routes(),

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from dfslib.errors import Exists, IsADirectory, NotADirectory, NotEmpty, NotFound
+from dfslib.errors import Exists, Exported, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId, format_etag
 from dfslib.wire.attributes import attr_body, attr_headers
 from dfslib.wire.messages import ListingBody, encode, encode_error
@@ -57,6 +57,8 @@ class FakeCluster:
         self.attrs[os.fsencode(path).strip(b"/")] = Attr(InodeId(self._next), LINK, 0o777, target=raw, size=len(raw))
 
     def _faulty(self, server: str, seen: Seen, answer: Handler) -> Reply:
+        if seen.target.startswith("/tree"):  # as in an export: clients fall back to single requests
+            return Reply(409, encode_error(Exported()), {"Content-Type": "application/json"})
         queued = self.faults.get((server, seen.method))
         fault = queued.pop(0) if queued else None
         if isinstance(fault, Reply):

@@ -134,8 +134,7 @@ def test_a_name_from_a_server_never_leads_out_of_the_destination(
     with pytest.raises(OSError) as caught:
         dfs.get("/t", tmp_path / "in")
     assert caught.value.errno == errno.EINVAL
-    assert os.listdir(tmp_path) == ["in"]
-    assert os.listdir(tmp_path / "in") == []
+    assert os.listdir(tmp_path) == []
 
 
 def test_a_symbolic_link_in_the_destination_is_not_followed(

@@ -1,0 +1,84 @@
+"""Which attributes a copy gets from its source."""
+
+from __future__ import annotations
+
+import stat
+from typing import Final
+
+from dfslib.client.owners import Owner, own_umask, own_user
+from dfslib.client.transfers import TransferOptions
+from dfslib.client.trees.local_side import LocalSide
+from dfslib.client.trees.sides import Side, Status
+from dfslib.wire.trees import Metadata
+
+_WITHOUT_SET_ID: Final = 0o1777
+
+
+class Keeping:
+    """The rules for copies from `a` to `b`."""
+
+    def __init__(self, a: Side, b: Side, options: TransferOptions) -> None:
+        self._a, self._b = a, b
+        self._options = options
+        self._user = own_user()
+        self._is_upload = isinstance(a, LocalSide)
+        self._is_download = isinstance(b, LocalSide)
+        self._mask = 0o7777
+        if self._is_download and not options.archive:
+            self._mask = _WITHOUT_SET_ID  # the owner changes, so cp(1) clears these bits too
+        elif self._is_upload and not (options.keep_modes or options.archive):
+            self._mask = 0o777 & ~own_umask()
+
+    def of_copy(self, path: str, source: Status, present: Status | None) -> Metadata:
+        """Return the attributes of a new copy. `present`: the file in DFS whose content it replaces, if any."""
+        options, is_link = self._options, stat.S_ISLNK(source.st_mode)
+        mode = None if is_link else source.st_mode & self._mask
+        if options.archive:
+            return Metadata(mode, source.st_uid, source.st_gid, source.st_mtime_ns, self._xattrs(path, source, present))
+        if not options.keep_times and present is not None:
+            return Metadata()
+        uid, gid = self._owner(source, is_new=present is None)
+        mtime_ns = source.st_mtime_ns if options.keep_times and not is_link else None
+        return Metadata(mode, uid, gid, mtime_ns, self._xattrs(path, source, None) if options.checked else None)
+
+    def of_existing(self, path: str, source: Status, present: Status) -> Metadata:
+        """Return the attributes of an entry whose content stays."""
+        if self._options.archive:
+            return self.of_copy(path, source, present)
+        if not self._options.keep_times or stat.S_ISLNK(source.st_mode):
+            return Metadata()
+        return Metadata(source.st_mode & self._mask, mtime_ns=source.st_mtime_ns)
+
+    def is_met(self, metadata: Metadata, present: Status) -> bool:
+        """Whether setting `metadata` would change nothing."""
+        return (
+            not metadata.xattrs
+            and metadata.mode in (None, stat.S_IMODE(present.st_mode))
+            and metadata.uid in (None, present.st_uid)
+            and metadata.gid in (None, present.st_gid)
+            and (metadata.mtime_ns is None or self._b.same_time(metadata.mtime_ns, present))
+        )
+
+    def drops_owner(self, metadata: Metadata, source: Status, present: Status | None) -> bool:
+        """Whether a copy with `metadata` gets another owner or group than its source has."""
+        if metadata.uid is not None:
+            owner = metadata.uid, metadata.gid
+        elif present is not None:
+            owner = present.st_uid, present.st_gid
+        else:
+            owner = (self._user.uid or 0, self._user.gid or 0) if self._is_download else (0, 0)
+        return owner != (source.st_uid, source.st_gid)
+
+    def _owner(self, source: Status, *, is_new: bool) -> Owner:
+        if self._is_upload:
+            is_kept = self._options.keep_owners and not self._user.is_given
+            return Owner(source.st_uid, source.st_gid) if is_kept else self._user
+        return Owner(source.st_uid, source.st_gid) if is_new and not self._is_download else Owner()
+
+    def _xattrs(self, path: str, source: Status, present: Status | None) -> dict[bytes, bytes | None] | None:
+        wanted = self._a.xattrs(path, source)
+        had = {} if present is None else self._b.xattrs(path, present)
+        names = (name for name in wanted.keys() | had.keys() if self._b.may_set_xattr(name))
+        # A change of the owner clears capabilities, so all are set again.
+        is_chowned = present is not None and (present.st_uid, present.st_gid) != (source.st_uid, source.st_gid)
+        return {name: wanted.get(name) for name in names if is_chowned or wanted.get(name) != had.get(name)} or None

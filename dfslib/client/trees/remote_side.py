@@ -1,0 +1,221 @@
+"""A tree in DFS. See `sides.Side`."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import hashlib
+import os
+import posixpath
+import secrets
+import stat
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import msgspec
+
+from dfslib.client import remote_paths
+from dfslib.client.bodies import Body, Sent
+from dfslib.client.content import RemoteContent
+from dfslib.client.copying import copy_file
+from dfslib.client.operations import AttributeChange, Operations, query
+from dfslib.client.results import FileInfo, info_of_attr
+from dfslib.client.transport import HttpRequest, Repeat, Transport
+from dfslib.client.trees.sides import Status, Xattrs, changed, is_portable
+from dfslib.model import TYPE_BITS, FileType
+from dfslib.wire import routes
+from dfslib.wire.trees import CONTENT_TYPE, Action, Batch, Change, Listed, Metadata, Scan
+from dfslib.wire.undecodable import UNDECODABLE
+
+_TYPES: Final = {bits: kind for kind, bits in TYPE_BITS.items()}
+
+
+class _WithXattrs(FileInfo, frozen=True):
+    """A listed entry whose extended attributes came with the listing."""
+
+    xattrs: Xattrs = msgspec.field(default_factory=dict)
+
+
+def type_of(found: Status) -> FileType:
+    return _TYPES[stat.S_IFMT(found.st_mode)]
+
+
+class RemoteSide:
+    """`lists_xattrs`: fetch extended attributes together with listings."""
+
+    def __init__(self, transport: Transport, top: str, *, lists_xattrs: bool = False) -> None:
+        self.operations: Final = Operations(transport)
+        self.top = top
+        self._prefix = top.rstrip("/") + "/"
+        self._lists_xattrs = lists_xattrs
+        self._read_ahead: dict[bytes, list[Listed]] = {}
+
+    def place(self, path: str) -> str:
+        return self._prefix + path if path else self.top
+
+    def status(self, path: str, *, follow: bool = False) -> Status | None:
+        try:
+            return self.operations.attributes(self.place(path), follow=follow)
+        except FileNotFoundError:
+            return None
+
+    def entries(self, path: str) -> dict[str, Status]:
+        found: dict[str, Status]
+        try:
+            found = {os.fsdecode(one.name): _status_of(one) for one in self._scan(os.fsencode(path))}
+        except OSError as error:
+            # Exports, and the ancestors of a token's directory, only have plain listings.
+            if error.errno not in (errno.EXDEV, errno.EACCES):
+                raise
+            found = {entry.name: entry.info for entry in self.operations.entries(self.place(path))}
+        for name in found:
+            try:
+                remote_paths.check_local_name(os.fsencode(name))
+            except ValueError as error:  # a name from the server must not lead out of the other side's top
+                raise OSError(errno.EINVAL, str(error), self.place(path)) from error
+        return found
+
+    def _scan(self, path: bytes) -> list[Listed]:
+        if (known := self._read_ahead.pop(path, None)) is not None:
+            return known
+        found: list[Listed] = []
+        while True:
+            text = query(below=path or None, after=found[-1].name if found else None, xattrs=self._lists_xattrs)
+            place = self.place(os.fsdecode(path))
+            answer = self.operations.transport.send(
+                HttpRequest("GET", remote_paths.target(self.top, text, routes.TREE), filename=place)
+            )
+            try:
+                page = msgspec.msgpack.decode(answer.data, type=Scan)
+            except UNDECODABLE as error:
+                raise OSError(errno.EIO, f"the namenode sent an invalid listing: {error}", place) from error
+            found += page.entries
+            if not page.more or not page.entries:
+                self._read_ahead = page.following
+                return found
+
+    def apply(self, changes: list[Change], source: RemoteSide | None = None) -> None:
+        """Apply changes in one transaction, all or none. Raises OSError(EXDEV) if one of them is in an export."""
+        text = "" if source is None else query(source=remote_paths.absolute(source.top))
+        request = HttpRequest(
+            "POST",
+            remote_paths.target(self.top, text, routes.TREE),
+            body=Body(msgspec.msgpack.encode(Batch(changes))),
+            headers={"Content-Type": CONTENT_TYPE},
+            repeat=Repeat.ONCE,
+            filename=self.place(os.fsdecode(changes[-1].path)),
+        )
+        self.operations.transport.send(request)
+
+    def target(self, path: str, found: Status) -> str:
+        return (
+            found if isinstance(found, FileInfo) else self.operations.attributes(self.place(path), follow=False)
+        ).target
+
+    def digest(self, path: str, moved: Sent) -> str:
+        digest = hashlib.blake2b()
+        for piece in RemoteContent(self.operations.transport, self.place(path)).pieces():
+            digest.update(piece)
+            moved(len(piece))
+        return digest.hexdigest()
+
+    def xattrs(self, path: str, found: Status) -> Xattrs:
+        if isinstance(found, _WithXattrs):
+            return {name: value for name, value in found.xattrs.items() if is_portable(name)}
+        if stat.S_ISLNK(found.st_mode):  # the request would follow it
+            return {}
+        named = self.operations.extended_attributes(self.place(path))
+        return {os.fsencode(name): value for name, value in named.items() if is_portable(os.fsencode(name))}
+
+    def may_set_xattr(self, name: bytes) -> bool:
+        return True
+
+    def same_time(self, mtime_ns: int, found: Status) -> bool:
+        return mtime_ns == found.st_mtime_ns
+
+    def make_directory(self, path: str, mode: int, *, parents: bool = False) -> None:
+        self.operations.make_directory(self.place(path), mode=mode, parents=parents)
+
+    def make_node(self, path: str, like: Status, target: str) -> None:
+        if stat.S_ISLNK(like.st_mode):
+            self._replace(path, lambda place: self.operations.symlink(target, place))
+            return
+        parent, name = posixpath.split(self.place(path))
+        change = Change(Action.MAKE, os.fsencode(name), type_of(like), Metadata(mode=0o600), rdev=like.st_rdev)
+        RemoteSide(self.operations.transport, parent or "/").apply([change])
+
+    def link(self, file: str, path: str) -> None:
+        self._replace(path, lambda place: self.operations.link(self.place(file), place))
+
+    def _replace(self, path: str, make: Callable[[str], object]) -> None:
+        place = self.place(path)
+        try:
+            make(place)
+        except FileExistsError:
+            if self.operations.attributes(place, follow=False).is_dir:
+                raise
+            self.operations.delete(place)
+            make(place)
+
+    def rename(self, path: str, new_path: str) -> None:
+        self.operations.rename(self.place(path), self.place(new_path))
+
+    def set_metadata(self, path: str, metadata: Metadata, *, is_link: bool = False) -> bool:
+        place, mode = self.place(path), None if is_link else metadata.mode
+        if is_link and metadata.xattrs and path:  # the requests below would follow the link
+            self.apply([Change(Action.SET, os.fsencode(path), FileType.SYMLINK, Metadata(xattrs=metadata.xattrs))])
+        elif metadata.xattrs and not is_link:
+            if mode is not None and not mode & stat.S_IWUSR:  # xattr(7) requires write permission
+                self._set(place, AttributeChange(mode=mode & 0o777 | stat.S_IWUSR), is_link)
+            for name, value in metadata.xattrs.items():
+                if value is None:
+                    self.operations.remove_extended_attribute(place, os.fsdecode(name))
+                else:
+                    self.operations.set_extended_attribute(place, os.fsdecode(name), value)
+        try:
+            self._set(place, AttributeChange(mode, metadata.uid, metadata.gid, mtime_ns=metadata.mtime_ns), is_link)
+        except PermissionError:
+            if metadata.uid is None:
+                raise
+            mode = mode and mode & ~(stat.S_ISUID | stat.S_ISGID)
+            self._set(place, AttributeChange(mode, mtime_ns=metadata.mtime_ns), is_link)
+            return False
+        return True
+
+    def _set(self, place: str, change: AttributeChange, is_link: bool) -> None:
+        if change != AttributeChange():
+            self.operations.set_attributes(place, change, follow=not is_link)
+
+    def remove(self, path: str, found: Status) -> None:
+        place = self.place(path)
+        is_empty_directory = stat.S_ISDIR(found.st_mode)
+        etag = found.etag if isinstance(found, FileInfo) else ""
+        if not etag and self.operations.attributes(place, follow=False).is_dir != is_empty_directory:
+            raise changed(place)
+        try:
+            self.operations.delete(place, if_match=etag)
+        except FileExistsError as error:
+            raise changed(place) from error
+
+    def make_durable(self, path: str, found: Status) -> None:
+        """Every acknowledged change is durable."""
+
+    def set_apart(self, path: str, found: Status) -> None:
+        """Replace one name of a file by a copy, so that a write to it does not change the file's other names."""
+        copy = posixpath.join(posixpath.dirname(path), f".{secrets.token_hex(8)}.dfs-part")
+        copy_file(self.operations, self.place(path), self.place(copy))
+        try:
+            self.set_metadata(copy, Metadata(xattrs={**self.xattrs(path, found)}))
+            self.rename(copy, path)
+        except BaseException:
+            with contextlib.suppress(FileNotFoundError):  # the rename succeeded after all
+                self.operations.delete(self.place(copy))
+            raise
+
+
+def _status_of(entry: Listed) -> FileInfo:
+    info = info_of_attr(entry.attr)
+    if entry.xattrs is None:
+        return info
+    fields: Sequence[object] = msgspec.structs.astuple(info)
+    return _WithXattrs(*fields, entry.xattrs)  # type: ignore[arg-type,call-arg]

@@ -1,0 +1,131 @@
+"""`/tree`: listings and changes of many entries per request, for clients that copy directory trees. `/ranges`: where a
+file has data."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+
+import msgspec
+from aiohttp import web
+
+from dfslib.errors import InvalidArgument, NotSupported
+from dfslib.model import FILE_SIZE_MAX, Attr, BlockRef, InodeId, Origin
+from dfslib.namenode.access.admission import payer_of, who_asks
+from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.access.permissions import READ, require
+from dfslib.namenode.blocks.write import BlockWriter
+from dfslib.namenode.files.pack import Packer
+from dfslib.namenode.files.parsing import split_url, to_of
+from dfslib.namenode.operations.asked import IdentifiedRequest, digest_head
+from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.once import check_request_id
+from dfslib.namenode.operations.places import ByPath, followed
+from dfslib.namenode.operations.service import Service
+from dfslib.namenode.operations.targets import naming
+from dfslib.namenode.operations.trees import ApplyBatch, FindData, FindReplication, ScanTree, check_relative
+from dfslib.namenode.params import Params
+from dfslib.transfer.answers import answer_json
+from dfslib.transfer.body import pieces
+from dfslib.wire import routes, trees
+from dfslib.wire.api import allowed
+from dfslib.wire.undecodable import UNDECODABLE
+
+
+class TreeRoutes:
+    def __init__(
+        self, service: Service, writer: BlockWriter, packer: Packer, limits: Limits, body_timeout_s: float
+    ) -> None:
+        self._service = service
+        self._writer = writer
+        self._packer = packer
+        self._limits = limits
+        self._body_timeout_s = body_timeout_s
+
+    def routes(self) -> list[web.RouteDef]:
+        path = r"{path:(?:/[\s\S]*)?}"
+        return [
+            web.get(routes.TREE + path, self.scan),
+            web.post(routes.TREE + path, self.apply),
+            web.get(routes.RANGES + path, self.ranges),
+        ]
+
+    async def scan(self, request: web.Request) -> web.Response:
+        target, query = split_url(request)
+        params = Params(query, allowed("GET", routes.TREE))
+        with naming(target.text):
+            check_relative(path := params.raw("below") or b"")
+            scan = ScanTree(ByPath(target, followed), path, params.entry_name("after"), params.flag("xattrs"))
+            found = self._service.look(scan, Context(who=who_asks(request)))
+        return web.Response(body=msgspec.msgpack.encode(found), content_type=trees.CONTENT_TYPE)
+
+    async def ranges(self, request: web.Request) -> web.Response:
+        target, query = split_url(request)
+        start = Params(query, allowed("GET", routes.RANGES)).number("start", 0, FILE_SIZE_MAX) or 0
+        with naming(target.text):
+            find = FindData(ByPath(target, followed), start)
+            return answer_json(self._service.look(find, Context(who=who_asks(request))))
+
+    async def apply(self, request: web.Request) -> web.Response:
+        target, query = split_url(request)
+        params = Params(query, allowed("POST", routes.TREE))
+        top = ByPath(target, followed)
+        source = None if params.raw("source") is None else ByPath(to_of(params, "source"), followed)
+        request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
+        head = digest_head(f"POST {routes.TREE}", target.raw, params.values, ())
+        identity = None if request_id is None else IdentifiedRequest(request_id, head)
+        context = Context(who=who_asks(request), identity=identity, address=request.remote or "")
+
+        def require_readable(attr: Attr) -> None:
+            require(context.who.user, attr, READ)
+
+        with naming(target.text):
+            changes = await self._read_changes(request, identity)
+            stored: dict[int, tuple[BlockRef, int]] = {}
+            async with AsyncExitStack() as held:
+                packs = []
+                for copies, bodies in self._contents(top, changes, context).items():
+                    await self._writer.until_back(copies)
+                    self._writer.check_space(copies, sum(len(data) for data, _ in bodies.values()))
+                    packs.append(await held.enter_async_context(self._packer.holding(list(bodies.values()), copies)))
+                    stored.update(zip(bodies, packs[-1].places, strict=True))
+                outcome = await self._service.run(ApplyBatch(top, source, changes, stored, require_readable), context)
+                for pack in packs:
+                    pack.used = not outcome.repeated
+        return web.Response(status=204)
+
+    async def _read_changes(self, request: web.Request, identity: IdentifiedRequest | None) -> list[trees.Change]:
+        body = self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
+        data = bytearray()
+        async for piece in identity.passing(body) if identity else body:
+            data += piece
+            if len(data) > trees.BODY_BYTES_MAX:
+                raise InvalidArgument(f"a batch has at most {trees.BODY_BYTES_MAX} bytes")
+        try:
+            changes = msgspec.msgpack.decode(data, type=trees.Batch).changes
+        except UNDECODABLE as error:
+            raise InvalidArgument(f"the body is not a batch of changes: {error}") from None
+        for change in changes:
+            check_relative(change.path)
+            if not change.path and change.action is not trees.Action.SET:
+                raise InvalidArgument("a batch can only set the attributes of its own directory")
+            if change.action is trees.Action.LINK:
+                check_relative(change.data)
+        return changes
+
+    def _contents(
+        self, top: ByPath, changes: Sequence[trees.Change], context: Context
+    ) -> dict[int, dict[int, tuple[bytes, Origin]]]:
+        """Return the contents to store, by their number of replicas and then by the index of their change."""
+        writes = {index: one for index, one in enumerate(changes) if one.action is trees.Action.WRITE and one.data}
+        if not writes:
+            return {}
+        if not self._writer.has_datanodes:
+            raise NotSupported("a batch with contents needs datanodes: upload the files one by one")
+        find = FindReplication(top, [change.path for change in writes.values()])
+        prefix = top.target.raw.rstrip(b"/") + b"/"
+        found: dict[int, dict[int, tuple[bytes, Origin]]] = {}
+        for (index, change), attr in zip(writes.items(), self._service.look(find, context), strict=True):
+            origin = Origin(prefix + change.path, InodeId(0) if attr.is_dir else attr.ino, 0, 0)
+            found.setdefault(self._writer.copies(attr.replication), {})[index] = change.data, origin
+        return found

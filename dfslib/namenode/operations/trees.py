@@ -1,0 +1,287 @@
+"""Operations and queries on many entries below one directory (wire/trees.py).
+
+Only the top directory is resolved as a path. Everything else is reached from it by plain names, without `..` and
+without following symbolic links, so a token that may use the top directory cannot leave its scope.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from dfslib.errors import AccessDenied, Exists, Exported, InvalidArgument, NameTooLong, NotADirectory, NotFound
+from dfslib.model import PATH_MAX, Attr, BlockRef, Extent, FileType, InodeId, format_etag
+from dfslib.namenode.metadata.engine import ReadTxn, Txn
+from dfslib.namenode.namespace import content, extents, records
+from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
+from dfslib.namenode.namespace.copy import copy
+from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.namespace.exports import require_entries
+from dfslib.namenode.namespace.link import link
+from dfslib.namenode.namespace.lookup import Location
+from dfslib.namenode.namespace.unlink import unlink
+from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
+from dfslib.namenode.operations.contents import not_a_file
+from dfslib.namenode.operations.operation import Done, Operation, Query
+from dfslib.namenode.operations.places import ByPath, Named
+from dfslib.wire.paths import check_name
+from dfslib.wire.trees import Action, Change, DataRanges, Listed, Metadata, Scan
+
+_WRITES_MAX: Final = 20_000
+"""Keys per batch. Only copies of very fragmented files reach it."""
+_SCAN_ENTRIES: Final = 1000
+"""Per answer: a few milliseconds of the event loop."""
+_XATTR_BYTES_PER_ENTRY: Final = 2048
+"""Extended attributes of this size count as one more entry, which keeps an answer near 2 MiB."""
+_RANGES_MAX: Final = 5000
+_NEW_FILE: Final = NewInode(type=FileType.FILE, mode=0o644)
+
+
+class _Tree:
+    """Resolves relative paths within one transaction, and caches their directories."""
+
+    def __init__(self, txn: ReadTxn, top: ByPath) -> None:
+        self._txn = txn
+        self._directories = {b"": records.get_directory(txn, top.number(txn)).ino}
+
+    def directory(self, path: bytes) -> InodeId:
+        """Raises NotFound, NotADirectory (also for a symbolic link), Exported."""
+        missing = []
+        while path not in self._directories:
+            missing.append(path)
+            path = path.rpartition(b"/")[0]
+        ino = self._directories[path]
+        for path in reversed(missing):
+            attr = Named(ino, path.rpartition(b"/")[2]).attr(self._txn)
+            if not attr.is_dir:
+                raise NotADirectory
+            ino = self._directories[path] = attr.ino
+        return ino
+
+    def place(self, path: bytes) -> Named:
+        parent, _, name = path.rpartition(b"/")
+        return Named(self.directory(parent), name)
+
+    def attr(self, path: bytes) -> Attr:
+        return self.place(path).attr(self._txn) if path else records.get_attr(self._txn, self.directory(b""))
+
+
+def check_relative(path: bytes) -> None:
+    """Raise InvalidArgument or NameTooLong unless `path` is empty or consists of plain names."""
+    if len(path) > PATH_MAX:
+        raise NameTooLong(f"a path has at most {PATH_MAX} bytes")
+    for name in path.split(b"/") if path else ():
+        check_name(name)
+        if name in (b".", b".."):
+            raise InvalidArgument("a path in a tree must not contain '.' or '..'")
+
+
+class ApplyBatch(Operation, frozen=True):
+    """Apply changes below the directory `inode`.
+
+    `stored` has the block and offset of each non-empty WRITE, by its index. `require_readable` raises AccessDenied for
+    a file below `source` that the client may not read.
+    """
+
+    inode: ByPath
+    source: ByPath | None
+    changes: Sequence[Change]
+    stored: Mapping[int, tuple[BlockRef, int]]
+    require_readable: Callable[[Attr], None]
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        tree = _Tree(txn, self.inode)
+        source = None if self.source is None else _Tree(txn, self.source)
+        for ref in {ref.block: ref for ref, _ in self.stored.values()}.values():
+            extents.add_block(txn, ref)
+        for index, change in enumerate(self.changes):
+            if len(txn.writes) > _WRITES_MAX:
+                raise InvalidArgument("the batch is too large for one transaction: send fewer changes")
+            attr: Attr | None
+            if change.action is Action.SET:
+                attr = tree.attr(change.path)
+                if attr.type is not change.type:
+                    raise Exists("the path has another file type now")
+            elif change.action is Action.WRITE:
+                attr = self._write(txn, _vacate(txn, tree.place(change.path), change, now_ns), index, now_ns)
+            elif change.action is Action.COPY:
+                if source is None:
+                    raise InvalidArgument("a copy needs the parameter 'source'")
+                origin = source.place(change.path).entry(txn)
+                if origin.attr is None:
+                    raise NotFound
+                self.require_readable(origin.attr)
+                attr = copy(txn, origin, _vacate(txn, tree.place(change.path), change, now_ns), now_ns)
+            else:
+                attr = _make(txn, tree, change, now_ns)
+            if attr is not None:
+                _set_metadata(txn, attr, change.metadata, now_ns)
+        return Done(None)
+
+    def _write(self, txn: Txn, place: Location, index: int, now_ns: int) -> Attr:
+        attr = place.attr or create(txn, place.parent, place.name, _NEW_FILE, now_ns)
+        size, pieces = len(self.changes[index].data), []
+        if size:
+            ref, offset = self.stored[index]
+            pieces = [Extent(0, size, ref.block, offset)]
+        return content.replace_content(txn, attr.ino, size, pieces, now_ns)
+
+
+def _vacate(txn: Txn, place: Named, change: Change, now_ns: int) -> Location:
+    """Remove what has the name, except a regular file that gets new content. Raises IsADirectory."""
+    found = place.entry(txn)
+    is_content = change.action in (Action.WRITE, Action.COPY)
+    if found.attr is None or (is_content and found.attr.type is FileType.FILE):
+        return found
+    txn.end_step()  # events report the removal before the new name
+    unlink(txn, place.parent, place.name, now_ns)
+    txn.end_step()
+    return found._replace(attr=None)
+
+
+def _make(txn: Txn, tree: _Tree, change: Change, now_ns: int) -> Attr | None:
+    """Apply MAKE or LINK. Return the new inode, or None if there is none to set attributes on."""
+    place = tree.place(change.path)
+    if change.action is Action.LINK:
+        file = tree.attr(change.data)
+        present = place.entry(txn).attr
+        if present is None or present.ino != file.ino:
+            _vacate(txn, place, change, now_ns)
+            link(txn, file.ino, place.parent, place.name, now_ns)
+        return None
+    if change.type is not FileType.DIRECTORY:
+        _vacate(txn, place, change, now_ns)
+    elif (present := place.entry(txn).attr) is not None and present.is_dir:
+        return None
+    mode = 0o777 if change.type is FileType.SYMLINK else 0o755
+    new = NewInode(type=change.type, mode=mode, rdev=change.rdev, target=change.data)
+    return create(txn, place.parent, place.name, new, now_ns)
+
+
+def _set_metadata(txn: Txn, attr: Attr, metadata: Metadata, now_ns: int) -> None:
+    for name, value in (metadata.xattrs or {}).items():  # first: the new mode may forbid it
+        if value is None:
+            remove_xattr(txn, attr.ino, name, now_ns)
+        else:
+            set_xattr(txn, attr.ino, name, value, now_ns)
+    if (metadata.mode, metadata.uid, metadata.gid, metadata.mtime_ns) != (None, None, None, None):
+        change = AttrChange(mode=metadata.mode, uid=metadata.uid, gid=metadata.gid, mtime_ns=metadata.mtime_ns)
+        set_attrs(txn, attr.ino, change, now_ns)
+
+
+class FindReplication(Query[list[Attr]], frozen=True):
+    """For each path, the inode whose replication a file there gets: the present file, or the nearest directory."""
+
+    inode: ByPath
+    paths: Sequence[bytes]
+
+    def read(self, txn: ReadTxn) -> list[Attr]:
+        tree = _Tree(txn, self.inode)
+        require_entries(txn, tree.directory(b""))
+        nearest: dict[bytes, tuple[Attr, bool]] = {}
+        found = []
+        for path in self.paths:
+            parent, _, name = path.rpartition(b"/")
+            if parent not in nearest:
+                nearest[parent] = _nearest(tree, parent)
+            directory, is_parent = nearest[parent]
+            present = Named(directory.ino, name).entry(txn).attr if is_parent else None
+            found.append(present if present is not None and present.type is FileType.FILE else directory)
+        return found
+
+
+def _nearest(tree: _Tree, path: bytes) -> tuple[Attr, bool]:
+    """Return the directory at `path` and True, or its nearest existing ancestor and False."""
+    is_exact = True
+    while True:
+        with suppress(NotFound, NotADirectory):
+            tree.directory(path)
+            return tree.attr(path), is_exact
+        path, is_exact = path.rpartition(b"/")[0], False
+
+
+class ScanTree(Query[Scan], frozen=True):
+    """List the directory `path` below `inode` after the name `after`, and then the following directories."""
+
+    inode: ByPath
+    path: bytes
+    after: bytes
+    with_xattrs: bool
+
+    def read(self, txn: ReadTxn) -> Scan:
+        tree = _Tree(txn, self.inode)
+        scanner = _Scanner(txn, self.with_xattrs)
+        entries, more = scanner.page(tree.directory(self.path), self.after)
+        following: dict[bytes, list[Listed]] = {}
+        with suppress(AccessDenied):  # an unreadable ancestor only ends the read-ahead
+            scanner.read_ahead(tree, self.path, following)
+        return Scan(entries, more, following)
+
+
+class _Scanner:
+    """Lists directories until the budget of one answer is used up."""
+
+    def __init__(self, txn: ReadTxn, with_xattrs: bool) -> None:
+        self._txn = txn
+        self._with_xattrs = with_xattrs
+        self._left: float = _SCAN_ENTRIES
+
+    def page(self, directory: InodeId, after: bytes = b"") -> tuple[list[Listed], bool]:
+        """Return entries, and whether there are more. Raises AccessDenied, Exported."""
+        require_entries(self._txn, directory)
+        found: list[Listed] = []
+        self._left -= 1
+        for entry in records.scan_entries(self._txn, directory, after):
+            if self._left <= 0:
+                return found, True
+            xattrs = list_xattrs(self._txn, entry.attr.ino) if self._with_xattrs else None
+            found.append(Listed(entry.name, entry.attr, xattrs))
+            self._left -= 1
+            if xattrs:
+                self._left -= sum(len(name) + len(value) for name, value in xattrs.items()) / _XATTR_BYTES_PER_ENTRY
+        return found, False
+
+    def read_ahead(self, tree: _Tree, path: bytes, found: dict[bytes, list[Listed]]) -> None:
+        """Add the listings of the directories that follow `path` in depth-first order."""
+        stack = [self._subdirectories(tree.directory(path), path, b"")]
+        while self._left > 0:
+            if not stack:
+                if not path:
+                    return
+                path, _, name = path.rpartition(b"/")
+                stack.append(self._subdirectories(tree.directory(path), path, name))
+            if (child := next(stack[-1], None)) is None:
+                stack.pop()
+                continue
+            with suppress(AccessDenied, Exported):  # the client gets the error when it requests this one
+                entries, more = self.page(child[0])
+                if not more:
+                    found[child[1]] = entries
+                    stack.append(self._subdirectories(*child, b""))
+
+    def _subdirectories(self, directory: InodeId, path: bytes, after: bytes) -> Iterator[tuple[InodeId, bytes]]:
+        for name, dentry in records.scan_dentries(self._txn, directory, after):
+            self._left -= 0.1  # a name costs much less than a listed entry
+            if self._left <= 0:
+                return
+            if dentry.type is FileType.DIRECTORY and len(path) + len(name) < PATH_MAX:
+                yield dentry.ino, path + b"/" + name if path else name
+
+
+class FindData(Query[DataRanges], frozen=True):
+    """The ranges of a file from `start` on that are not holes."""
+
+    inode: ByPath
+    start: int
+
+    def read(self, txn: ReadTxn) -> DataRanges:
+        attr = self.inode.attr(txn)
+        if attr.type is not FileType.FILE:
+            raise not_a_file(attr)
+        found, rest = content.read_some(txn, attr.ino, self.start, max(self.start, attr.size), _RANGES_MAX)
+        ranges: list[tuple[int, int]] = []
+        for extent in found:
+            start = ranges.pop()[0] if ranges and ranges[-1][1] == extent.offset else extent.offset
+            ranges.append((start, extent.end))
+        return DataRanges(format_etag(attr), ranges, rest)

@@ -1,0 +1,93 @@
+"""Messages of `/tree`, which reads and changes many entries of a directory tree per request. They are msgpack.
+
+Paths are relative to the directory in the URL, have no empty, `.` or `..` component, and never lead through a
+symbolic link. The empty path is that directory itself.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta
+
+from dfslib.model import FILE_SIZE_MAX, Attr, FileType
+
+CONTENT_TYPE: Final = "application/msgpack"
+CHANGES_MAX: Final = 512
+"""Per request. They are one transaction, and nothing else is committed while it runs."""
+FILE_BYTES_MAX: Final = 128 << 10
+"""The largest content in a batch: the namenode packs files up to this size into shared blocks."""
+BODY_BYTES_MAX: Final = 8 << 20
+
+
+class Action(enum.IntEnum):
+    """What a change does to its path. All but MAKE of a directory and SET replace what is there, unless that is a
+    directory."""
+
+    MAKE = 1
+    """Create a directory, symbolic link or special file. An existing directory is left unchanged."""
+    WRITE = 2
+    """Give a file the content `data`."""
+    COPY = 3
+    """Give a file the content of the same path below the request's source directory."""
+    LINK = 4
+    """Create a hard link to the path in `data`."""
+    SET = 5
+    """Only set attributes."""
+
+
+class Metadata(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Attributes to set; None leaves one unchanged. `xattrs`: a value of None removes the attribute."""
+
+    mode: int | None = None
+    uid: int | None = None
+    gid: int | None = None
+    mtime_ns: int | None = None
+    xattrs: dict[bytes, bytes | None] | None = None
+
+
+class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One entry of a batch. `data` is the content, or the target of a symbolic or hard link."""
+
+    action: Action
+    path: bytes
+    type: FileType
+    metadata: Metadata
+    data: Annotated[bytes, Meta(max_length=FILE_BYTES_MAX)] = b""
+    rdev: int = 0
+
+
+class Batch(msgspec.Struct, frozen=True, array_like=True):
+    """Changes that are applied in order, all or none."""
+
+    changes: Annotated[list[Change], Meta(max_length=CHANGES_MAX)]
+
+
+class Listed(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A directory entry. `xattrs` is None unless they were requested."""
+
+    name: bytes
+    attr: Attr
+    xattrs: dict[bytes, bytes] | None = None
+
+
+class Scan(msgspec.Struct, frozen=True, array_like=True):
+    """A page of the requested directory. After its last page, `following` has the complete listings of the next
+    directories in depth-first order, as many as fit."""
+
+    entries: list[Listed]
+    more: bool
+    following: dict[bytes, list[Listed]]
+
+
+Offset = Annotated[int, Meta(ge=0, le=FILE_SIZE_MAX)]
+
+
+class DataRanges(msgspec.Struct, frozen=True):
+    """The byte ranges [start, end) of a file that are not holes. `next`: the offset at which to continue, if any."""
+
+    etag: str
+    ranges: list[tuple[Offset, Offset]]
+    next: Offset | None = None
