@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from dfslib.namenode.access.change_audit import ChangeAudit
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
@@ -74,7 +75,9 @@ class Files:
             readers,
             lambda: copies.keeper.safe_mode.held,
         )
-        service = self.service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves, self.sessions.sharing)
+        audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
+        service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves, self.sessions.sharing, audit)
+        self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.lines.session, peers.exporters, trust, monotonic_s)
         packer, asking, entries = (
             Packer(writer, given.tasks),
