@@ -12,6 +12,7 @@ import pytest
 
 from dfslib.cli.main import main
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.uploads import SINGLE_BYTES
 from dfslib.wire import session
 from tests.cluster.admin_token import make_admin
 from tests.cluster.plain_http import call
@@ -53,6 +54,17 @@ def test_each_change_is_logged_once(make_cluster):
     assert {(line["who"], line["token_name"], line["address"]) for line in found} == {
         (token.id, "backup job", "127.0.0.1")
     }
+
+
+def test_uploads_in_parts_and_batches_are_logged_once_per_file(make_cluster, tmp_path):
+    cluster = make_cluster(1, DFS_AUDIT="changes", DFS_LOG_FORMAT="json")
+    (tmp_path / "tree").mkdir()
+    (tmp_path / "tree/small").write_bytes(b"x")
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.write_bytes("/large", b"x" * (SINGLE_BYTES + 1))
+        assert [(line["action"], line["path"]) for line in changes(cluster)] == [("put", "/large")]
+        dfs.put(tmp_path / "tree", "/tree")
+    assert [line["action"] for line in changes(cluster) if line["path"] == "/tree/small"] == ["put"]
 
 
 def test_a_name_cannot_forge_a_line(make_cluster):

@@ -14,7 +14,7 @@ from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.namenode.access.known_names import KnownNames
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
 from dfslib.namenode.namespace.tokens import find_token
-from dfslib.namenode.operations import attributes, contents, names
+from dfslib.namenode.operations import attributes, contents, names, uploads
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.operation import Done, Operation, Query
 from dfslib.namenode.operations.places import ByNumber, ByPath, Inode, Named, Place
@@ -26,6 +26,8 @@ from dfslib.runtime.logs import Event, event
 from dfslib.wire.trees import Action, Change
 
 _Fields = dict[str, object]
+_NOT_LOGGED: Final = (attributes.NoteAccess, uploads.BeginUpload, uploads.WritePart, uploads.AbortUpload)
+"""Reads, and the steps of an upload that change no file."""
 _CREATES: Final = {FileType.DIRECTORY: "mkdir", FileType.SYMLINK: "symlink"}
 
 
@@ -54,7 +56,7 @@ class ChangeAudit:
             audit.info(line if is_confirmed else event(line.what, **line.values, outcome="unconfirmed"))
 
     def _wrapped(self, txn: ReadTxn, operation: Operation, actor: _Fields, lines: list[Event]) -> Operation:
-        if isinstance(operation, attributes.NoteAccess):
+        if isinstance(operation, _NOT_LOGGED):
             return operation
         if isinstance(operation, Follow):  # a path is right only at the time of its step
             steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
@@ -115,6 +117,8 @@ class _Recorded(Operation, frozen=True):
                 return {"action": "link", "path": path(inode), "to": path(place)}
             case contents.Put(place):
                 return {"action": "put", "path": path(place), "size": operation.size}
+            case uploads.CommitUpload(place):
+                return {"action": "append" if operation.append else "put", "path": path(place), "size": operation.size}
             case contents.Write(inode):
                 return {"action": "append" if operation.append else "write", "path": path(inode)}
             case contents.Punch(inode):
