@@ -69,7 +69,8 @@ test-python: ## run the tests of tasks and connections with the image's Python, 
 
 test-lowest: TESTS = $(addprefix tests/unit/,runtime transfer client cli namenode/group) tests/contract/test_database_log.py $(addprefix tests/cluster/,test_group.py test_tls.py test_filesystem_spec.py test_relayed_exports.py) tests/mount/test_command.py
 test-lowest: $(LOWEST)/.installed ## test the code that uses libraries with the lowest version of each that pyproject.toml allows
-	$(LOWEST)/bin/python -m pytest $(PARALLEL) $(TESTS)
+	@# The warning is about the test classes of an old fsspec.
+	$(LOWEST)/bin/python -m pytest -W 'ignore:Class-scoped fixture' $(PARALLEL) $(TESTS)
 
 test-dist: $(DEV) dist ## make dist, and run the tests of dist/dfs: needs root, Debian
 	$(PYTEST) $(SUITE)
