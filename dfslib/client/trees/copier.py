@@ -535,7 +535,10 @@ class _Copier:
     def _remove_one(self, entry: _Doomed) -> None:
         if self._carrier.prepare(entry.directory):
             try:
-                self._b.remove(entry.path, entry.found)
+                found = entry.found
+                if found.st_nlink > 1 and not is_directory(found):  # this run may have set its time by another name
+                    found = self._b.status(entry.path) or found
+                self._b.remove(entry.path, found)
                 self._run.count(deleted=1)
             except OSError as error:
                 self._run.fail(error)

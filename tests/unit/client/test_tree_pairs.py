@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import unicodedata
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,8 @@ import pytest
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.trees.comparing import Options, compare
 from dfslib.client.trees.local_side import LocalSide
+from dfslib.client.transfers import TransferOptions
+from dfslib.client.trees.copier import Mirroring, copy_trees
 from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.client.trees.selection import Rule, Selection
 from tests.unit.client.fake_cluster import FakeCluster
@@ -58,3 +61,27 @@ def test_a_name_from_a_server_never_leads_out_of_the_top(cluster: FakeCluster, t
             RemoteSide(namenode.transport, "/d"), LocalSide(str(tmp_path)), Options(on_error=errors.append)
         )
     assert ([error.errno for error in errors], outcome.differences) == ([errno.EINVAL], [])
+
+
+class Normalising(LocalSide):
+    """Like HFS+, which stores names decomposed."""
+
+    def place(self, path):
+        return super().place(unicodedata.normalize("NFD", path))
+
+
+def test_names_that_differ_in_normalisation_are_one_file(cluster: FakeCluster, dfs: HttpNameNode, tmp_path: Path):
+    composed, decomposed = "caf\u00e9", "cafe\u0301"
+    cluster.mkdir("/d")
+    cluster.put(f"/d/{composed}", b"composed", mtime_ns=1)
+    errors: list[OSError] = []
+
+    def sync():
+        sides = RemoteSide(dfs.transport, "/d"), Normalising(str(tmp_path))
+        summary = copy_trees([sides], TransferOptions(skip_equal=True, on_error=errors.append), Mirroring(delete=True))
+        return summary.skipped, summary.deleted, [path.read_text() for path in tmp_path.iterdir()]
+
+    assert [sync(), sync(), errors] == [(0, 0, ["composed"]), (1, 0, ["composed"]), []]
+    cluster.put(f"/d/{decomposed}", b"decomposed", mtime_ns=2)
+    assert sync() == (0, 0, ["decomposed"])
+    assert [(error.errno, error.filename) for error in errors] == [(errno.EEXIST, f"/d/{composed}")]
