@@ -230,7 +230,15 @@ class RedisDatabase:
             pipeline.execute_command(*command)
         if self._has_replicas:
             pipeline.execute_command("WAIT", 1, _REPLICA_MS)  # for what this connection has written
-        answers = await self._result(pipeline.execute())
+
+        async def execute() -> list[Any]:
+            answers: list[Any] = await pipeline.execute(raise_on_error=False)  # older redis-py would drop the reason
+            for answer in answers:
+                if isinstance(answer, Exception):
+                    raise answer
+            return answers
+
+        answers = await self._result(execute())
         if answers[len(commands) :] == [0]:
             self._follow_replicas(has_some=False)
         return answers[0]
