@@ -89,6 +89,7 @@ def measure_dfs(checkout: Path, folder: Path, files: int) -> None:
 def measure_rclone(url: str, folder: Path, files: int) -> None:
     parts = urlsplit(url)
     env = {
+        "AWS_CA_BUNDLE": "",  # rclone 1.60 does not start if it is set
         "RCLONE_CONFIG": os.devnull,
         "RCLONE_S3_PROVIDER": "Minio",
         "RCLONE_S3_ENDPOINT": f"{parts.scheme}://{parts.hostname}:{parts.port}",

@@ -46,12 +46,15 @@ async def addresses_of(folder: Path) -> set[tuple[str, str]]:
 def path_of(resource: web.AbstractResource | None) -> str:
     """With plain names for what is a pattern."""
     assert resource is not None
-    return re.sub(r"^(/fs|/browse)\{path\}$", r"\1/{path}", resource.canonical)
+    return re.sub(r"^(/fs|/browse|/tree|/ranges)\{path\}$", r"\1/{path}", resource.canonical)
 
 
 @pytest.mark.parametrize("endpoint", [e for e in ENDPOINTS if e.method == "GET"], ids=lambda e: e.path)
 def test_answers_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> None:
-    url = cluster.url.rstrip("/") + endpoint.path.replace("{path}", "")
+    name = "declared" if endpoint.path.startswith(routes.RANGES) else ""  # it needs a file
+    if name:
+        assert call(cluster.url, "PUT", f"/fs/{name}", b"data").status == 201
+    url = cluster.url.rstrip("/") + endpoint.path.replace("{path}", name)
     with requests.get(url, stream=True, timeout=DEADLINE_S) as answer:  # one has no end
         assert answer.status_code in endpoint.statuses
         if isinstance(endpoint.answer, str):

@@ -210,7 +210,7 @@ def test_put_and_get(run: Run, cluster: FakeCluster, tmp_path: Path, monkeypatch
         1, "dfs: src: Is a directory\ndfs: none: No such file or directory\n",
     )  # fmt: skip
     result = run("put", "-r", "src", "/d")
-    assert (result.status, result.err) == (1, "dfs: src/fifo: not copied, it is a fifo\n")
+    assert (result.status, result.err) == (1, "dfs: src/fifo: not copied, it is a fifo; -a copies special files\n")
     assert cluster.data[b"d/src/sub/f"] == b"content"
     assert run("put", "-r", "src/sub", "/new").status == 0
     assert cluster.data[b"new/f"] == b"content"

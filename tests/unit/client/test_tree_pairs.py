@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
-from dfslib.client.trees.comparing import Options, compare
-from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.transfers import TransferOptions
+from dfslib.client.trees.comparing import Options, compare
 from dfslib.client.trees.copier import Mirroring, copy_trees
+from dfslib.client.trees.local_side import LocalSide
 from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.client.trees.selection import Rule, Selection
 from tests.unit.client.fake_cluster import FakeCluster
