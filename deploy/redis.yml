@@ -14,7 +14,8 @@ services:
 
   redis:
     image: ${REDIS_IMAGE:-redis:7}
-    command: redis-server --appendonly yes --appendfsync always --save "" --maxmemory-policy noeviction
+    # Only the stack's network reaches it. Never publish its port: it has no password.
+    command: redis-server --appendonly yes --appendfsync always --save "" --maxmemory-policy noeviction --protected-mode no
     user: redis
     read_only: true
     cap_drop: [ALL]

@@ -17,6 +17,7 @@ from dfslib.datanode.node import DataNode
 from dfslib.namenode.node import NameNode
 from dfslib.runtime import logins
 from dfslib.runtime.docker_login import token_from_engine
+from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import routes
 from http_client import HttpNameNode
 from tests.cluster.real_cluster import ROOT, free_ports, wait_until
@@ -29,9 +30,11 @@ from tests.swarm.stack import Stack
 
 _OVERLAYS = [] if Path("/proc/net/ip_vs").exists() else ["host-ports"]
 """The mesh needs IPVS. Without it, the same ports are published on the host."""
-_OPEN = re.compile(r"/healthz|/login|/logout|/|/index.html|/favicon.ico|/assets/.*|/docs(/.*)?|/openapi.json")
+_OPEN = re.compile(r"/healthz|/login|/logout|/|/page/.*|/docs(/.*)?|/openapi.json")
 """Health checks, and the login page with its static files. None of them may depend on what the cluster holds."""
 _SECRET = "secret-name"
+_INTRODUCTION = json.dumps({"node_id": "f" * 32, "protocol": PROTOCOL_VERSION})
+"""The routes for new servers check the protocol version before the credentials."""
 
 
 def new_stack(name, image, *overlays, **env):
@@ -137,7 +140,7 @@ def test_every_route_of_every_published_port_is_closed(cluster, tmp_path):
         assert ("GET", routes.HEALTHZ) in found
         for method, path, refusals in (request for route in found for request in requests_for(*route)):
             url, count = f"http://127.0.0.1:{ports[inside]}{path}", count + 1
-            body = json.dumps({"node_id": "f" * 32}) if path == routes.CLUSTER_ENROL else None
+            body = _INTRODUCTION if method == "POST" else None
             answer = requests.request(method, url, data=body, allow_redirects=False, timeout=DEADLINE_S)
             assert "secret-content" not in answer.text
             assert _SECRET in path or _SECRET not in answer.text
