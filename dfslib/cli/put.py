@@ -120,7 +120,7 @@ a file gets its permissions less the umask, as with cp. With -r what is there al
 skipped, and counted: an upload that was interrupted goes on where it was. A symbolic link inside a tree that is
 there is not followed: a file takes its place, and a directory is refused. dfs upload is another word for it.
 
-What a failure breaks off is sent again; a pipe only while no more than 16 MiB have come out of it.""",
+Large files and pipes are sent in parts; after a failure only the unfinished parts are sent again.""",
     configure=_configure,
     run=_run,
 )

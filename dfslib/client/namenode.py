@@ -396,8 +396,8 @@ class HttpNameNode(Administration):
         `mode`: permission bits; `uid`, `gid`: the owner (default: root, or whose the file is that is replaced);
         `parents`: make missing directories; `replication`: `all` or a number of copies; `exclusive`: raise
         FileExistsError where there is a file; `if_match`: the ETag that the present content must have, else
-        FileExistsError. A file is streamed from its position on; one that cannot seek is sent again only after a
-        failure within its first 16 MiB. `moved`: as of `checksum`; negative where it begins anew.
+        FileExistsError. A file is streamed from its position on, in resumable parts if it is large. `moved`: as for
+        `checksum`, possibly from another thread; negative if bytes have to be sent again.
         The answer's `replicas` tells how many datanodes hold the content; None where a first answer was lost.
         """
         options = WriteOptions(

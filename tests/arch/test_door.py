@@ -6,9 +6,9 @@ import ast
 from pathlib import Path
 
 NAMENODE = Path(__file__).resolve().parents[2] / "dfslib/namenode"
-ITS_OWN = {"sessions/delegated.py", "sessions/delegations.py", "sessions/table.py"}
-"""Reads a directory behind all changes that have begun, and gives numbers away; clears returned leases; begins and
-ends sessions. Leases and sessions are no part of the tree."""
+ITS_OWN = {"files/uploads.py", "sessions/delegated.py", "sessions/delegations.py", "sessions/table.py"}
+"""They expire uploads, reserve inode numbers, clear returned leases, and begin and end sessions. None of these is part
+of the tree."""
 
 
 def transacting(path: Path) -> bool:
