@@ -83,7 +83,7 @@ def test_the_default_body_limit_of_nginx(start, tmp_path):
     url = start("nginx", plain_nginx())
     assert requests.put(f"{url}fs/whole", CONTENT[: 2 * MIB], timeout=DEADLINE_S).status_code == 413
     (tmp_path / "tree").mkdir()
-    files = {f"{size}": CONTENT[:size] for size in (10, MIB, MIB + 1, 3 * MIB, len(CONTENT))}
+    files = {f"{size}": CONTENT[:size] for size in (10, *range(50_000, 50_100), MIB, MIB + 1, 3 * MIB, len(CONTENT))}
     for name, data in files.items():
         (tmp_path / "tree" / name).write_bytes(data)
     command(url, "put", "-r", tmp_path / "tree", "/put")

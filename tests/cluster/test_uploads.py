@@ -16,6 +16,7 @@ from dfslib.client.bodies import PIECE_BYTES, Body
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.operations import Operations, WriteOptions
 from dfslib.client.retrying import Timing
+from tests.cluster.exporter import Exporter
 from tests.cluster.group import Group
 from tests.cluster.real_cluster import DEADLINE_S
 from tests.pipe import Pipe
@@ -129,6 +130,18 @@ def test_a_slow_source_is_sent_in_short_requests(cluster):
         client.tee("/slow", CONTENT[: 6 * MIB], moved=progress)
     assert sorted(sent[1:-1]) == [MIB, 10 * PIECE_BYTES, 10 * PIECE_BYTES]
     assert requests.get(f"{cluster.url}fs/slow", timeout=DEADLINE_S).content == CONTENT[: 6 * MIB]
+
+
+def test_an_export_takes_a_large_file_whole(make_cluster):
+    cluster = make_cluster(1)
+    exporter = Exporter(cluster, "/exported:rw")
+    exporter.start()
+    try:
+        with HttpNameNode(cluster.url) as dfs:
+            dfs.tee("/exported/file", Pipe(CONTENT))
+        assert (exporter.root / "file").read_bytes() == CONTENT
+    finally:
+        exporter.stop()
 
 
 def test_a_watcher_sees_one_event(dfs):

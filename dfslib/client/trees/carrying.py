@@ -36,6 +36,8 @@ from dfslib.wire.trees import CHANGES_MAX, FILE_BYTES_MAX, Action, Change, Metad
 
 _BATCH_STEPS: Final = CHANGES_MAX // 2
 """The other half is for the directories that the steps need."""
+_PROXIED_BATCH_BYTES: Final = 512 << 10
+"""With the file that fills it, such a batch fits the 1 MiB that nginx accepts by default."""
 _BATCH_BYTES: Final = 2 << 20
 _BATCHES_AT_ONCE: Final = 3
 """One is read, one goes to the datanodes, one is committed. More would only delay other clients' commits."""
@@ -232,6 +234,8 @@ class Carrier:
         try:
             self._b.apply(changes, self._a if isinstance(self._a, RemoteSide) else None)
         except OSError as error:
+            if error.errno == errno.EMSGSIZE:  # a proxy limits the size of requests
+                return left + self._send_halves([step for step, _ in sent])
             if isinstance(error, ConnectionError):  # single steps would each wait as long, and fail too
                 self.failed_links.update(step.path for step, _ in sent if step.source.st_nlink > 1)
                 self._run.fail(error)
@@ -246,6 +250,14 @@ class Carrier:
                 self._tally.skip(size, self._a.place(step.path))
                 self._run.options.on_file(self._a.place(step.path), size)
         return left
+
+    def _send_halves(self, steps: list[Step]) -> list[Step]:
+        """As `_send`, for steps that were too large as one batch. Later batches are smaller."""
+        if len(steps) == 1:
+            return steps
+        self._batch_bytes_max = min(self._batch_bytes_max, _PROXIED_BATCH_BYTES)
+        middle = len(steps) // 2
+        return self._send(steps[:middle]) + self._send(steps[middle:])
 
     def _change_of(self, step: Step) -> Change | None:
         """Return None if the step must run alone, which also reports why its source cannot be read."""
