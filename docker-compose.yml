@@ -100,7 +100,8 @@ services:
         limits: {memory: "${DATA_MEMORY:-1G}"}
 
 volumes:
-  name:
-  data:
+  # With a driver, Docker does not ask the volume plugin, which reserves unknown names while DFS is down.
+  name: {driver: local}
+  data: {driver: local}
   # One of this name on each host: mounts know it.
-  local: {name: "${LOCAL_VOLUME:-dfs-local}"}
+  local: {driver: local, name: "${LOCAL_VOLUME:-dfs-local}"}

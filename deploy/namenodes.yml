@@ -81,8 +81,8 @@ services:
     secrets: [dfs]
 
 volumes:
-  name2:
-  name3:
+  name2: {driver: local}
+  name3: {driver: local}
 
 secrets:
   dfs:
