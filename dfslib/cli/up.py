@@ -31,7 +31,7 @@ from dfslib.cli.processes import Child, labels
 from dfslib.cli.root_key import shown_by_environment
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
-from dfslib.config import PEERS_MAX, parse_replication
+from dfslib.config import PEERS_MAX, load, parse_replication
 from dfslib.errors import DfsError
 from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Life, life_of
@@ -142,6 +142,7 @@ class Cluster:
         """They are the first of the plans, and of the processes."""
         self._url = ",".join(_url(near, item.port) for item in plans[: self._namenodes])
         self._public_hosts = _public_hosts(args)
+        self._is_closed = False
         self._remote_address = ""
         """What other machines log in to, if the cluster is closed."""
         self._namenode_folder: Path = args.data / _NAMENODE
@@ -285,11 +286,12 @@ class Cluster:
             sys.stderr.write(f"dfs: the tree's root stays root's: {error}\n")
 
     def _log_in(self) -> None:
-        """Store an admin token for the user if other machines can reach the cluster, which closes it."""
-        if not self._public_hosts or self._signals:
+        """Store an admin token for the user if the cluster is closed from the start."""
+        hosts = self._public_hosts or (["localhost"] if load(os.environ, "DFS_AUTH")["DFS_AUTH"] else [])
+        if not hosts or self._signals:
             return
         ports = [item.port for item in self._plans[: self._namenodes]]
-        urls = [*self._url.split(","), *(_url(host, port) for host in self._public_hosts for port in ports)]
+        urls = [*self._url.split(","), *(_url(host, port) for host in hosts for port in ports)]
         try:
             with HttpNameNode(self._url, timeout_s=_GIVE_S, token=self._root_key) as namenode:
                 if namenode.status().auth == "open":
@@ -301,7 +303,9 @@ class Cluster:
             logins.store(urls, login)
         except OSError as error:
             self._say(f"cannot log you in: {describe(error)}; create a token with the command below")
-        self._remote_address = logins.as_typed([_url(self._public_hosts[-1], port) for port in ports])
+        self._is_closed = True
+        if self._public_hosts:
+            self._remote_address = logins.as_typed([_url(self._public_hosts[-1], port) for port in ports])
 
     def _mount(self) -> None:
         """At the directory asked for; the cluster goes on without, if it cannot be."""
@@ -355,7 +359,7 @@ class Cluster:
 
     def _tell(self) -> None:
         program = "curl --cacert $DFS_TLS_CA" if os.environ.get("DFS_TLS_CA") else "curl"
-        if self._remote_address:
+        if self._is_closed:
             program += ' -H "Authorization: Bearer $TOKEN"'
         any_url = self._url.partition(",")[0]
         curl = f"{program} -T FILE {any_url}fs/FILE; {program} -L {any_url}fs/FILE"
@@ -367,11 +371,11 @@ class Cluster:
         datanodes = f"{self._datanodes} datanodes" if self._datanodes > 1 else "a datanode"
         self._say(f"{namenodes} and {datanodes} are ready at {self._url}, with their state in {self._data}")
         sys.stdout.write(f"curl:    {curl}\nshell:   {shell}\nPython:  {script}\n{mounted}")
-        if self._remote_address:
+        if self._is_closed:
             create = f"{command} --url {self._url} token create --data-dir {shlex.quote(str(self._namenode_folder))}"
-            sys.stdout.write(
-                f"token:   {create}\nothers:  dfs login {self._remote_address}    # on their machines, with a token\n"
-            )
+            sys.stdout.write(f"token:   {create}\n")
+        if self._remote_address:
+            sys.stdout.write(f"others:  dfs login {self._remote_address}    # on their machines, with a token\n")
         sys.stdout.flush()
         self._say(f"Ctrl-C stops them{self._where()}")
 

@@ -29,8 +29,8 @@ class MetricsAccess:
         try:
             await self._namenode.check_monitor(authorization)
         except Unavailable:
-            if not hmac.compare_digest(digest, self._accepted):
-                raise
+            if not hmac.compare_digest(digest, self._accepted):  # the reason would reveal the namenode's address
+                raise Unavailable("cannot check the token while the namenode is unavailable: try again") from None
         except (NoToken, AccessDenied):
             if digest == self._accepted:
                 self._accepted = b""

@@ -45,20 +45,21 @@ def make_app(
     metrics: Metrics,
     life: Callable[[web.Application], AsyncIterator[None]],
     cluster: Cluster,
+    require_open: Callable[[web.Request], None],
     check_writable: Callable[[], None],
     names: HostNames,
     origins: Origins,
     admission: Middleware,
     refusals: Listener,
 ) -> web.Application:
-    """`life` starts and ends what runs beside the requests. Until the cluster is open, none but those of `_ALWAYS` are
-    answered. `admission` refuses those whom an address is not for; `refusals` tells of whatever was refused.
+    """`life` starts and ends what runs beside the requests. Until the cluster is open, `require_open` refuses all
+    routes but those of `_ALWAYS`. `admission` checks each sender's rights, and `refusals` logs what was refused.
     `check_writable` raises what a write would be answered with now."""
 
     @web.middleware
     async def gated(request: web.Request, handler: Handler) -> web.StreamResponse:
         if cluster.state is not State.OPEN and not _is_always_there(request):
-            cluster.require_open()
+            require_open(request)
         try:
             return await handler(request)
         except Undecided as error:  # 503 would say that nothing has changed

@@ -170,6 +170,7 @@ class NameNode:
             running.metrics,
             life,
             copies.keeper.cluster,
+            running.authenticator.require_open,
             lambda: blocks.deferral.check_space(given.replication),
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),

@@ -238,6 +238,9 @@ def test_up_owns_the_key_of_a_cluster_that_asks_for_tokens(up: StartUp, monkeypa
     for _ in range(2):
         cluster = up("--datanodes", "1")
         cluster.lines()
+        assert b"token create" in cluster.output.readline()
+        assert ask(cluster.url, "token", "create").returncode == 0  # it has logged its user in
+        assert ask(cluster.url, "logout").returncode == 0
         refused = ask(cluster.url, "ls")
         assert (refused.returncode, refused.stdout) == (1, b"")
         assert b"requires a token" in refused.stderr

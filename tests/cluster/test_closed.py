@@ -148,6 +148,48 @@ def test_a_new_and_an_emptied_namenode_wait_for_approvals(closed: Cluster) -> No
     assert log_in(closed.url, code).status == 401
 
 
+def test_a_waiting_namenode_names_its_datanodes_only_to_clients_with_a_token(closed: Cluster) -> None:
+    use_join_port(closed)
+    token = log_in(closed.url, start_for_code(closed.namenode)).json()["token"]
+    start_datanodes(closed)
+    members = wait_for(closed.url, token, "alive")
+    closed.stop()
+    closed.namenode.start()
+
+    def names_members(path: str, shown: str) -> bool:
+        answer = call(closed.url, "GET", path, **bearer(shown))
+        assert answer.status == 503
+        return any(member[:8] in answer.json()["message"] for member in members)
+
+    wait_until(lambda: status_of(closed.url, "/fs/") == 503 and names_members("/fs/", token), "it waits for them")
+    for path in ("/fs/", routes.HEALTHZ, routes.TOKENS):
+        assert [names_members(path, shown) for shown in ("", "wrong", "0" * 16, token)] == [False, False, False, True]
+
+
+def test_a_loopback_namenode_that_requires_tokens_trusts_no_proxy(closed: Cluster) -> None:
+    """A proxy that adds no header looks like any local client."""
+    closed.namenode.env |= {"DFS_HOST": "127.0.0.1", "DFS_AUTH": "required", "DFS_JOIN": "approve"}
+    del closed.namenode.env["DFS_NEW_CLUSTER"]
+    code = start_for_code(closed.namenode)
+    start_datanodes(closed)
+    approve_all(closed, code)
+    assert call(closed.url, "POST", f"{routes.TOKENS}?rights=admin").status == 401
+    assert log_in(closed.url, code).status == 201
+
+
+def test_tokens_protect_a_waiting_loopback_namenode_that_has_a_secret(closed: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text("s" * 32)
+    for server in closed.servers:
+        server.env |= {"DFS_HOST": "127.0.0.1", "DFS_SECRET_FILE": str(tmp_path / "secret")}
+    closed.start()
+    token = call(closed.url, "POST", f"{routes.TOKENS}?rights=admin").json()["token"]
+    closed.stop()
+    closed.namenode.start()
+    wait_until(lambda: status_of(closed.url, routes.CLUSTER_NODES, token) == 200, "it answers")
+    assert status_of(closed.url, routes.HEALTHZ) == 503
+    assert call(closed.url, "POST", f"{routes.CLUSTER_OPEN}?force=true").status == 401
+
+
 def test_the_join_port_admits_servers_but_no_clients(closed: Cluster) -> None:
     del closed.namenode.env["DFS_NEW_CLUSTER"]
     inner = use_join_port(closed)

@@ -11,7 +11,7 @@ from typing import Final
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from dfslib.errors import AccessDenied, NoToken
+from dfslib.errors import AccessDenied, DfsError, NoToken, Unavailable
 from dfslib.model import Rights
 from dfslib.namenode.access.clients import Clients, require_writing
 from dfslib.namenode.access.limits import Limits
@@ -51,20 +51,18 @@ class Authenticator:
         clients, cluster = self._clients, self._cluster
         if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
             request[_WHO] = THE_CLUSTER if clients.has_root(shown_token(request)) else ANYBODY
-            is_closed = self._policy.is_public and self._policy.needs_token
-            if (what in _RUNNING_IT or is_closed) and not who_asks(request).is_trusted:
-                cluster.require_open()
+            if (what in _RUNNING_IT or self._policy.needs_token) and not who_asks(request).is_trusted:
+                self.require_open(request)
             return
         request[_WHO] = who = self._identify(request)
         if what is Who.KEEPER:
             self._require_keeper(request, who)
             return
-        if what is Who.ADMIN and cluster.state is not State.OPEN and clients.are_closed and not _is_admin(who):
-            if self._policy.is_local(request):
-                return
+        may_lack_tokens = cluster.state is not State.OPEN and clients.are_closed
+        if what is Who.ADMIN and may_lack_tokens and not (_is_admin(who) or self._policy.is_local(request)):
             raise NoToken(
-                "the namenode has not opened its metadata: this needs an admin token, the setup code from its log "
-                "(`dfs login HOST`), or the cluster's key"
+                "the namenode has not opened its metadata: this needs an admin token, the cluster's key, or the setup "
+                "code from its log (`dfs node approve ID --code CODE`, or as a bearer token)"
             )
         if not who.token:  # one that is shown was looked at just now
             clients.check(who)
@@ -74,6 +72,24 @@ class Authenticator:
             raise AccessDenied("this needs a token for the whole tree, not for one directory or user")
         if _is_change(request, path):
             require_writing(who)
+
+    def require_open(self, request: web.Request) -> None:
+        """Raise Unavailable until the metadata is open. The reason names datanodes, their addresses and files of the
+        namenode, so it is given only to a client that may read the status."""
+        if self._cluster.state is State.OPEN or self._may_read_status(request):
+            self._cluster.require_open()
+        else:
+            raise Unavailable(
+                f"the namenode is {self._cluster.state}: see its log, or run `dfs status` with a token or `--code CODE`"
+            )
+
+    def _may_read_status(self, request: web.Request) -> bool:
+        if self._cluster.state is State.CHECKING:
+            return not self._policy.needs_token or self._clients.has_root(shown_token(request))
+        try:
+            return self._clients.is_good(self._identify(request))
+        except DfsError:  # a wrong token or code, or an unreadable store
+            return False
 
     def vouches(self, request: web.Request) -> bool:
         """Whether a server that requests a key counts as approved: it uses the join port or an admin's credentials."""

@@ -49,8 +49,9 @@ class Policy(NamedTuple):
         return () if self.join_port is None else (self.join_port,)
 
     def is_local(self, request: web.Request) -> bool:
-        """Whether only this machine can have sent the request."""
-        return not self.is_public and not any(name in request.headers for name in _FORWARDED)
+        """Whether only this machine can have sent the request. With DFS_AUTH=required, none counts as local: that is
+        the setting for a namenode behind a proxy, and a proxy need not add any header."""
+        return not (self.is_public or self.needs_token or any(name in request.headers for name in _FORWARDED))
 
     def is_on_join_port(self, request: web.Request) -> bool:
         """Whether the request entered the cluster by the join port, also if another namenode has relayed it."""

@@ -47,7 +47,10 @@ class SetupCode:
             await asyncio.sleep(_POLL_S)
         if self._clients.are_asked() and not self._clients.had_admin():
             self._code = new_setup_code(self._chance.randbytes(CODE_BYTES))
-            log.warning(event(f"this cluster is closed: run `dfs login HOST` and enter the setup code {self._code}"))
+            steps = f"run `dfs login HOST` and enter the setup code {self._code}"
+            if not self._cluster.id and self._cluster.state is not State.OPEN:  # a login needs datanodes first
+                steps = f"approve any datanode that waits (`dfs node approve ID --code {self._code}`), then {steps}"
+            log.warning(event(f"this cluster is closed: {steps}"))
 
     def require(self, shown: str, address: str) -> None:
         """Check a code. Raises NoToken, or LimitReached after too many wrong codes from this address."""
