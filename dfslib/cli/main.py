@@ -14,6 +14,7 @@ from dfslib.cli import interruption
 from dfslib.cli.invocation import Invocation, OutputFailed, describe, flush_output, write_error
 from dfslib.cli.mount_arguments import is_source_and_place
 from dfslib.cli.reading import parse
+from dfslib.errors import NoToken
 
 MOUNT_HELPER: Final = "--mount-helper"
 """By which `dfs.py` is told to be mount(8)'s helper: no name of a directory."""
@@ -66,6 +67,7 @@ def _run(arguments: list[str]) -> int:
 
         Invocation("").write(manual.page().encode())
         return 0
+    args = None
     try:
         args, url = parse(arguments)
         invocation = Invocation(url, args.timeout, wait=args.wait, quiet=args.quiet, shows_requests=args.requests)
@@ -77,5 +79,16 @@ def _run(arguments: list[str]) -> int:
         return BROKEN_PIPE
     except OSError as error:
         write_error(f"dfs: {describe(error)}")
+        if isinstance(error.__cause__, NoToken) and (advice := _instead_of_login(args)):
+            write_error(f"dfs: {advice}")
         return 1
     return 1 if invocation.failed else 0
+
+
+def _instead_of_login(args: object) -> str:
+    """Return the option with which a command works when `dfs login` cannot, unless it was given."""
+    if getattr(args, "setup_code", "") is None:
+        return "if the namenode is new or was emptied, add --code with the setup code from its log instead"
+    if getattr(args, "data_dir", "") is None and getattr(args, "secret_file", "") is None:
+        return "without a setup code or an admin token, run this on the namenode's host with --data-dir FOLDER"
+    return ""

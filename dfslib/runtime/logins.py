@@ -11,10 +11,10 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 from dfslib.config import check_token
-from dfslib.server_urls import DEFAULT_PORT, place_of
+from dfslib.server_urls import DEFAULT_PORT, place_of, server_url
 
 if os.name == "posix":
     import pwd
@@ -99,6 +99,16 @@ def remove(url: str) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     return True
+
+
+def stored_urls() -> list[str]:
+    """Return the URLs for which this user has a login, the newest first. Raises OSError."""
+    urls = []
+    for file in sorted(_own_folder().glob("http*+*+*"), key=lambda file: -file.stat().st_mtime_ns):
+        scheme, host, port, *path = map(unquote, file.name.split("+"))
+        if port.isdecimal():
+            urls.append(server_url(host, int(port), scheme) + "".join(path).lstrip("/"))
+    return urls
 
 
 def as_typed(urls: Sequence[str]) -> str:

@@ -7,6 +7,7 @@ last falls back to the local Docker engine (docker_login.py). The token is in no
 from __future__ import annotations
 
 import codecs
+import contextlib
 import logging
 import os
 import shlex
@@ -156,7 +157,13 @@ class _StoredToken:
                     f"the namenode requires a token, and the one stored for {logins.as_typed([url])} is not stored for "
                     f"all of these addresses: if they are one cluster, run `{command} < {file}`{note}"
                 )
-        return f"the namenode requires a token: run `{command}`, or set DFS_TOKEN{note}"
+        advice = f"the namenode requires a token: run `{command}`, or set DFS_TOKEN{note}"
+        # The setup code is spent by now, so a login under another name of the same host is the only way in.
+        with contextlib.suppress(OSError):  # `note` reports an unreadable folder
+            if others := logins.stored_urls():
+                other = shlex.quote(logins.as_typed(others[:1]))
+                advice += f"; if you mean the cluster that you are logged in to, use that address: DFS_URL={other}"
+        return advice
 
 
 def decode_text(data: bytes) -> str:

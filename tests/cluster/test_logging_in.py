@@ -25,6 +25,8 @@ def test_from_the_setup_code_to_an_export_and_a_limited_login(closed, tmp_path):
     del closed.namenode.env["DFS_NEW_CLUSTER"]
     url, code = closed.url, start_for_code(closed.namenode)
     start_datanodes(closed)
+    assert f"dfs node approve ID --code {code}" in closed.namenode.log.read_text()
+    assert b"add --code" in ask(url, "node", "approve", "0" * 8).stderr
     early = ask(url, "--timeout", "1", "login", "--code", code)
     assert (early.returncode, b"pass the code as --code" in early.stderr) == (1, True)
     assert b"does not accept this setup code" in ask(url, "node", "ls", "--code", "0" * 16).stderr
@@ -33,6 +35,9 @@ def test_from_the_setup_code_to_an_export_and_a_limited_login(closed, tmp_path):
         assert ask(url, "node", "approve", node, "--code", code.lower().replace("-", " ")).returncode == 0
     assert ask(url, "login", input=f"{code}\r\n".encode()).returncode == 0
     assert b"used already" in ask(url, "login", "--code", code).stderr
+    other_name = url.replace("127.0.0.1", "localhost")
+    assert f"DFS_URL={logins.as_typed([url])}".encode() in ask(other_name, "ls").stderr
+    assert b"--data-dir" in ask(other_name, "token", "create").stderr
 
     (tmp_path / "photos").mkdir()
     (tmp_path / "photos" / "one").write_text("exported")
