@@ -79,16 +79,17 @@ def _run(arguments: list[str]) -> int:
         return BROKEN_PIPE
     except OSError as error:
         write_error(f"dfs: {describe(error)}")
-        if isinstance(error.__cause__, NoToken) and (advice := _instead_of_login(args)):
-            write_error(f"dfs: {advice}")
+        if isinstance(error.__cause__, NoToken):
+            _suggest_credentials(args)
         return 1
     return 1 if invocation.failed else 0
 
 
-def _instead_of_login(args: object) -> str:
-    """Return the option with which a command works when `dfs login` cannot, unless it was given."""
-    if getattr(args, "setup_code", "") is None:
-        return "if the namenode is new or was emptied, add --code with the setup code from its log instead"
-    if getattr(args, "data_dir", "") is None and getattr(args, "secret_file", "") is None:
-        return "without a setup code or an admin token, run this on the namenode's host with --data-dir FOLDER"
-    return ""
+def _suggest_credentials(args: object) -> None:
+    """Name the options, if this command has any and none was given, with which it works when `dfs login` cannot."""
+    if any(getattr(args, name, None) for name in ("setup_code", "data_dir", "secret_file")):
+        return
+    if hasattr(args, "setup_code"):
+        write_error("dfs: if the namenode is new or was emptied, add --code with the setup code from its log instead")
+    if hasattr(args, "secret_file"):
+        write_error("dfs: on the namenode's host, --data-dir FOLDER or --secret-file FILE replaces the token")

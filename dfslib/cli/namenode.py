@@ -13,6 +13,7 @@ from dfslib.cli import group
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.servers import HERE, add_server_options, is_here, serve
 from dfslib.cli.status import describe_metadata
@@ -38,6 +39,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
     add_json(parser)
     add_setup_code(parser)
+    add_key_options(parser, has_data_dir=True)
     add_server_options(parser, DEFAULT_PORT, "metadata")
     parser.add_argument("--replication", metavar="N|all", type=nonempty, help="copies of each block (default: all)")
     parser.add_argument(
@@ -68,13 +70,19 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.action is None:
+        if args.secret_file is not None:
+            invocation.complain(
+                "--secret-file is for ls, add, remove, transfer and open: a server reads DFS_SECRET_FILE"
+            )
+            raise SystemExit(2)
         _serve(args, invocation)
         return
-    if any((args.data_dir, args.port, args.host, args.replication, args.new_cluster, args.peers, args.id)):
+    if any((args.port, args.host, args.replication, args.new_cluster, args.peers, args.id)):
         invocation.complain(
             f"options of a namenode that is run do not go with {args.action}: --url says which one is meant"
         )
         raise SystemExit(2)
+    use_key(args, invocation)
     if args.action in group.ACTIONS:
         group.run(args, invocation)
         return

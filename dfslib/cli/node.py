@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.sizes import human
 from dfslib.cli.status import moment
@@ -35,9 +36,11 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
     add_json(parser)
     add_setup_code(parser)
+    add_key_options(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    use_key(args, invocation)
     problem = _misused(args)
     if problem:
         invocation.complain(problem)

@@ -11,6 +11,7 @@ from dfslib.cli.arguments import local_name
 from dfslib.cli.backup import described
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.status import describe_metadata
 from dfslib.client.special_files import is_special, resolved
@@ -30,9 +31,11 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--from", dest="source", metavar="URL", help="of one datanode; default: who has the latest")
     parser.add_argument("--yes", action="store_true", help="do not ask")
     add_setup_code(parser)
+    add_key_options(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    use_key(args, invocation)
     if args.file is not None and args.source is not None:
         invocation.complain("either a FILE or --from says what is restored, not both")
         raise SystemExit(2)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from dfslib.cli import group
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import human, percent
@@ -35,6 +36,7 @@ def duration(seconds: float) -> str:
 def _configure(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
     add_setup_code(parser)
+    add_key_options(parser)
 
 
 def moment(seconds: float) -> str:
@@ -188,6 +190,7 @@ def _mounts(status: ClusterStatus, invocation: Invocation) -> list[MountInfo] | 
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    use_key(args, invocation)
     status = invocation.namenode.status()
     mounts = _mounts(status, invocation)
     if args.json:

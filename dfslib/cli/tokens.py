@@ -8,15 +8,15 @@ import re
 import time
 from typing import TYPE_CHECKING, Final
 
-from dfslib.cli.arguments import local_path, nonempty, period, whole_number
+from dfslib.cli.arguments import nonempty, period, whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
+from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.servers import is_here
 from dfslib.cli.status import moment
 from dfslib.cli.tables import align
-from dfslib.config import ConfigError
 from dfslib.model import ID_MAX
 
 if TYPE_CHECKING:
@@ -59,15 +59,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--groups", metavar="N,N", type=_ids, help="create: further groups that he is in")
     parser.add_argument("--ttl", metavar="TIME", type=period, help="create: good for so long, as 30d or 12h")
     parser.add_argument("--name", metavar="TEXT", type=nonempty, help="create: whose it is, or what for")
-    parser.add_argument(
-        "--data-dir",
-        metavar="DIR",
-        type=local_path,
-        help="the namenode's folder on this machine: who can read its key needs no token (default: DFS_DB_PATH)",
-    )
-    parser.add_argument(
-        "--secret-file", metavar="FILE", type=nonempty, help="the cluster's secret, to the same end (DFS_SECRET_FILE)"
-    )
+    add_key_options(parser)
     add_json(parser)
 
 
@@ -99,26 +91,16 @@ def _misused(args: argparse.Namespace) -> str:
         return f"too many arguments: {args.id}"
     if args.action == "ls" and args.path is not None:
         return "--path is for: dfs token create, and revoke"
-    if args.data_dir is not None and args.secret_file is not None:
-        return "either --data-dir or --secret-file shows the cluster's key, not both"
     return ""
 
 
 def _show_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
-    """Where it was asked for, or there is no token and it can be read."""
-    from dfslib.cli import root_key  # help and bad usage do not take the time
-    from dfslib.security.keys import ROOT_FILE
+    """Use the key that an option names, or else that of DFS_SECRET_FILE or DFS_DB_PATH unless a token is set."""
+    from dfslib.cli import root_key  # help and bad usage do not need it
 
-    if args.data_dir is not None:
-        (args.data_dir / ROOT_FILE).open("rb").close()  # else it would look as if it were refused
-        invocation.token = root_key.shown_by_folder(args.data_dir)
-    elif args.secret_file is not None:
-        try:
-            invocation.token = root_key.shown_by_secret(args.secret_file)
-        except ConfigError as error:
-            invocation.complain(f"--secret-file: {error}")
-            raise SystemExit(2) from error
-    elif not (os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")) and is_here(invocation.url):
+    use_key(args, invocation)
+    has_token = invocation.token or os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")
+    if not has_token and is_here(invocation.url):
         invocation.token = root_key.shown_by_environment(os.environ)
 
 

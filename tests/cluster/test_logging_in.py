@@ -10,7 +10,7 @@ from dfslib.runtime import logins
 from tests.cluster.real_cluster import wait_until
 from tests.cluster.stranger import Stranger
 from tests.cluster.test_cli import DFS, Up, ask
-from tests.cluster.test_closed import closed, start_datanodes, start_for_code, use_join_port, wait_for
+from tests.cluster.test_closed import closed, log_in, start_datanodes, start_for_code, use_join_port, wait_for
 from tests.deadline import DEADLINE_S
 
 __all__ = ["closed"]
@@ -51,6 +51,27 @@ def test_from_the_setup_code_to_an_export_and_a_limited_login(closed, tmp_path):
     assert ask(url, "login", input=ask(url, "token", "create", "--ro").stdout).returncode == 0
     assert not logins.find(url).is_admin
     assert (ask(url, "ls").returncode, ask(url, "mkdir", "/new").returncode) == (0, 1)
+
+
+@pytest.mark.parametrize("option", ["--data-dir", "--secret-file"])
+def test_the_key_opens_a_waiting_namenode_whose_admin_token_is_lost(closed, tmp_path, option):
+    key = [option, closed.namenode.env["DFS_DB_PATH"]]
+    if option == "--secret-file":
+        key[1] = str(tmp_path / "secret")
+        (tmp_path / "secret").write_text("s" * 32)
+        for server in closed.servers:
+            server.env["DFS_SECRET_FILE"] = key[1]
+    use_join_port(closed)
+    token = log_in(closed.url, start_for_code(closed.namenode)).json()["token"]
+    start_datanodes(closed)
+    wait_for(closed.url, token, "alive")
+    closed.stop()
+    closed.namenode.start()
+    wait_until(lambda: b"metadata: waiting" in ask(closed.url, "status", *key).stdout, "it waits", pause_s=0.5)
+    assert option.encode() in ask(closed.url, "namenode", "open", "--force", "--yes").stderr
+    assert ask(closed.url, "node", "ls", *key).returncode == 0
+    assert ask(closed.url, "namenode", "open", "--force", "--yes", *key).returncode == 0
+    assert ask(closed.url, "token", "create", "--admin", *key).returncode == 0
 
 
 def test_a_secret_closes_the_join_port(closed, tmp_path):

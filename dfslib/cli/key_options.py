@@ -1,0 +1,46 @@
+"""`--data-dir` and `--secret-file`: authorize a command with the cluster's key instead of a token."""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+
+from dfslib.cli.arguments import local_path, nonempty
+from dfslib.cli.invocation import Invocation
+
+
+def add_key_options(parser: argparse.ArgumentParser, *, has_data_dir: bool = False) -> None:
+    """`has_data_dir`: the command defines that option itself."""
+    if not has_data_dir:
+        parser.add_argument(
+            "--data-dir",
+            metavar="DIR",
+            type=local_path,
+            help="the namenode's folder on this machine: use the cluster's key in it instead of a token",
+        )
+    parser.add_argument(
+        "--secret-file", metavar="FILE", type=nonempty, help="use the cluster's secret instead of a token"
+    )
+
+
+def use_key(args: argparse.Namespace, invocation: Invocation) -> None:
+    """Send the cluster's key if an option names it. Raises OSError, and SystemExit for bad usage."""
+    if args.data_dir is None and args.secret_file is None:
+        return
+    from dfslib.cli import root_key  # help and bad usage do not need these
+    from dfslib.config import ConfigError
+    from dfslib.security.keys import ROOT_FILE
+
+    if args.data_dir is not None and args.secret_file is not None:
+        invocation.complain("either --data-dir or --secret-file shows the cluster's key, not both")
+        raise SystemExit(2)
+    if args.data_dir is not None:
+        folder = Path(args.data_dir)
+        (folder / ROOT_FILE).open("rb").close()  # otherwise a missing key would look like a refused one
+        invocation.token = root_key.shown_by_folder(folder)
+        return
+    try:
+        invocation.token = root_key.shown_by_secret(args.secret_file)
+    except ConfigError as error:
+        invocation.complain(f"--secret-file: {error}")
+        raise SystemExit(2) from error
