@@ -50,7 +50,7 @@ x-environment: &environment
 
 services:
   name:
-    environment: {<<: *group, DFS_NODE_ID: "1", DFS_JOIN_PORT: ""}
+    environment: {<<: *group, DFS_NODE_ID: "1"}
     secrets: [dfs]
     deploy:
       placement: {constraints: [node.role == manager, node.labels.dfs.namenode == 1]}

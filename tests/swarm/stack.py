@@ -23,6 +23,8 @@ Filters = dict[str, str | list[str] | bool]
 """As the `docker` package takes them."""
 _DEADLINE_S = 2 * DEADLINE_S
 """Swarm takes its time: containers have half a minute to stop, and health checks seconds to succeed."""
+_EMPTY = '{{""}}'
+"""A template that swarm expands to nothing. `docker stack deploy` does not let an empty value override another."""
 
 
 class Stack:
@@ -33,7 +35,7 @@ class Stack:
         self.overlays = overlays
         self.token = ""
         """An admin token, which is also stored as the login for `url`."""
-        self.env = settings(image, **env)
+        self.env = {"INSIDE_PUBLIC_URL": _EMPTY} | settings(image, **env)
         self.url = f"http://localhost:{self.env['NAME_PORT']}/"
 
     def deploy(self, datanodes: int, **env: str) -> None:
