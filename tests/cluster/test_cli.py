@@ -297,13 +297,10 @@ def test_up_when_a_process_cannot_start(up: StartUp, tmp_path: Path) -> None:
 
 
 def test_an_interrupted_get_leaves_nothing(cluster: Cluster, dfs: Dfs, tmp_path: Path) -> None:
-    assert dfs("put", "-", "/interrupted", input=b"").returncode == 0
-    cut = {"op": "truncate", "size": str(8 << 30)}  # zeros for several seconds, whatever the disk does
-    requests.post(f"{cluster.url}fs/interrupted", params=cut, timeout=DEADLINE_S).raise_for_status()
+    assert dfs("put", "-", "/interrupted", input=b"x" * (16 << 20)).returncode == 0
     (tmp_path / "out").mkdir()
-    with child(
-        [*DFS, "--url", cluster.url, "get", "/interrupted", str(tmp_path / "out")], stderr=subprocess.PIPE
-    ) as process:
+    slow_get = ["get", "--bwlimit", "64K", "/interrupted", str(tmp_path / "out")]
+    with child([*DFS, "--url", cluster.url, *slow_get], stderr=subprocess.PIPE) as process:
         wait_until(lambda: any((tmp_path / "out").iterdir()) or process.poll() is not None, "the part appears")
         process.send_signal(signal.SIGINT)
         status = process.wait()
