@@ -30,7 +30,8 @@ def _tree(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("l", "ln ls lsattr"), ("", None), ("ls --rec", "--recursive"), ("--time", "--timeout"), ("ls -", None),
+        ("l", "ln login logout ls lsattr"), ("", None), ("ls --rec", "--recursive"), ("--time", "--timeout"),
+        ("ls -", None),
         ("ls /d", "/data/"), ("ls d", "data/"), ("cat /data/ab", "/data/abc"), ("cat /data/0", "/data/0"),
         ("ls --json /da", "/data/"), ("rm -- -x /da", "/data/"), ("ls /x /da", "/data/"), ("ls dfs:/da", "dfs:/data/"),
         ("put d", "data.local data/ dir/"), ("put data.local /da", "/data/"), ("get /data/ab", "/data/abc"),
@@ -81,7 +82,7 @@ def _script(run: Run, shell: str, tmp_path: Path) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("dfs.py l", "ln ls lsattr"),
+        ("dfs.py l", "ln login logout ls lsattr"),
         ("dfs.py ls /d", "/data/"),
         ("dfs.py ls dfs : /", "/data/"),
         ("dfs.py cat '/data/a", None),
@@ -99,7 +100,10 @@ def test_bash(run: Run, tmp_path: Path, line: str, expected: str | None) -> None
 @pytest.mark.skipif(shutil.which("fish") is None, reason="there is no fish")
 def test_fish(run: Run, tmp_path: Path) -> None:
     env = {**_script(run, "fish", tmp_path), "HOME": str(tmp_path)}
-    for line, expected in (("dfs.py l", ["ln", "ls", "lsattr"]), ("dfs.py cat /data/a", ["/data/a b", "/data/abc"])):
+    for line, expected in (
+        ("dfs.py l", ["ln", "login", "logout", "ls", "lsattr"]),
+        ("dfs.py cat /data/a", ["/data/a b", "/data/abc"]),
+    ):
         ask = f'source script; complete -C "{line}"'
         done = subprocess.run(["fish", "-N", "-c", ask], env=env, capture_output=True, text=True)
         assert (done.stdout.splitlines(), done.stderr) == (expected, "")
@@ -109,7 +113,11 @@ def test_fish(run: Run, tmp_path: Path) -> None:
 def test_zsh(run: Run, tmp_path: Path) -> None:
     """With a `compadd` that says what it is given."""
     env = _script(run, "zsh", tmp_path)
-    lines = {"dfs.py l": "ln ls lsattr", "dfs.py cat /data/a": "/data/a\\ b /data/abc", "dfs.py ls /da": "/data/"}
+    lines = {
+        "dfs.py l": "ln login logout ls lsattr",
+        "dfs.py cat /data/a": "/data/a\\ b /data/abc",
+        "dfs.py ls /da": "/data/",
+    }
     for line, expected in lines.items():
         ask = f"""compdef() {{ }}; compadd() {{ shift $@[(i)--]; print -rn -- "${{(q)@}} " }}; source ./script
             words=({line}); CURRENT=$#words; _dfs"""
