@@ -87,6 +87,7 @@ class ClusterStatus:
                 writable=self._registry.is_writable(node, now),
                 slow=self._registry.is_slow(node, now),
                 to_move=self._repair.held_back(node.id) if node.drained else None,
+                full=node.is_full,
             )
             for node in self._registry.all()
         ]

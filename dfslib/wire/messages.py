@@ -117,7 +117,8 @@ class NodeBody(msgspec.Struct, frozen=True):
     """A datanode. `last_seen` is in seconds since the epoch; sizes are in bytes.
 
     `slow`: writes avoid it for a while. `to_move`, of one that is drained: blocks that lack copies elsewhere,
-    0 when it can be taken away, None while that is being found out.
+    0 when it can be taken away, None while that is being found out. `full`: it has no space for large writes; small
+    ones may still fit while it is `writable`.
     """
 
     id: str
@@ -132,6 +133,7 @@ class NodeBody(msgspec.Struct, frozen=True):
     writable: bool
     slow: bool = False
     to_move: int | None = None
+    full: bool = False
 
 
 class RepairBody(msgspec.Struct, frozen=True):

@@ -12,7 +12,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from dfslib.errors import Fenced, Unavailable, UnknownNode
-from dfslib.model import NodeId, is_exporter
+from dfslib.model import BLOCK_SIZE, NodeId, is_exporter
 from dfslib.namenode.membership.incarnations import GONE_S, Admitted, Presence
 from dfslib.namenode.membership.standings import Standings
 from dfslib.namenode.namespace.records import AdmittedRecord, NodeRecord
@@ -111,6 +111,11 @@ class Datanode:
     def room(self) -> int:
         """Bytes that are free, less what it has stored since it has told so."""
         return self.free - self.taken
+
+    @property
+    def is_full(self) -> bool:
+        """Whether it has less than one block free, or less than 5% of a disk so small that a block is more."""
+        return self.present and self.free <= min(BLOCK_SIZE - 1, self.capacity // 20)
 
     @property
     def has_ended(self) -> bool:
