@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import getpass
 import os
+import re
 import sys
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
     from dfslib.runtime.logins import Login
 
 _INPUT_BYTES: Final = 16384
+_LIKE_CODE: Final = re.compile(r"[0-9A-Z]{4}(-[0-9A-Z]{4}){3}")
+"""A setup code as the log prints it. In lower case it could be a host name."""
 _PROMPT: Final = (
     "A new cluster prints a setup code in the namenode's log. For any other, an admin runs `dfs token create`.\n"
     "Setup code or token: "
@@ -36,6 +39,7 @@ def add_address(parser: argparse.ArgumentParser) -> None:
 
 def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]:
     """Return the URLs that HOST and PORT, or else the usual settings, name. Raises SystemExit for bad usage."""
+    from dfslib.security.tokens import read_token
     from dfslib.server_urls import DEFAULT_PORT, check_url, full_urls  # help and bad usage do not need these
 
     if args.host is None:
@@ -43,6 +47,8 @@ def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]
     try:
         if args.url is not None:
             raise ValueError("cannot be combined with --url or --profile")
+        if read_token(args.host.strip()) or _LIKE_CODE.fullmatch(args.host.strip()):  # or it would be sent to DNS
+            raise ValueError("is missing: give the namenode's address first, and the token or setup code as --code")
         urls = full_urls(args.host, args.port or DEFAULT_PORT)
         for url in urls:
             check_url(url)

@@ -12,6 +12,7 @@ from pathlib import Path
 import fsspec
 import pytest
 
+from dfslib.cli.main import main
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import AccessDenied, NoToken, Unavailable
@@ -228,3 +229,12 @@ def test_sudo_finds_the_callers_login_and_writes_to_roots_home(url, tmp_path, mo
     assert logins.file_of(url).is_relative_to(tmp_path / "0")
     assert logins.find(url).token == ADMIN
     assert LIMITED in theirs.read_text()
+
+
+@pytest.mark.parametrize("secret", [ADMIN, CODE])
+def test_a_credential_in_the_place_of_the_host_is_neither_resolved_nor_repeated(secret, capsys, monkeypatch):
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: pytest.fail("it was looked up"))
+    assert main(["login", secret, "--code", CODE]) == 2
+    said = capsys.readouterr().err
+    assert "give the namenode's address first" in said
+    assert secret not in said
