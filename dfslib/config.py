@@ -34,6 +34,20 @@ def _text(value: str) -> str:
     return value
 
 
+def _domain(value: str) -> str | None:
+    """Return None for a swarm template: only swarm expands it, and Compose passes it on as it is."""
+    name = value.strip().lower()
+    if "{{" in name:
+        return None
+    if not 0 < len(name) <= 255 or not name.isprintable():
+        raise ValueError("must be a name of 1 to 255 printable characters, such as rack-1")
+    return name
+
+
+def _rate_or_off(value: str) -> int:
+    return 0 if value.strip().lower() in ("0", "off") else _rate(value)
+
+
 def _path(value: str) -> Path:
     if not value or "\0" in value:
         raise ValueError("must be a path")
@@ -444,6 +458,15 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_PUBLIC_URL", _url, None, ("datanode", "exporter"),
         "URL to which clients are redirected; unset: the one for peers",
+    ),
+    Setting(
+        "DFS_FAILURE_DOMAIN", _domain, None, ("datanode",),
+        "name shared by datanodes that can fail together, such as a rack; replicas go to different domains; unset: "
+        "the machine",
+    ),
+    Setting(
+        "DFS_BALANCE_RATE", _rate_or_off, "64MiB", ("namenode",),
+        "bytes per second that rebalancing moves in the whole cluster; `off`: no rebalancing",
     ),
     Setting(
         "DFS_REPAIR_RATE", _rate, "256MiB", ("datanode",), "bytes a second at which a datanode copies what it lacks"

@@ -18,6 +18,7 @@ from dfslib.datanode.app import make_app
 from dfslib.datanode.commit_queue import CommitQueue
 from dfslib.datanode.layouts import Layouts
 from dfslib.datanode.local_door import LocalDoor
+from dfslib.datanode.location import locate
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
 from dfslib.datanode.metrics_access import MetricsAccess
@@ -84,6 +85,7 @@ class Settings:
     is_public: bool = False
     """Whether it listens on anything but loopback."""
     token: str | Path | None = field(default=None, repr=False)
+    domain: str | None = None
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
@@ -106,6 +108,7 @@ class Settings:
             local_folder=folder_of_datanode(env),
             is_public=not is_loopback(values["DFS_HOST"]),
             token=values["DFS_TOKEN"] or values["DFS_TOKEN_FILE"],
+            domain=values["DFS_FAILURE_DOMAIN"],
         )
 
 
@@ -258,6 +261,7 @@ class DataNode:
                 monotonic=clock.monotonic_s,
                 chance=chance,
                 position=position,
+                location=locate(volume.root, settings.domain),
                 traffic=metrics.traffic,
                 on_registered=lambda: metrics.registered.set(1),
             )

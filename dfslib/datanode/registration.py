@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from typing import Final, TypeVar
 
+from dfslib.datanode.location import Location
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.replication import NO_OUTCOMES, Outcomes, Replication
@@ -71,6 +72,7 @@ class Registration:
         monotonic: Callable[[], float],
         chance: Random,
         position: Callable[[], str],
+        location: Location,
         traffic: Callable[[], tuple[int, int]] = lambda: (0, 0),
         on_registered: Callable[[], None] = lambda: None,
     ) -> None:
@@ -86,6 +88,7 @@ class Registration:
         self._losses = losses
         self._addresses = addresses
         self._position = position
+        self._location = location
         self._traffic = traffic
         self._on_registered = on_registered
         self._incarnation = incarnation.NONE
@@ -167,6 +170,8 @@ class Registration:
                 incarnation=self._incarnation.name,
                 starts=self._incarnation.starts,
                 ancestors=self._incarnation.ancestors,
+                domain=self._location.domain,
+                filesystem=self._location.filesystem,
             )
         )
         await self._in_thread(self._volume.bind, answer.cluster_id, answer.epoch)

@@ -79,6 +79,7 @@ class ClusterStatus:
                 state=self._registry.state(node, now).value,
                 url=node.url,
                 public_url=node.public_url,
+                domain=node.domain,
                 capacity=node.capacity,
                 used=node.used,
                 free=node.free,

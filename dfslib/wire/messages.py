@@ -134,6 +134,8 @@ class NodeBody(msgspec.Struct, frozen=True):
     slow: bool = False
     to_move: int | None = None
     full: bool = False
+    domain: str = ""
+    """Datanodes in one failure domain can fail together."""
 
 
 class RepairBody(msgspec.Struct, frozen=True):
@@ -145,6 +147,8 @@ class RepairBody(msgspec.Struct, frozen=True):
     waiting: int = 0
     running: int = 0
     done: int = 0
+    misplaced: int = 0
+    """Blocks with enough replicas in too few failure domains."""
 
 
 class MetadataBody(msgspec.Struct, frozen=True):
@@ -281,6 +285,8 @@ class JoinRequest(msgspec.Struct, frozen=True):
     `incarnation`: random, of this process and no other, or empty where the datanode has none. `starts`: how many
     processes have joined with this volume, this one included. `ancestors`: the incarnations of those before, the
     latest one last, as far as the volume remembers them.
+
+    `domain`: its failure domain. `filesystem`: equal for datanodes that share free space. Both are empty if unknown.
     """
 
     node_id: str
@@ -299,6 +305,8 @@ class JoinRequest(msgspec.Struct, frozen=True):
     incarnation: Incarnation = ""
     starts: Amount = 0
     ancestors: Annotated[list[Incarnation], Meta(max_length=1000)] = []
+    domain: Annotated[str, Meta(max_length=255)] = ""
+    filesystem: Annotated[str, Meta(max_length=255)] = ""
 
     def __post_init__(self) -> None:
         check_urls(url=self.url, public_url=self.public_url)

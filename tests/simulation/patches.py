@@ -66,7 +66,7 @@ def _boot_id() -> str:
 
 def _patch_parts(chance: random.Random) -> None:
     """What the simulated world has no place for."""
-    from dfslib.datanode import scrub
+    from dfslib.datanode import location, scrub
     from dfslib.datanode.store import block_index, block_store
     from dfslib.datanode.web import sending
     from dfslib.namenode.blocks import tails
@@ -84,7 +84,7 @@ def _patch_parts(chance: random.Random) -> None:
     vars(worker)["_REPLAN_EVERY_S"] = _REPLAN_S
     vars(blocks)["_TAILS_EVERY_S"] = _TAILS_EVERY_S
     vars(tails).update(_PIECES_MIN=_TAIL_PIECES, _GROWTH=2)
-    vars(feed)["boot_id"] = _boot_id
+    vars(feed)["boot_id"] = vars(location)["boot_id"] = _boot_id
     vars(fixed_commit)["_COMMITS"] = _COMMITS
     vars(log).update(_AHEAD_BYTES=_AHEAD_BYTES, _FILE_BYTES=_LOG_BYTES)
     vars(local_log)["_FILE_BYTES"] = _LOG_BYTES

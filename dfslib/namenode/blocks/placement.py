@@ -16,16 +16,16 @@ from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 
 
 class Candidate(NamedTuple):
-    """A datanode that takes writes. `host` tells machines apart; `free` is in bytes."""
+    """A datanode that takes writes. `domain` is its failure domain; `free` is in bytes."""
 
     node: NodeId
-    host: str
+    domain: str
     free: int
 
 
 def place(candidates: Sequence[Candidate], block: BlockId, copies: int, near: Collection[NodeId] = ()) -> list[NodeId]:
     """The datanodes for `copies` copies (REPLICATION_ALL: all of them), best first; fewer if there are
-    fewer. No two on one host while another host has none.
+    fewer. No two are in one failure domain while another domain has none.
 
     The best of `near`, the writer's host, comes first: that copy crosses no network. Not one with less than half of the
     mean free space, or one writer would fill it while the others have room."""
@@ -37,13 +37,24 @@ def place(candidates: Sequence[Candidate], block: BlockId, copies: int, near: Co
             break
     if copies == REPLICATION_ALL or copies >= len(ranked):
         return [candidate.node for candidate in ranked]
-    hosts: set[str] = set()
+    domains: set[str] = set()
     firsts: list[Candidate] = []
     others: list[Candidate] = []
     for candidate in ranked:
-        (others if candidate.host in hosts else firsts).append(candidate)
-        hosts.add(candidate.host)
+        (others if candidate.domain in domains else firsts).append(candidate)
+        domains.add(candidate.domain)
     return [candidate.node for candidate in (firsts + others)[:copies]]
+
+
+def is_misplaced(domains: Collection[str], wanted: int, available: Collection[str]) -> bool:
+    """Return whether a block has enough replicas, but in fewer failure domains than it could have.
+
+    `domains` has one entry for each replica that counts. `available` are the domains of all datanodes that count, which
+    are those that are neither dead nor drained. A block that lacks replicas is under-replicated and not misplaced.
+    """
+    if wanted == REPLICATION_ALL or len(domains) < wanted:
+        return False
+    return len(set(domains)) < min(wanted, len(set(available)))
 
 
 def _score(candidate: Candidate, block: BlockId) -> float:

@@ -41,8 +41,8 @@ class Takers:
 
     def of_stream(self, copies: int, size: int | None) -> list[Datanode]:
         """A stream cannot be sent again, so those with less room than it may need are passed over, the fullest first,
-        as far as that costs neither a copy nor a host. `size`: None where it is not known. Raises NotEnoughDatanodes or
-        NoSpace."""
+        as far as that costs neither a replica nor a failure domain. `size`: None if it is not known. Raises
+        NotEnoughDatanodes or NoSpace."""
         size_max = _size_max(size)
         nodes = self._enough(copies)
         usual = self._quick(nodes, self._required(copies))
@@ -50,11 +50,12 @@ class Takers:
         if copies == REPLICATION_ALL or len(takers) == len(usual):
             return usual
         spare = [node for node in self._likeliest_first(nodes, usual, size_max) if node.id not in takers]
-        hosts, hosts_needed = {node.host for node in takers.values()}, min(copies, len({node.host for node in usual}))
+        domains = {node.domain for node in takers.values()}
+        domains_needed = min(copies, len({node.domain for node in usual}))
         for node in spare:
             would_refuse = size is not None and node.free < size
-            if len(hosts) < hosts_needed and node.host not in hosts and not would_refuse:
-                hosts.add(node.host)
+            if len(domains) < domains_needed and node.domain not in domains and not would_refuse:
+                domains.add(node.domain)
                 takers[node.id] = node
         for node in spare:
             if len(takers) < min(copies, len(usual)):

@@ -328,7 +328,7 @@ class BlockWriter:
         """Those that the block goes to now."""
         targets = []
         sent_to = self._sent_to.setdefault(block, {})
-        for node in place([Candidate(one.id, one.host, one.free) for one in takers], block, copies, near):
+        for node in place([Candidate(one.id, one.domain, one.free) for one in takers], block, copies, near):
             datanode = self._registry.get(node)
             assert datanode is not None
             targets.append(Recipient(node, datanode.url, self._writing(node, block)))

@@ -106,6 +106,15 @@ class Datanode:
     """Counts the processes that joined, to tell what one acknowledged from what its successor has."""
     rivals: dict[str, int] = field(default_factory=dict)
     """Other incarnations that asked for its place, and its `beat` when they came."""
+    named_domain: str = ""
+    """The failure domain that it reported, if any."""
+    filesystem: str = ""
+    """Equal for datanodes that share free space; empty if unknown."""
+
+    @property
+    def domain(self) -> str:
+        """Its failure domain. The host of its URL stands in if it has never reported one."""
+        return self.named_domain or self.host
 
     @property
     def room(self) -> int:
@@ -150,6 +159,7 @@ class Datanode:
             self.last_seen_ns,
             self.drained,
             self.dead,
+            self.named_domain,
         )
 
 
@@ -180,6 +190,7 @@ class Registry:
                 lost=True,
                 drained=record.drained,
                 dead=record.dead,
+                named_domain=record.domain,
             )
 
     def may_come_back(self, now_s: float) -> bool:
@@ -211,7 +222,15 @@ class Registry:
             incarnation=request.incarnation,
             joins=joins,
             reported=before is not None and before.joins == joins and self._is_there(before, now_s),
+            named_domain=request.domain,
+            filesystem=request.filesystem,
         )
+        if before is not None and before.domain != node.domain:
+            # After a reboot or a rename, the absent datanodes of the old domain are probably about to follow. Until
+            # they join, one machine must not count as two.
+            for other in self._nodes.values():
+                if other is not before and other.domain == before.domain and not self._is_there(other, now_s):
+                    other.named_domain = node.domain
         self._nodes[node.id] = node
         return node
 

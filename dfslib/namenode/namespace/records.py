@@ -68,6 +68,8 @@ class IndexRecord(msgspec.Struct, frozen=True, array_like=True):
     replication: int
     nodes: tuple[NodeId, ...]
     after: bytes | None = b""
+    domains: tuple[tuple[NodeId, ...], ...] = ()
+    """`nodes` grouped by failure domain. Blocks in too few of these groups are in `u` too."""
 
 
 class RestoredRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -99,6 +101,7 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
     last_seen_ns: int
     drained: bool = False
     dead: bool = False
+    domain: str = ""
 
 
 class AdmittedRecord(msgspec.Struct, frozen=True, array_like=True):

@@ -20,7 +20,7 @@ class Member(NamedTuple):
     """A datanode that is not dead. `free` is in bytes."""
 
     node: NodeId
-    host: str
+    domain: str
     free: int
     readable: bool
     """Alive or being drained: it can be copied from."""
@@ -138,18 +138,18 @@ def _missing(state: BlockState, counted: Sequence[NodeId], members: Mapping[Node
 def _targets(state: BlockState, missing: int, members: Mapping[NodeId, Member]) -> list[NodeId]:
     """Where new copies go: hosts that have none first, then by rendezvous as new blocks do."""
     candidates = {
-        member.node: Candidate(member.node, member.host, member.free)
+        member.node: Candidate(member.node, member.domain, member.free)
         for member in members.values()
         if member.writable and member.node not in state.holders and member.free > state.size
     }
-    taken = {members[node].host for node in state.holders if node in members and members[node].counts}
+    taken = {members[node].domain for node in state.holders if node in members and members[node].counts}
     ranked = place(list(candidates.values()), state.block, len(candidates))
-    ranked.sort(key=lambda node: candidates[node].host in taken)
+    ranked.sort(key=lambda node: candidates[node].domain in taken)
     chosen: list[NodeId] = []
     for node in ranked:
-        if len(chosen) < missing and candidates[node].host not in taken:
+        if len(chosen) < missing and candidates[node].domain not in taken:
             chosen.append(node)
-            taken.add(candidates[node].host)
+            taken.add(candidates[node].domain)
     chosen += [node for node in ranked if node not in chosen][: missing - len(chosen)]
     return chosen
 
@@ -157,7 +157,7 @@ def _targets(state: BlockState, missing: int, members: Mapping[NodeId, Member]) 
 def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -> list[Drop]:
     """The copies to give up: those that placement likes least, as long as enough remain on live datanodes."""
     live = [
-        Candidate(member.node, member.host, member.free)
+        Candidate(member.node, member.domain, member.free)
         for node in state.holders
         if (member := members.get(node)) and member.is_safe
     ]

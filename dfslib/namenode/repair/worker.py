@@ -42,6 +42,7 @@ class Progress(NamedTuple):
     waiting: int
     running: int
     done: int
+    misplaced: int = 0
 
 
 class _Running(NamedTuple):
@@ -203,7 +204,7 @@ class Repair:
             if state is not NodeState.DEAD:
                 members[node.id] = Member(
                     node.id,
-                    node.host,
+                    node.domain,
                     node.free,
                     readable=node.id in readable,
                     writable=self._registry.is_writable(node, now),
