@@ -8,10 +8,12 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.client.path import DfsPath
 from dfslib.client.results import (
     BackupInfo,
+    ClusterHealth,
     ClusterStatus,
     DatanodeInfo,
     DiskUsage,
     FileInfo,
+    Finding,
     Health,
     MetadataState,
     Problem,
@@ -21,6 +23,7 @@ from dfslib.client.watching import Event
 
 __all__ = [
     "BackupInfo",
+    "ClusterHealth",
     "ClusterStatus",
     "DatanodeInfo",
     "DfsPath",
@@ -28,6 +31,7 @@ __all__ = [
     "Entry",
     "Event",
     "FileInfo",
+    "Finding",
     "Health",
     "HttpDataNode",
     "HttpNameNode",

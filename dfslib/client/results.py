@@ -173,6 +173,10 @@ class DatanodeInfo(Result, frozen=True):
     writable: bool
     slow: bool = False
     to_move: int | None = None
+    full: bool = False
+    """It has no space for large writes."""
+    domain: str = ""
+    """Its failure domain."""
 
 
 class RepairProgress(Result, frozen=True):
@@ -265,6 +269,24 @@ class ExportInfo(Result, frozen=True):
     relayed: bool
 
 
+class Finding(Result, frozen=True):
+    """One condition of the cluster. `code` is stable. `severity`: `info`, `degraded` or `critical`. `summary`: what was
+    found. `impact`: what it means for the data. `action`: what to do."""
+
+    code: str
+    severity: str
+    summary: str
+    impact: str
+    action: str
+
+
+class ClusterHealth(Result, frozen=True):
+    """`state`: `ok`, `degraded` or `critical`; `unknown` if the namenode reports none. `findings`: worst first."""
+
+    state: str = "unknown"
+    findings: tuple[Finding, ...] = ()
+
+
 class ClusterStatus(Result, frozen=True):
     """The cluster and its datanodes. `replication` is `all` or a number. `level` and `newest_level` are both the
     format that the namenode writes. `auth`: `required` where clients need a token, `open` where everybody may do
@@ -285,6 +307,7 @@ class ClusterStatus(Result, frozen=True):
     auth: str = ""
     exports: tuple[ExportInfo, ...] = ()
     group: GroupState = GroupState()
+    health: ClusterHealth = ClusterHealth()
 
 
 class DatanodeUpgrade(Result, frozen=True):
@@ -392,6 +415,9 @@ def status_of_body(body: messages.ClusterBody) -> ClusterStatus:
         "repair": RepairProgress(**fields_of(body.repair, RepairProgress)),
         "metadata": MetadataState(**fields_of(body.metadata, MetadataState)),
         "exports": tuple(ExportInfo(**fields_of(export, ExportInfo)) for export in body.exports),
+        "health": ClusterHealth(
+            body.health.state, tuple(Finding(**fields_of(one, Finding)) for one in body.health.findings)
+        ),
         "group": GroupState(
             namenodes_of_body(body.group), tuple(f"{one.about}: {one.command}" for one in body.group.warnings)
         ),

@@ -11,16 +11,18 @@ from prometheus_client.registry import Collector
 from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS
 from dfslib.namenode.checkpoint.shipper import Shipper
 from dfslib.namenode.group.metrics import GroupCollector
+from dfslib.namenode.health.facts import Facts
+from dfslib.namenode.health.metrics import health_metrics
 from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.wire.group import GroupBody
-from dfslib.wire.messages import ClusterBody, DfBody, MetadataBody
+from dfslib.wire.messages import DfBody, MetadataBody
 
 
 class Metrics:
     def __init__(
         self,
-        cluster: Callable[[], ClusterBody],
+        facts: Callable[[], Facts],
         df: Callable[[], DfBody],
         metadata: Callable[[], MetadataBody],
         shipper: Shipper,
@@ -29,7 +31,7 @@ class Metrics:
     ) -> None:
         self._registry = CollectorRegistry()
         self._registry.register(GroupCollector(group, leads=True))
-        self._registry.register(_ClusterCollector(cluster, df))
+        self._registry.register(_ClusterCollector(facts, df))
         self._registry.register(_CopiesCollector(metadata, shipper))
         self._registry.register(DelegationsCollector(sessions.delegations))
         self._registry.register(MountsCollector(sessions))
@@ -59,8 +61,8 @@ class Metrics:
 class _ClusterCollector(Collector):
     """The cluster's state at the time of the scrape."""
 
-    def __init__(self, cluster: Callable[[], ClusterBody], df: Callable[[], DfBody]) -> None:
-        self._cluster = cluster
+    def __init__(self, facts: Callable[[], Facts], df: Callable[[], DfBody]) -> None:
+        self._facts = facts
         self._df = df
 
     def describe(self) -> list[GaugeMetricFamily]:
@@ -68,7 +70,8 @@ class _ClusterCollector(Collector):
 
     def collect(self) -> list[GaugeMetricFamily]:
         nodes = GaugeMetricFamily("dfs_datanodes", "Datanodes by state", labels=["state"])
-        cluster = self._cluster()
+        facts = self._facts()
+        cluster = facts.cluster
         for state in ("alive", "suspect", "draining", "dead"):
             nodes.add_metric([state], sum(node.state == state for node in cluster.nodes))
         garbage = GaugeMetricFamily("dfs_garbage_blocks", "Blocks to be deleted", value=cluster.garbage_blocks)
@@ -84,7 +87,7 @@ class _ClusterCollector(Collector):
                 ("directories", "Directories", "directories"),
             )
         ]
-        return [nodes, garbage, *values]
+        return [*health_metrics(facts), nodes, garbage, *values]
 
 
 class _CopiesCollector(Collector):

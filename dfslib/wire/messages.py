@@ -14,6 +14,7 @@ from dfslib.server_urls import check_url
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 from dfslib.wire.group import GroupBody
+from dfslib.wire.health import ClusterHealthBody
 from dfslib.wire.members import ExportBody
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import Version, VersionNumber
@@ -217,6 +218,7 @@ class ClusterBody(msgspec.Struct, frozen=True):
     auth: str = ""
     exports: list[ExportBody] = []
     group: GroupBody = GroupBody()
+    health: ClusterHealthBody = ClusterHealthBody()
 
 
 class DfBody(msgspec.Struct, frozen=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import BinaryIO
 
@@ -16,21 +16,26 @@ from dfslib.namenode.checkpoint.backup import Backup
 from dfslib.namenode.checkpoint.format import Header
 from dfslib.namenode.checkpoint.keeper import HOW_TO_GO_BACK, Keeper
 from dfslib.namenode.params import Params
-from dfslib.namenode.status import ClusterStatus
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import pieces
 from dfslib.wire import messages, routes
 from dfslib.wire.api import allowed
+from dfslib.wire.messages import ClusterBody
 
 
 class BackupRoutes:
     def __init__(
-        self, files: BackupFiles, keeper: Keeper, status: ClusterStatus, tasks: Tasks, body_timeout_s: float
+        self,
+        files: BackupFiles,
+        keeper: Keeper,
+        describe: Callable[[], ClusterBody],
+        tasks: Tasks,
+        body_timeout_s: float,
     ) -> None:
         self._files = files
         self._keeper = keeper
-        self._status = status
+        self._describe = describe
         self._tasks = tasks
         self._body_timeout_s = body_timeout_s
 
@@ -77,7 +82,7 @@ class BackupRoutes:
             restoring = self._tasks.spawn(self._restored(backup), "restore from a backup")
             if (error := await _outcome(restoring)) is not None:
                 raise error
-        return answer_json(self._status.cluster())
+        return answer_json(self._describe())
 
     @asynccontextmanager
     async def _taken(self, request: web.Request) -> AsyncIterator[Backup]:

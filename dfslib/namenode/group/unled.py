@@ -10,11 +10,14 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.namenode.access.admission import Authenticator, name_of
 from dfslib.namenode.group.logged_store import LoggedStore
 from dfslib.namenode.group.port import Members
+from dfslib.namenode.health.facts import Facts
+from dfslib.namenode.health.rules import assess
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
 from dfslib.namenode.params import Params
@@ -118,4 +121,5 @@ def answer_waiting(
         metadata=messages.MetadataBody("waiting", detail),
         group=group,
     )
+    body = replace(body, health=assess(Facts(body, has_leader=False)))
     return answer_json(body, headers={routes.HEADER_LEADER: ""})

@@ -278,6 +278,10 @@ class Acceptance:
         self._standings.put(record)
         await self._engine.transact(lambda txn: put_standing(txn, record))
 
+    def count_waiting(self) -> int:
+        """Return how many servers wait for approval."""
+        return len(self._waiting.all(self._monotonic()))
+
     def members(self) -> list[MemberBody]:
         """All datanodes, those who wait and those who are kept out."""
         now_s = self._monotonic()

@@ -9,7 +9,6 @@ from functools import partial
 
 import msgspec
 from aiohttp import web
-from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import NodeId
@@ -36,7 +35,7 @@ from dfslib.transfer.body import whole_body
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.members import MembersBody
-from dfslib.wire.messages import EnrolRequest, decode
+from dfslib.wire.messages import ClusterBody, EnrolRequest, decode
 
 log = logging.getLogger("dfs.membership")
 
@@ -54,6 +53,7 @@ class ClusterRoutes:
         orders: Orders,
         in_flight: InFlight,
         status: ClusterStatus,
+        describe: Callable[[bool], ClusterBody],
         repair: Repair,
         survey: Survey,
         monotonic: Callable[[], float],
@@ -65,7 +65,7 @@ class ClusterRoutes:
     ) -> None:
         """`on_joined` is told of datanodes that come anew: what was known of their state may not hold. `on_drain` is
         called when a drain has begun or was taken back, before that is answered. `on_alive`, `on_lost`: as
-        `Reporting`'s."""
+        `Reporting`'s. `describe`: as `Monitor.cluster`."""
         self._on_drain = on_drain
         self._engine = engine
         self._trust = trust
@@ -74,6 +74,7 @@ class ClusterRoutes:
         self._keeper = keeper
         self._registry = registry
         self._status = status
+        self._describe = describe
         self._repair = repair
         self._monotonic = monotonic
         self._joining = Joining(
@@ -110,9 +111,7 @@ class ClusterRoutes:
         return answer_json(await self._joining.enrol(message, request.remote or "", vouches))
 
     async def cluster(self, request: web.Request) -> web.Response:
-        found = self._status.cluster()
-        # Who is bound to a directory is told nothing of others.
-        return answer_json(replace(found, exports=[]) if who_asks(request).is_bound else found)
+        return answer_json(self._describe(who_asks(request).is_bound))
 
     async def df(self, _: web.Request) -> web.Response:
         return answer_json(self._status.df())
@@ -131,7 +130,7 @@ class ClusterRoutes:
         await self._engine.transact(lambda txn: holders.drain_node(txn, record))
         self._repair.changed()
         log.info(event("datanode drained" if node.drained else "drain taken back", node=node.id, url=node.url))
-        return answer_json(self._status.cluster())
+        return await self.cluster(request)
 
     async def forget(self, request: web.Request) -> web.Response:
         """Strike a datanode that is dead and will not come back."""
@@ -142,7 +141,7 @@ class ClusterRoutes:
         await self._acceptance.forget(node_id)
         self._repair.changed()
         log.info(event("datanode forgotten", node=node_id, url=node.url))
-        return answer_json(self._status.cluster())
+        return await self.cluster(request)
 
     async def nodes(self, _: web.Request) -> web.Response:
         return answer_json(MembersBody(self._acceptance.members()))
@@ -163,7 +162,7 @@ class ClusterRoutes:
         """Restore an empty namenode now, from all datanodes that have come or from the one at the URL `from`."""
         source = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RESTORE)).raw("from")
         await self._keeper.restore(source.decode("utf-8", "replace").rstrip("/") if source else None)
-        return answer_json(self._status.cluster())
+        return await self.cluster(request)
 
     async def open(self, request: web.Request) -> web.Response:
         """Serve the metadata that is here; `force=true`: also where datanodes have not shown that it is the newest."""
@@ -171,13 +170,13 @@ class ClusterRoutes:
             self._keeper.cluster.require_open()
         else:
             await self._keeper.open_by_force()
-        return answer_json(self._status.cluster())
+        return await self.cluster(request)
 
     async def release(self, request: web.Request) -> web.Response:
         """Delete again what no file uses, before the time after a restore is over."""
         Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RELEASE))
         await self._keeper.safe_mode.release()
-        return answer_json(self._status.cluster())
+        return await self.cluster(request)
 
     def _named(self, params: Params, *, also_away: bool = False) -> NodeId:
         """The datanode that `node` names: by its id, at least 8 letters of its beginning, or its URL. `also_away`: or

@@ -344,6 +344,11 @@ class LmdbEngine:
         return (memtable.first - 1, memtable.last) if memtable.writes else (last, last)
 
     @property
+    def was_full(self) -> bool:
+        """Whether a commit has failed for lack of space since the store was last written."""
+        return self._full
+
+    @property
     def is_shared(self) -> bool:
         return self._agree is not None
 

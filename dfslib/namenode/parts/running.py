@@ -29,6 +29,7 @@ from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.copies import Copies
 from dfslib.namenode.parts.files import Files
 from dfslib.namenode.parts.given import Chore, Given
+from dfslib.namenode.parts.monitor import Monitor
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.upgrade import UpgradeRoutes
@@ -75,6 +76,7 @@ class Running:
             policy,
             clients.had_token,
         )
+        monitor = Monitor(given, store, peers, copies, blocks, files.sessions, acceptance.count_waiting)
         self.setup: Final = SetupCode(clients, keeper.cluster, given.ports.chance, monotonic_s)
         self.authenticator: Final = Authenticator(policy, clients, keeper.cluster, self.setup)
         cluster_routes = ClusterRoutes(
@@ -88,6 +90,7 @@ class Running:
             blocks.orders,
             blocks.in_flight,
             status,
+            monitor.cluster,
             repair,
             blocks.survey,
             monotonic_s,
@@ -111,10 +114,10 @@ class Running:
             files.sessions.delegations,
         )
         self.metrics: Final = Metrics(
-            status.cluster, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions
+            monitor.facts, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions
         )
         activity = Activity(registry, lambda: self.metrics.requests)
-        backups = BackupRoutes(copies.backups, keeper, status, given.tasks, settings["DFS_BODY_TIMEOUT"])
+        backups = BackupRoutes(copies.backups, keeper, monitor.cluster, given.tasks, settings["DFS_BODY_TIMEOUT"])
         self.routes: Final[list[web.RouteDef]] = [
             *cluster_routes.routes(),
             *namenodes.routes(),
@@ -129,4 +132,5 @@ class Running:
             Chore(finder.run_once, _FIND_EVERY_S, "finding"),
             Chore(activity.run_once, ACTIVITY_EVERY_S, "activity"),
             Chore(peers.lines.run_once, _LINES_EVERY_S, "lines"),
+            *monitor.chores,
         )

@@ -1,0 +1,177 @@
+"""Counts the blocks that cannot be read or lack replicas now.
+
+Repair waits for DFS_DEAD_AFTER before it gives up on a datanode. The census does not: a replica counts only while its
+datanode is reachable. It reads the indexes of namespace/holders.py: the holdings of each unreachable datanode, and the
+unsettled blocks. All other blocks have their replicas, so a healthy cluster has nothing to read.
+
+A pass goes through these ranges in turns, a few milliseconds at a time, so that a large range does not delay what a
+small one would show. It starts over if a datanode comes or goes. After other changes another pass follows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable, Hashable
+from functools import partial
+from itertools import islice
+from typing import Final, NamedTuple
+
+from dfslib.model import REPLICATION_ALL, NodeId
+from dfslib.namenode.health.facts import BlockCounts
+from dfslib.namenode.membership.registry import NodeState, Registry
+from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, prefix_end
+from dfslib.namenode.namespace import holders, keys, records
+from dfslib.namenode.namespace.copies import wanted_copies
+
+_STEP_S: Final = 0.003
+_STEP_KEYS: Final = 2000
+_REST: Final = 2
+"""The pause after a step, in multiples of the time that it took."""
+_SHARE: Final = 10
+"""The pause before a pass is repeated, in multiples of the time that its steps took."""
+
+
+class Reach(NamedTuple):
+    """The datanodes that are `known`, those that are `readable`, and those `expected` to hold every block of a file
+    with replication `all`."""
+
+    known: frozenset[NodeId]
+    readable: frozenset[NodeId]
+    expected: frozenset[NodeId]
+
+    @classmethod
+    def of(cls, registry: Registry, now_s: float) -> Reach:
+        nodes = registry.all()
+        return cls(
+            frozenset(node.id for node in nodes),
+            frozenset(node.id for node in registry.readable(now_s)),
+            frozenset(one.id for one in nodes if not one.drained and registry.state(one, now_s) is not NodeState.DEAD),
+        )
+
+    def replicas(self, nodes: tuple[NodeId, ...], wanted: int) -> tuple[int, int]:
+        """Return how many replicas of a block on `nodes` can be read, and how many it should have."""
+        readable = self.readable.intersection(nodes)
+        return len(readable), max(1, len(self.expected | readable)) if wanted == REPLICATION_ALL else wanted
+
+
+class _Pass:
+    """One count. A block is counted in the holdings of its unreachable holder with the lowest number, or else among the
+    unsettled blocks. Without indexes all blocks are read."""
+
+    def __init__(self, txn: ReadTxn, reach: Reach, replication: int, *, is_indexed: bool) -> None:
+        self._reach = reach
+        self._replication = replication
+        self._numbers = {node: keys.node_number(node) for node in reach.known}
+        away = set(holders.scan_numbers(txn)) - {self._numbers[node] for node in reach.readable}
+        ranges: list[tuple[bytes, int | None]] = [(keys.holdings(number), number) for number in sorted(away)]
+        ranges = [(keys.UNSETTLED, None), *ranges] if is_indexed else [(keys.BLOCKS, None)]
+        self._ranges = deque((prefix, number, prefix) for prefix, number in ranges)
+        """Each range's prefix, the datanode whose holdings it is, and the next key."""
+        self._unavailable = self._lost = 0
+        self._short: Counter[tuple[int, int]] = Counter()
+        self.spent_s = 0.0
+
+    @property
+    def counts(self) -> BlockCounts:
+        return BlockCounts(self._unavailable, self._lost, dict(self._short), is_complete=not self._ranges)
+
+    def step(self, monotonic: Callable[[], float], txn: ReadTxn) -> None:
+        began_s = monotonic()
+        while self._ranges and monotonic() - began_s < _STEP_S:
+            prefix, number, start = self._ranges[0]
+            for seen, (key, _) in enumerate(islice(txn.scan(start, prefix_end(prefix)), _STEP_KEYS), 1):
+                self._count(txn, bytes(key), number, is_indexed=prefix != keys.BLOCKS)
+                self._ranges[0] = (prefix, number, bytes(key) + b"\0")
+                if seen == _STEP_KEYS or monotonic() - began_s >= _STEP_S:
+                    self._ranges.rotate(-1)
+                    return
+            self._ranges.popleft()
+
+    def _count(self, txn: ReadTxn, key: bytes, number: int | None, *, is_indexed: bool) -> None:
+        block, reach = keys.last_number(key), self._reach
+        record = records.find_block(txn, block)
+        if record is None or not record.wants_copies:
+            return
+        away = (
+            self._numbers.get(node) or keys.node_number(node) for node in record.nodes if node not in reach.readable
+        )
+        if is_indexed and min(away, default=None) != number:
+            return
+        if reach.readable.isdisjoint(record.nodes):
+            self._unavailable += 1
+            self._lost += reach.known.isdisjoint(record.nodes)
+            return
+        have, wanted = reach.replicas(record.nodes, wanted_copies(txn, block, self._replication))
+        if have < wanted:
+            self._short[have, wanted] += 1
+
+
+class Census:
+    def __init__(
+        self,
+        engine: MetadataEngine,
+        registry: Registry,
+        replication: int,
+        monotonic: Callable[[], float],
+        repair_progress: Callable[[], Hashable],
+    ) -> None:
+        """`repair_progress` returns another value whenever repair has found or fixed something."""
+        self._engine = engine
+        self._registry = registry
+        self._replication = replication
+        self._monotonic = monotonic
+        self._repair_progress = repair_progress
+        self._reach: Reach | None = None
+        self._pass: _Pass | None = None
+        """The one that is under way."""
+        self._last: BlockCounts | None = None
+        """The result of the last pass with this reach."""
+        self._began_at: tuple[Hashable, int] = (None, 0)
+        """Repair's progress and the last commit when the last pass began."""
+        self._next_s = float("-inf")
+
+    def counts(self) -> BlockCounts:
+        """Return the counts for the datanodes that are reachable at this moment. Takes one step if a pass is due, which
+        completes it in a small or healthy cluster."""
+        self._step()
+        found = self._pass.counts if self._pass is not None else None
+        if self._last is None:
+            return found or BlockCounts(is_complete=False)
+        return found if found is not None and found.unavailable > self._last.unavailable else self._last
+
+    async def run_once(self) -> None:
+        """Complete a pass, if one is due."""
+        for took_s in iter(self._step, None):
+            await asyncio.sleep(_REST * took_s)
+
+    def _step(self) -> float | None:
+        """Return the time that the step took, or None if no more are needed."""
+        began_s = self._monotonic()
+        if (reach := Reach.of(self._registry, began_s)) != self._reach:
+            self._reach, self._pass, self._last = reach, None, None
+        if self._pass is None:
+            now_at = (self._repair_progress(), self._engine.history.head.number)
+            if not self._is_due(now_at, began_s):
+                return None
+            self._pass, self._began_at = self._engine.read(partial(self._begin, reach)), now_at
+        self._engine.read(partial(self._pass.step, self._monotonic))
+        took_s = self._monotonic() - began_s
+        self._pass.spent_s += took_s
+        if not (counts := self._pass.counts).is_complete:
+            return took_s
+        self._next_s = self._monotonic() + _SHARE * self._pass.spent_s
+        self._pass, self._last = None, counts
+        return None
+
+    def _is_due(self, now_at: tuple[Hashable, int], now_s: float) -> bool:
+        """Commits alone are no reason while all is well: repair notices those that leave a block short."""
+        if self._last is None or self._reach is None:
+            return True
+        is_well = self._last == BlockCounts() and self._reach.expected <= self._reach.readable
+        has_changed = now_at[0] != self._began_at[0] if is_well else now_at != self._began_at
+        return has_changed and now_s >= self._next_s
+
+    def _begin(self, reach: Reach, txn: ReadTxn) -> _Pass:
+        index = holders.find_index(txn)
+        return _Pass(txn, reach, self._replication, is_indexed=index is not None and index.is_kept)

@@ -1,0 +1,68 @@
+"""Everything that the cluster's health depends on, as plain values."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from types import MappingProxyType
+from typing import NamedTuple
+
+from dfslib.wire.messages import ClusterBody
+from dfslib.wire.mounts import MountBody
+
+
+class BlockCounts(NamedTuple):
+    """The blocks that lack replicas on reachable datanodes.
+
+    `unavailable`: blocks without any such replica. `lost`: those of them that no known datanode holds.
+    `short`: the other blocks, counted by (replicas that can be read, replicas wanted).
+    `is_complete`: False until the first count since a datanode came or went has ended; the numbers are lower bounds.
+    """
+
+    unavailable: int = 0
+    lost: int = 0
+    short: Mapping[tuple[int, int], int] = MappingProxyType({})
+    is_complete: bool = True
+
+    @property
+    def under_replicated(self) -> int:
+        return sum(self.short.values())
+
+
+class Skew(NamedTuple):
+    """How far a peer's clock is ahead of this namenode's. `role`: `datanode`, `namenode` or `mount`."""
+
+    role: str
+    name: str
+    ahead_s: float
+
+
+class Space(NamedTuple):
+    free_bytes: int
+    capacity_bytes: int
+
+
+class Facts(NamedTuple):
+    """The defaults describe a cluster without problems."""
+
+    cluster: ClusterBody
+    """As `GET /cluster` reports it."""
+    has_leader: bool = True
+    drained: Collection[str] = ()
+    """The ids of datanodes that an operator is removing."""
+    blocks: BlockCounts = BlockCounts()
+    misplaced: int = 0
+    """Blocks whose replicas are in fewer failure domains than they could be."""
+    copies_per_s: float = 0.0
+    """The recent speed of repair; 0 if it is not known."""
+    write_refusal: str = ""
+    """The error that a write would get now."""
+    metadata_space: Space | None = None
+    """Of the namenode's disk."""
+    archive_overdue_s: float = 0.0
+    """The age of the metadata archive on the datanodes, if it should have been updated long ago."""
+    refused: str = ""
+    """Why datanodes are refused."""
+    waiting: int = 0
+    """Servers that wait for approval."""
+    mounts: Sequence[MountBody] = ()
+    skews: Sequence[Skew] = ()

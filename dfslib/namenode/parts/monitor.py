@@ -1,0 +1,137 @@
+"""Gathers the facts for the health model from a running namenode."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import NoSpace, NotEnoughDatanodes
+from dfslib.namenode.health.census import Census
+from dfslib.namenode.health.facts import Facts, Skew, Space
+from dfslib.namenode.health.rules import assess
+from dfslib.namenode.metadata.failures import FULL_BYTES
+from dfslib.namenode.parts.blocks import Blocks
+from dfslib.namenode.parts.copies import Copies
+from dfslib.namenode.parts.given import Chore, Given
+from dfslib.namenode.parts.peers import Peers
+from dfslib.namenode.parts.store import Store
+from dfslib.namenode.sessions.mounts import mounts_of
+from dfslib.namenode.sessions.table import Sessions
+from dfslib.wire.messages import ClusterBody, MetadataBody
+
+_EVERY_S: Final = 0.5
+_SPEED_SAMPLES: Final = 60
+"""Repair's speed is the mean over about half a minute."""
+_COMMIT_BYTES: Final = 64 << 20
+"""With this much free again, a commit that found the disk full is expected to fit."""
+_ARCHIVE_SLACK_S: Final = 120.0
+"""Beyond DFS_CHECKPOINT_EVERY: the first checkpoint of a large store takes its time."""
+
+
+class Monitor:
+    def __init__(
+        self,
+        given: Given,
+        store: Store,
+        peers: Peers,
+        copies: Copies,
+        blocks: Blocks,
+        sessions: Sessions,
+        count_waiting: Callable[[], int],
+    ) -> None:
+        self._given = given
+        self._engine = store.engine
+        self._registry = peers.registry
+        self._keeper = copies.keeper
+        self._blocks = blocks
+        self._sessions = sessions
+        self._count_waiting = count_waiting
+        self._monotonic = given.ports.clock.monotonic_s
+        self._census = Census(
+            store.engine, peers.registry, given.replication, self._monotonic, lambda: blocks.repair.progress
+        )
+        self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
+        """When repair had made how many copies, while it is at work."""
+        self._archived: tuple[int | None, float] | None = None
+        """The last archived commit, and when the archive was last seen to advance or to be complete."""
+        self.chores: Final = (Chore(self._census.run_once, _EVERY_S, "census"), Chore(self._sample, _EVERY_S, "health"))
+
+    async def _sample(self) -> None:
+        """Record the progress of repair and of the metadata archive."""
+        now_s, progress = self._monotonic(), self._blocks.repair.progress
+        if progress.waiting or progress.running:
+            self._copied.append((now_s, progress.done))
+        else:
+            self._copied.clear()
+        copied = self._keeper.cluster.copied
+        if self._archived is None or copied != self._archived[0] or copied == self._engine.history.head.number:
+            self._archived = (copied, now_s)
+
+    def cluster(self, is_scoped: bool = False) -> ClusterBody:
+        """Return the cluster's status with its health. `is_scoped`: for a token that is limited to a path or a user.
+        Exports and mounts are then left out, also from the state."""
+        facts = self.facts()
+        if is_scoped:
+            servers = [skew for skew in facts.skews if skew.role != "mount"]
+            facts = facts._replace(cluster=replace(facts.cluster, exports=[]), mounts=(), skews=servers)
+        return replace(facts.cluster, health=assess(facts))
+
+    def facts(self) -> Facts:
+        cluster = self._blocks.status.cluster()
+        if cluster.metadata.state != "open":
+            return Facts(cluster, waiting=self._count_waiting())
+        space = self._metadata_space()
+        return Facts(
+            cluster,
+            drained={node.id for node in self._registry.all() if node.drained},
+            blocks=self._census.counts(),
+            copies_per_s=self._copies_per_s(),
+            write_refusal=self._write_refusal(space),
+            metadata_space=space,
+            archive_overdue_s=self._archive_overdue_s(cluster.metadata),
+            refused=self._refused(),
+            waiting=self._count_waiting(),
+            mounts=mounts_of(self._sessions, None).mounts,
+            skews=self._skews(),
+        )
+
+    def _copies_per_s(self) -> float:
+        if not self._copied:
+            return 0.0
+        (first_s, first), (last_s, last) = self._copied[0], self._copied[-1]
+        return (last - first) / (last_s - first_s) if last_s > first_s else 0.0
+
+    def _metadata_space(self) -> Space | None:
+        """Return None if the disk does not answer."""
+        try:
+            space = self._given.ports.disk.space(self._given.folder)
+        except OSError:
+            return None
+        return Space(space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize)
+
+    def _write_refusal(self, space: Space | None) -> str:
+        if space is None:
+            return "the namenode's disk reports errors"
+        if space.free_bytes < (_COMMIT_BYTES if self._engine.was_full else FULL_BYTES):
+            return "the namenode's disk is full"
+        try:
+            self._blocks.deferral.check_space(self._given.replication)
+        except (NoSpace, NotEnoughDatanodes) as error:
+            return error.message
+        return ""
+
+    def _archive_overdue_s(self, metadata: MetadataBody) -> float:
+        if self._archived is None or metadata.small_files is not None:
+            return 0.0
+        age_s = self._monotonic() - self._archived[1]
+        return age_s if age_s > self._given.settings["DFS_CHECKPOINT_EVERY"] + _ARCHIVE_SLACK_S else 0.0
+
+    def _refused(self) -> str:
+        now_s = self._monotonic()
+        return self._keeper.detail or next(filter(None, (one.refusal_at(now_s) for one in self._registry.all())), "")
+
+    def _skews(self) -> list[Skew]:
+        return []
