@@ -72,7 +72,7 @@ COMMANDS: Final = (
     Listed("stat", "show all attributes of files", "show_stat"),
     Listed("df", "show how much room there is"),
     Listed("du", "show how much directories hold"),
-    Listed("status", "show the datanodes and mounts, and how they are"),
+    Listed("status", "show the cluster's health, its servers and its mounts"),
     Listed("fsck", "check the metadata and count the copies of every block"),
     Listed("touch", "make empty files, or set the times of those that are there"),
     Listed("ln", "make links"),

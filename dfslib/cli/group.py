@@ -66,12 +66,16 @@ def _misused(args: argparse.Namespace) -> str:
 
 
 def describe(group: GroupState) -> list[str]:
-    """A line for each, and what is wrong."""
+    """Return the table of namenodes and the group's warnings."""
+    return [*describe_members(group), *(f"warning: {text}" for text in group.warnings)]
+
+
+def describe_members(group: GroupState) -> list[str]:
+    """Return a table of the namenodes, if there is a group."""
     if not group.namenodes:
         return []
     rows = [["NAMENODE", "ROLE", "TERM", "INDEX", "LAG", "URL"], *(_row(one) for one in group.namenodes)]
-    warnings = [f"warning: {text}" for text in group.warnings]
-    return [*align(rows, "rlrrrl"), *([_BY_DATABASE] if group.namenodes[0].id is None else []), *warnings]
+    return [*align(rows, "rlrrrl"), *([_BY_DATABASE] if group.namenodes[0].id is None else [])]
 
 
 def _row(one: NamenodeInfo) -> list[str]:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import shlex
 import time
 from typing import TYPE_CHECKING, Final
 
 from dfslib.cli import group
 from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation
+from dfslib.cli.invocation import Invocation, describe, write_error
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.quoting import on_one_line
@@ -20,9 +19,18 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dfslib.client.mounts import MountInfo
-    from dfslib.client.results import ClusterStatus, DatanodeInfo, ExportInfo, MetadataState, RepairProgress
+    from dfslib.client.results import (
+        ClusterHealth,
+        ClusterStatus,
+        DatanodeInfo,
+        ExportInfo,
+        MetadataState,
+        RepairProgress,
+    )
 
 _MOUNTS_SHOWN: Final = 20
+_EXIT_CRITICAL: Final = 2
+_EXITS: Final = {"ok": 0, "degraded": 1}
 
 
 def duration(seconds: float) -> str:
@@ -34,6 +42,14 @@ def duration(seconds: float) -> str:
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--check",
+        action="store_true",
+        help="show only the health; exit with 0 if it is ok, 1 if degraded, 2 if critical or unknown",
+    )
+    parser.add_argument(
+        "-v", "--verbose", action="store_true", help="also show repair, the metadata's copies and mounts' leases"
+    )
     add_json(parser)
     add_setup_code(parser)
     add_key_options(parser)
@@ -50,52 +66,59 @@ def blocks(count: int) -> str:
 
 
 def describe_node(node: DatanodeInfo) -> str:
-    """A datanode's state and what is worth knowing beside it: `draining, 120 blocks to move`."""
+    """Return a datanode's state with its qualifiers: `draining, 120 blocks to move`."""
     words = [node.state]
     if node.to_move is not None:
         words.append(f"{blocks(node.to_move)} to move" if node.to_move else "safe to remove")
-    elif node.state == "alive" and not node.writable and not node.slow:
+    elif node.state == "alive" and node.full:
         words.append("full")
     if node.slow:
         words.append("slow")
     return ", ".join(words)
 
 
+def describe_health(health: ClusterHealth) -> list[str]:
+    """Return the state, and for each finding what it is, what it means and what to do."""
+    found = [f"health: {health.state}"]
+    for one in health.findings:
+        found += [f"  {one.severity}: {one.summary}", f"    {one.impact}", f"    To do: {one.action}"]
+    return ["".join(letter if letter.isprintable() else "?" for letter in line) for line in found]
+
+
 def describe_repair(repair: RepairProgress) -> str:
-    """Blocks that want repair, and the copies that are made."""
     return (
-        f"repair: {blocks(repair.short)} short of copies, {repair.lost} lost; "
+        f"repair: {blocks(repair.short)} to repair, {repair.lost} without a source; "
         f"copies: {repair.waiting} waiting, {repair.running} running, {repair.done} done"
     )
 
 
 def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
-    """The copies of the metadata, and what a restore has left to be known."""
+    """Return lines on the state of the metadata, its copies, and the last check and restore."""
     found = []
     is_open = metadata.state == "open"
     if metadata.detail or not is_open:
         found.append(f"metadata: {metadata.state}" + (f": {metadata.detail}" if metadata.detail else ""))
     if is_open and metadata.copied_until is not None:
         copied = f"{moment(metadata.copied_until)} ({duration(now_s - metadata.copied_until)} ago)"
-        found.append(f"metadata: copied to the datanodes until {copied}")
+        found.append(f"metadata: archived on the datanodes up to {copied}")
     elif is_open:
-        found.append("metadata: not copied to the datanodes since this namenode began")
+        found.append("metadata: not archived on the datanodes since this namenode started")
     if metadata.logged is not None:
-        copies = "" if metadata.copied is None else f", {metadata.copied} in the copies"
-        found.append(f"metadata: commit {metadata.logged} in the log, {metadata.stored} in the store{copies}")
+        archive = "" if metadata.copied is None else f", {metadata.copied} in the archive"
+        found.append(f"metadata: commit {metadata.logged} in the log, {metadata.stored} in the store{archive}")
     if is_open and metadata.log_copy:
         found.append(f"metadata: each change is on datanode {metadata.log_copy[:8]} before it is acknowledged")
     elif is_open and metadata.log_alone:
-        found.append("metadata: the last changes are on the namenode's disk alone: no datanode follows its log")
+        found.append("metadata: the latest changes are only on the namenode's disk: no datanode follows its log")
     elif is_open and metadata.small_files_alone:
-        found.append("metadata: new small files may be on the namenode's disk alone for a second (DFS_LOG_COPIES=0)")
+        found.append("metadata: new small files may be only on the namenode's disk for a second (DFS_LOG_COPIES=0)")
     if is_open and metadata.small_files is not None:
         found.append(f"no datanodes: small files are kept with the metadata (used: {human(metadata.small_files)})")
     if metadata.checked is not None:
         checked = f"{moment(metadata.checked)} ({duration(now_s - metadata.checked)} ago)"
-        found.append(f"metadata: checked {checked}" + (", and is checked again now" if metadata.checking else ""))
+        found.append(f"metadata: checked {checked}" + ("; another check is running" if metadata.checking else ""))
     elif metadata.checking:
-        found.append("metadata: not checked yet; a check runs")
+        found.append("metadata: the first check is running")
     if metadata.damage:
         found.append(f"metadata: was damaged before: {metadata.damage}")
     if metadata.restored_until is not None:
@@ -105,47 +128,52 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
     return found
 
 
-def describe_access(status: ClusterStatus) -> list[str]:
-    """That nobody is kept out, where it is so."""
-    if status.auth != "open":
-        return []
-    return [
-        "access: whoever reaches the namenode may do everything, until there is a token: `dfs token create --admin`"
-    ]
-
-
-def lines(status: ClusterStatus, now_s: float, mounts: Sequence[MountInfo] = ()) -> list[str]:
-    """The cluster, its repair and its metadata in a line each, its datanodes and its mounts in tables."""
-    rows = [["DATANODE", "STATE", "URL", "SIZE", "USED", "FREE", "USE%", "BLOCKS", "LAST SEEN"]]
-    for node in sorted(status.nodes, key=lambda node: (node.url, node.id)):
-        rows.append(
-            [
-                node.id[:8],
-                describe_node(node),
-                node.url,
-                human(node.capacity),
-                human(node.used),
-                human(node.free),
-                percent(node.used, node.free),
-                str(node.blocks),
-                f"{duration(now_s - node.last_seen)} ago",
-            ]
-        )
+def describe_cluster(status: ClusterStatus) -> list[str]:
+    """Return lines on the cluster's identity, its replication policy and, if it is open to anyone, its access."""
     alive = sum(node.state == "alive" for node in status.nodes)
-    who = f"cluster {status.cluster_id}" if status.cluster_id else "no cluster yet"
-    head = (
-        f"{who}, up {duration(status.uptime_s)}, DFS {status.version}: "
-        f"{alive} of {len(status.nodes)} datanodes alive, replication {status.replication} "
-        f"(at least {status.min_replicas}), {status.garbage_blocks} blocks to be deleted"
-    )
-    metadata = describe_metadata(status.metadata, now_s)
-    about = [describe_repair(status.repair), *metadata, *describe_access(status)]
-    tables = [*align(rows, "lllrrrrrl"), *describe_exports(status.exports), *describe_mounts(mounts)]
-    return [head, *about, *group.describe(status.group), *tables]
+    name = f"cluster {status.cluster_id}" if status.cluster_id else "no cluster yet"
+    found = [
+        f"{name}, up {duration(status.uptime_s)}, DFS {status.version}: {alive} of {len(status.nodes)} datanodes alive",
+        f"replication: {status.replication}; a write needs at least {status.min_replicas}",
+    ]
+    if status.replication == "all" and len(status.nodes) > 1:
+        found += [
+            "  Every datanode stores every block, so the smallest disk bounds full replication.",
+            "  To add up the disks instead, set DFS_REPLICATION to a number such as 2 on the namenode.",
+        ]
+    if status.auth == "open":
+        found.append("access: anyone who reaches the namenode has full access; to close it: `dfs token create --admin`")
+    return found
+
+
+def describe_nodes(nodes: Sequence[DatanodeInfo], now_s: float) -> list[str]:
+    rows = [["DATANODE", "STATE", "DOMAIN", "URL", "SIZE", "USED", "FREE", "USE%", "BLOCKS", "LAST SEEN"]]
+    for node in sorted(nodes, key=lambda node: (node.url, node.id)):
+        names = [node.id[:8], describe_node(node), on_one_line(node.domain or "-"), node.url]
+        sizes = [*map(human, (node.capacity, node.used, node.free)), percent(node.used, node.free)]
+        rows.append([*names, *sizes, str(node.blocks), f"{duration(now_s - node.last_seen)} ago"])
+    return align(rows, "llllrrrrrl") if nodes else []
+
+
+def lines(status: ClusterStatus, now_s: float, mounts: Sequence[MountInfo] = (), *, verbose: bool = False) -> list[str]:
+    """Return the health, the cluster, and tables of its servers and mounts, with an empty line between them."""
+    cluster = describe_cluster(status)
+    if verbose:
+        garbage = f"garbage: {blocks(status.garbage_blocks)} to delete"
+        cluster += [describe_repair(status.repair), garbage, *describe_metadata(status.metadata, now_s)]
+    sections = [
+        describe_health(status.health),
+        cluster,
+        group.describe_members(status.group),
+        describe_nodes(status.nodes, now_s),
+        describe_exports(status.exports),
+        describe_mounts(mounts, verbose=verbose),
+    ]
+    return [line for section in sections if section for line in ("", *section)][1:]
 
 
 def describe_exports(exports: Sequence[ExportInfo]) -> list[str]:
-    """A table of what other machines have on their disks, where there is anything."""
+    """Return a table of the exports, if there are any."""
     rows = [["EXPORT", "STATE", "EXPORTER", "URL"]]
     for export in exports:
         rows.append(
@@ -154,28 +182,17 @@ def describe_exports(exports: Sequence[ExportInfo]) -> list[str]:
     return align(rows, "llll") if exports else []
 
 
-def describe_mounts(mounts: Sequence[MountInfo]) -> list[str]:
-    """A table of the first ones, where there are any, and what some of them have lost."""
-    rows = [["MOUNT", "STATE", "VERSION", "LOCKS", "DIRECTORIES", "RECALLS", "FENCES", "UNTOLD", "LOST"]]
+def describe_mounts(mounts: Sequence[MountInfo], *, verbose: bool) -> list[str]:
+    """Return a table of the first mounts, if there are any."""
+    rows = [["MOUNT", "STATE", "VERSION", "LOCKS", "DIRECTORIES", "RECALLS", "FENCES", "UNFLUSHED", "LOST"]]
     for mount in mounts[:_MOUNTS_SHOWN]:
         state = "connected" if mount.connected else "evicted" if mount.evicted else "away"
         figures = (mount.locks, mount.directories, mount.recalls, mount.fences, mount.untold, mount.lost)
         rows.append([on_one_line(mount.name), state, mount.version or "-", *map(str, figures)])
-    found = align(rows, "lllrrrrrr") if mounts else []
+    sides = "lllrrrrrr" if verbose else "lllr"
+    found = align([row[: len(sides)] for row in rows], sides) if mounts else []
     if len(mounts) > _MOUNTS_SHOWN:
         found.append(f"and {len(mounts) - _MOUNTS_SHOWN} more mounts: dfs status --json")
-    for mount in [one for one in mounts if one.blocking_s][:_MOUNTS_SHOWN]:
-        name = on_one_line(mount.name)
-        found.append(
-            f"others have been waiting for {name} for {duration(mount.blocking_s)}: "
-            f"if its host is down, run dfs evict {shlex.quote(name)}"
-        )
-    for mount in [one for one in mounts if one.evicted][:_MOUNTS_SHOWN]:
-        found.append(
-            f"{on_one_line(mount.name)} was evicted ({mount.evicted}){'' if mount.connected else ' and is away'}"
-        )
-    if lost := sum(mount.lost > 0 for mount in mounts):
-        found.append(f"changes have conflicted or failed on {lost} of the mounts: see their logs and /lost+found")
     return found
 
 
@@ -189,7 +206,25 @@ def _mounts(status: ClusterStatus, invocation: Invocation) -> list[MountInfo] | 
         return None
 
 
+def _check(args: argparse.Namespace, invocation: Invocation) -> int:
+    """Print the health and return the exit status. If the namenode cannot be asked, that is critical."""
+    try:
+        use_key(args, invocation)
+        health = invocation.namenode.status().health
+    except OSError as error:
+        write_error(f"dfs: the health is unknown: {describe(error)}")
+        return _EXIT_CRITICAL
+    if args.json:
+        invocation.json({"health": health.as_json()})
+    elif not args.quiet:
+        for line in describe_health(health):
+            invocation.line(line)
+    return _EXITS.get(health.state, _EXIT_CRITICAL)
+
+
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
+    if args.check:
+        raise SystemExit(_check(args, invocation))
     use_key(args, invocation)
     status = invocation.namenode.status()
     mounts = _mounts(status, invocation)
@@ -197,7 +232,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         known = None if mounts is None else [mount.as_json() for mount in mounts]
         invocation.json(status.as_json() | {"mounts": known})
         return
-    for line in lines(status, time.time(), mounts or ()):
+    for line in lines(status, time.time(), mounts or (), verbose=args.verbose):
         invocation.line(line)
 
 
@@ -205,6 +240,7 @@ COMMAND = Command(
     examples="""\
   dfs status
   watch dfs status
+  dfs status --check -q || echo 'DFS needs attention'
   dfs status --json | jq '.nodes[] | select(.state != "alive")'""",
     configure=_configure,
     run=_run,

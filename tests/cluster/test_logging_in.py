@@ -67,7 +67,7 @@ def test_the_key_opens_a_waiting_namenode_whose_admin_token_is_lost(closed, tmp_
     wait_for(closed.url, token, "alive")
     closed.stop()
     closed.namenode.start()
-    wait_until(lambda: b"metadata: waiting" in ask(closed.url, "status", *key).stdout, "it waits", pause_s=0.5)
+    wait_until(lambda: b"The namenode is waiting" in ask(closed.url, "status", *key).stdout, "it waits", pause_s=0.5)
     assert option.encode() in ask(closed.url, "namenode", "open", "--force", "--yes").stderr
     assert ask(closed.url, "node", "ls", *key).returncode == 0
     assert ask(closed.url, "namenode", "open", "--force", "--yes", *key).returncode == 0

@@ -175,7 +175,7 @@ def test_programs_wait_for_a_paused_mount_until_it_is_evicted(make_cluster: Make
     name = f"{socket.gethostname()}:{mount.path}"
     try:
         with subprocess.Popen(["ls", other.path / "own"]) as killed:
-            wait_until(lambda: f"others have been waiting for {name} " in dfs("status"), "status names the mount")
+            wait_until(lambda: f"for the mount {name}." in dfs("status"), "status names the mount")
             killed.terminate()
             assert killed.wait(DEADLINE_S) == -signal.SIGTERM
         with subprocess.Popen(["mkdir", "-p", other.path / "own" / "today" / "theirs"]) as waiting:
@@ -183,7 +183,7 @@ def test_programs_wait_for_a_paused_mount_until_it_is_evicted(make_cluster: Make
             assert waiting.wait(DEADLINE_S) == 0
     finally:
         mount.resume()
-    assert f"{name} was evicted (by an operator)" in dfs("status")
+    assert f"evicted in the last day: {name} (by an operator)" in dfs("status")
     wait_until(lambda: call(cluster.url, "GET", "/fs/own/today/scan").status != 404, "it has replayed the name")
     wait_until(lambda: read_file(cluster.url, "/fs/own/today/scan").body == b"the only copy", "and the content")
     assert sorted(one.name for one in (other.path / "own" / "today").iterdir()) == ["scan", "theirs"]

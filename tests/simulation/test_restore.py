@@ -104,7 +104,7 @@ async def test_without_a_second_log_small_files_reach_datanodes_after_the_answer
 
 async def tells_of_small_files_alone(scene: Scene) -> bool:
     status = status_of_body(await scene.status())
-    is_told = any("small files may be on the namenode's disk alone" in line for line in lines(status, time.time()))
+    is_told = any("small files may be only on" in line for line in lines(status, time.time(), verbose=True))
     assert is_told == status.metadata.small_files_alone
     return is_told
 

@@ -151,14 +151,16 @@ def _datanodes(facts: Facts) -> _Findings:
     away = [node for node in nodes if node.state not in _REACHABLE]
     retired = [node for node in away if node.id in facts.drained and facts.blocks == BlockCounts()]
     if down := [node for node in away if node not in retired]:
+        action = "If it is not just restarting, start it."
+        if facts.blocks.is_complete and not facts.blocks.unavailable:
+            action += f" If it is gone for good, run `dfs forget {down[0].id[:8]}`."
         yield FindingBody(
             "datanodes_down",
             DEGRADED,
             f"{len(down)} of {_count(len(nodes), 'datanode')} {'is' if len(down) == 1 else 'are'} unreachable: "
             f"{_nodes(down)}.",
             _readability(facts.blocks),
-            f"Nothing, during a restart. Otherwise start it, or run `dfs forget {down[0].id[:8]}` if it is gone for "
-            "good.",
+            action,
         )
     if retired:
         yield FindingBody(

@@ -11,6 +11,7 @@ from msgspec import structs
 
 from dfslib.errors import AccessDenied, DfsError, InvalidArgument, NotFound
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
+from dfslib.wire.health import ClusterHealthBody, FindingBody
 from dfslib.wire.messages import (
     ClusterBody,
     MetadataBody,
@@ -246,9 +247,9 @@ def test_namenode_open_without_force_tells_what_is_waited_for(run: Run, script: 
 def test_an_open_namenode_tells_whom_it_refuses(run: Run, script: Script) -> None:
     answer = body(node(), metadata=MetadataBody("open", "datanode 3f2a has other metadata", copied_until=1.0))
     script(answer, MountsBody(0, []))
-    out = run("status").out
+    out = run("status", "-v").out
     assert "metadata: open: datanode 3f2a has other metadata\n" in out
-    assert "metadata: copied to the datanodes until" in out
+    assert "metadata: archived on the datanodes up to" in out
 
 
 def test_status_as_json_is_complete(run: Run, script: Script) -> None:
@@ -260,7 +261,26 @@ def test_status_as_json_is_complete(run: Run, script: Script) -> None:
     assert found["metadata"]["held"] is True
     assert set(found["metadata"]) == set(MetadataBody.__struct_fields__)
     assert found["mounts"] == []
-    assert "repair: 1 block short of copies, 2 lost" in run("status").out
+    assert "repair: 1 block to repair, 2 without a source" in run("status", "-v").out
+
+
+@pytest.mark.parametrize(("state", "exit_status"), [("ok", 0), ("degraded", 1), ("critical", 2), ("unknown", 2)])
+def test_status_check_exits_by_the_health(run, script, state, exit_status):
+    health = ClusterHealthBody(state, [FindingBody("code", "info", "What\x1b.", "So.", "Do.")])
+    script(*[structs.replace(body(), health=health)] * 3)
+    result = run("status", "--check")
+    assert (result.status, result.out) == (exit_status, f"health: {state}\n  info: What?.\n    So.\n    To do: Do.\n")
+    result = run("status", "--check", "-q")
+    assert (result.status, result.out) == (exit_status, "")
+    result = run("status", "--check", "--json")
+    assert (result.status, json.loads(result.out)["health"]["findings"][0]["code"]) == (exit_status, "code")
+
+
+def test_status_check_is_critical_without_an_answer(run, script):
+    script(AccessDenied())
+    result = run("status", "--check")
+    assert (result.status, result.out) == (2, "")
+    assert result.err.startswith("dfs: the health is unknown: ")
 
 
 def mounted(name: str, *, lost: int = 0) -> MountBody:
@@ -270,13 +290,12 @@ def mounted(name: str, *, lost: int = 0) -> MountBody:
 def test_status_has_the_first_mounts_and_as_json_all(run: Run, script: Script) -> None:
     mounts = MountsBody(25, [mounted("a\nb:/mnt", lost=6), *(mounted(f"h{number}:/mnt") for number in range(24))])
     script(body(node()), mounts, body(node()), mounts)
-    shown = run("status").out.splitlines()[-23:]
+    shown = run("status", "-v").out.splitlines()[-22:]
     assert shown[0].split() == [
-        "MOUNT", "STATE", "VERSION", "LOCKS", "DIRECTORIES", "RECALLS", "FENCES", "UNTOLD", "LOST",
+        "MOUNT", "STATE", "VERSION", "LOCKS", "DIRECTORIES", "RECALLS", "FENCES", "UNFLUSHED", "LOST",
     ]  # fmt: skip
     assert shown[1].split() == ["'a'$'\\n''b:/mnt'", "connected", "2.0", "1", "2", "3", "4", "5", "6"]
     assert shown[21] == "and 5 more mounts: dfs status --json"
-    assert shown[22].startswith("changes have conflicted or failed on 1 of the mounts")
     found = run("status", "--json").json["mounts"]
     assert (len(found), found[0]["lost"], found[24]["name"]) == (25, 6, "h23:/mnt")
 
@@ -314,7 +333,7 @@ def test_status_of_a_namenode_that_waits_claims_nothing_of_a_cluster(run: Run, s
     waiting = MetadataBody("waiting", "1 new datanode came, others may be on their way")
     script(structs.replace(body(), cluster_id="", metadata=waiting))
     out = run("status").out
-    assert out.startswith("no cluster yet, up 5 s, ")
+    assert "\nno cluster yet, up 5 s, " in out
 
 
 def test_the_namenodes_of_a_group(run: Run, script: Script) -> None:
@@ -328,7 +347,7 @@ def test_the_namenodes_of_a_group(run: Run, script: Script) -> None:
     assert "1 leader      3    20   0 http://a:8180/" in shown
     assert "warning: namenode 2 does not answer: dfs namenode remove 2" in shown
     script(structs.replace(body(), group=group), MountsBody(0, []))
-    assert shown in run("status").out
+    assert shown.partition("warning")[0] in run("status").out
     script(structs.replace(body(), group=group))
     first = {"id": 1, "url": "http://a:8180/", "role": "leader", "term": 3, "index": 20, "lag": 0}
     assert json.loads(run("namenode", "ls", "--json").out)[0] == first

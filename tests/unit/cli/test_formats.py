@@ -18,7 +18,7 @@ from dfslib.cli.sizes import human, kibibytes, percent
 from dfslib.cli.status import describe_metadata, describe_node, duration, lines
 from dfslib.cli.tables import align, in_columns, width
 from dfslib.cli.up import Plan, plan
-from dfslib.client.results import ClusterStatus, DatanodeInfo, MetadataState, RepairProgress
+from dfslib.client.results import ClusterHealth, ClusterStatus, DatanodeInfo, MetadataState, RepairProgress
 
 GNU_LS = shutil.which("ls") is not None and b"GNU" in subprocess.run(
     ["ls", "--version"], capture_output=True, check=False
@@ -96,28 +96,26 @@ NODE = DatanodeInfo("abcdef0123456789", "alive", "http://x:1/", "http://x:1/", 2
 STATUS = ClusterStatus("c", "0.1", 1, "all", 2, 5.0, 3, (NODE,), RepairProgress(5, 1, 4, 2, 9))
 
 
-def test_status_lines() -> None:
-    head, repair, metadata, access, columns, row = lines(replace(STATUS, auth="open"), 100.0)
-    assert "dfs token create --admin" in access
-    assert lines(STATUS, 100.0) == [head, repair, metadata, columns, row]
+def test_status_leads_with_the_health_and_keeps_internals_for_verbose():
+    status = replace(STATUS, health=ClusterHealth("ok"), nodes=(replace(NODE, full=True, domain="rack-1"),))
+    health, _, head, replication, _, columns, row = lines(status, 100.0)
+    assert health == "health: ok"
     assert "1 of 1 datanodes alive" in head
-    assert repair == "repair: 5 blocks short of copies, 1 lost; copies: 4 waiting, 2 running, 9 done"
-    assert metadata == "metadata: not copied to the datanodes since this namenode began"
-    assert columns.startswith("DATANODE STATE")
-    assert row.split() == [
-        "abcdef01",
-        "alive,",
-        "full",
-        "http://x:1/",
-        "2.0K",
-        "1.0K",
-        "1.0K",
-        "50%",
-        "7",
-        "10",
-        "s",
-        "ago",
+    assert replication == "replication: all; a write needs at least 2"
+    assert columns.split()[:3] == ["DATANODE", "STATE", "DOMAIN"]
+    assert " ".join(row.split()) == "abcdef01 alive, full rack-1 http://x:1/ 2.0K 1.0K 1.0K 50% 7 10 s ago"
+    assert lines(status, 100.0, verbose=True)[4:7] == [
+        "repair: 5 blocks to repair, 1 without a source; copies: 4 waiting, 2 running, 9 done",
+        "garbage: 3 blocks to delete",
+        "metadata: not archived on the datanodes since this namenode started",
     ]
+    assert "dfs token create --admin" in lines(replace(status, auth="open"), 100.0)[4]
+
+
+@pytest.mark.parametrize(("replication", "is_explained"), [("all", True), ("2", False)])
+def test_status_explains_the_limit_of_replication_all(replication, is_explained):
+    text = "\n".join(lines(replace(STATUS, replication=replication, nodes=(NODE, NODE)), 100.0))
+    assert ("smallest disk" in text and "DFS_REPLICATION" in text) == is_explained
 
 
 @pytest.mark.parametrize(
@@ -139,24 +137,24 @@ def test_the_state_of_a_datanode(node: DatanodeInfo, text: str) -> None:
 @pytest.mark.parametrize(
     ("metadata", "text"),
     [
-        (MetadataState(), ["metadata: not copied to the datanodes since this namenode began"]),
+        (MetadataState(), ["metadata: not archived on the datanodes since this namenode started"]),
         (MetadataState("waiting", "for 2 of 3 datanodes"), ["metadata: waiting: for 2 of 3 datanodes"]),
         (MetadataState("restoring"), ["metadata: restoring"]),
         (
             MetadataState(logged=9, stored=7, copied=4),
             [
-                "metadata: not copied to the datanodes since this namenode began",
-                "metadata: commit 9 in the log, 7 in the store, 4 in the copies",
+                "metadata: not archived on the datanodes since this namenode started",
+                "metadata: commit 9 in the log, 7 in the store, 4 in the archive",
             ],
         ),
         (
             MetadataState(copied_until=86400.0),
-            ["metadata: copied to the datanodes until 1970-01-02 00:00:00 (100 s ago)"],
+            ["metadata: archived on the datanodes up to 1970-01-02 00:00:00 (100 s ago)"],
         ),
         (
             MetadataState(copied_until=86500.0, restored_until=3600.0, held=True),
             [
-                "metadata: copied to the datanodes until 1970-01-02 00:01:40 (0 s ago)",
+                "metadata: archived on the datanodes up to 1970-01-02 00:01:40 (0 s ago)",
                 "metadata: restored to 1970-01-01 01:00:00; later changes are missing",
                 "metadata: nothing is deleted from the datanodes until `dfs release`",
             ],
