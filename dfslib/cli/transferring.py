@@ -15,6 +15,7 @@ from dfslib.cli.command import add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.progress_bar import progress_bar
 from dfslib.cli.sizes import human
+from dfslib.client.owners import own_user
 from dfslib.client.transfers import JOBS, TransferOptions
 
 if TYPE_CHECKING:
@@ -97,10 +98,12 @@ class Transfer:
         counts = zip(self._dropped.values(), ("owner", "hard link"), strict=True)
         lost = " and ".join(f"{count} {what}{'s' * (count > 1)}" for count, what in counts if count)
         advice = "only root can set owners" if self.options.archive else "use -a to keep them"
+        if self._dropped["owners_dropped"] and not self.options.archive and own_user().is_given:
+            advice = "use -a as root to keep them"
         return [f"not kept: {lost} ({advice})"] if lost else []
 
     def tell(self) -> None:
-        """The end of the command."""
+        """Print the summary. Lost owners and hard links are reported without one too, as in a backup from cron."""
         took_s = time.monotonic() - self._started_s
         if self.as_json:
             counted = {"files": self.files, "bytes": self.bytes, "seconds": round(took_s, 3)}
@@ -112,6 +115,9 @@ class Transfer:
             told += [f"{name} {count}" for name, count in self.more.items() if isinstance(count, int) and count]
             told += [f"skipped {self.skipped}"] * bool(self.skipped) + [f"failed {self.failed}"] * bool(self.failed)
             self._invocation.write_error("; ".join(told + self._not_kept()))
+            return
+        for text in () if self._invocation.quiet else self._not_kept():
+            self._invocation.write_error(f"dfs: {text}")
 
 
 @contextlib.contextmanager

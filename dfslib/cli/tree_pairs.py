@@ -86,16 +86,22 @@ def _check_apart(invocation: Invocation, a: str, b: str) -> None:
 
 
 def _inodes(invocation: Invocation, path: str) -> list[int | None]:
-    """Of the path and of all directories above it; None for what is not there."""
+    """Return the inodes of a path and of its ancestors; None for what does not exist. Above an existing directory they
+    are found by `..`, because a symbolic link's target has other ancestors than the link."""
     from dfslib.client import remote_paths
 
     found: list[int | None] = []
     place = remote_paths.plain(path)
     while True:
         try:
-            found.append(invocation.namenode.stat(place).ino)
+            info = invocation.namenode.stat(place)
         except FileNotFoundError:
-            found.append(None)
-        if place == "/":
+            info = None
+        except PermissionError:
+            if not place.endswith("/.."):
+                raise
+            return found  # the token cannot reach further ancestors by this route
+        if info is not None and info.is_dir and place.endswith("/..") and found[-1:] == [info.ino]:
             return found
-        place = os.fsdecode(remote_paths.parent(place))
+        found.append(None if info is None else info.ino)
+        place = f"{place}/.." if info is not None and info.is_dir else os.fsdecode(remote_paths.parent(place))

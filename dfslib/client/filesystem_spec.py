@@ -28,6 +28,9 @@ from dfslib.client.fsspec_patterns import looks_like_pattern, pattern_of, transf
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.operations import Operations
 from dfslib.client.results import FileInfo
+from dfslib.client.transfers import TransferOptions
+from dfslib.client.trees.moving import remove_copied, require_no_link
+from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.server_urls import DEFAULT_PORT, server_url
 
 Details = dict[str, Any]
@@ -269,8 +272,12 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         except OSError as error:
             if error.errno != errno.EXDEV:
                 raise
-            self._dfs.copy_tree(source, target)  # into or out of an export; any failure raises before the removal
-            self._dfs.rm(source, recursive=True)
+            # Into or out of an export. Any failure raises before the removal.
+            a, b = (RemoteSide(self._dfs.transport, path) for path in (source, target))
+            options = TransferOptions(archive=True)
+            require_no_link(a, b)
+            self._dfs.copy_within(source, target, options)
+            remove_copied(a, b, options)
 
     # Copying
 

@@ -10,8 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from uuid import uuid4
 
+import fsspec
 import pytest
 
+from dfslib.client.namenode import HttpNameNode
 from tests.cluster.exporter import Exporter
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import ROOT, Cluster, MakeCluster, free_ports
@@ -124,6 +126,26 @@ def test_what_is_adopted_is_in_the_cluster(exported: Cluster, folder: Path) -> N
 def test_no_empty_copy_is_made_of_an_export_that_is_away(cluster: Cluster, away: None, command: str) -> None:
     failed = run(cluster, *command.split())
     assert (failed.returncode, call(cluster.url, "HEAD", "/fs/copy").status) == (1, 404), failed
+
+
+def test_fsspec_moves_out_of_an_export_only_what_it_has_copied(cluster: Cluster, shared: Path, monkeypatch) -> None:
+    (source := shared / "moved").mkdir()
+    (source / "early").write_text("early")
+    os.utime(source / "early", (1000, 1000))
+    copy_within = HttpNameNode.copy_within
+
+    def copy_then_write(*arguments):
+        summary = copy_within(*arguments)
+        (source / "late").write_text("late")
+        return summary
+
+    fs = fsspec.filesystem("dfs", host="127.0.0.1", port=cluster.namenode.port)
+    with monkeypatch.context() as patches:
+        patches.setattr(HttpNameNode, "copy_within", copy_then_write)
+        with pytest.raises(OSError, match="not removed"):
+            fs.mv("/rw/moved", "/interrupted", recursive=True)
+    fs.mv("/rw/moved", "/moved", recursive=True)
+    assert (fs.cat("/moved/late"), fs.info("/moved/early")["mtime"], source.exists()) == (b"late", 1000, False)
 
 
 KILLED = """

@@ -6,6 +6,7 @@ import errno
 import os
 import shutil
 import stat
+import struct
 import subprocess
 import sys
 from pathlib import Path
@@ -151,9 +152,47 @@ def test_the_summary_says_what_was_not_kept(run: Run, tmp_path):
     os.link("d/a", "d/b")
     os.chown("d/a", 1234, 1234)
     assert run("put", "-rv", "d", "/plain").err.endswith("not kept: 2 owners and 1 hard link (use -a to keep them)\n")
+    assert run("sync", "d", "dfs:/cron").err == "dfs: not kept: 2 owners and 1 hard link (use -a to keep them)\n"
+    ok(run("sync", "--quiet", "d", "dfs:/quiet"))
     assert "not kept" not in run("put", "-av", "d", "/archive").err
     counted = run("get", "-r", "--json", "/archive", "back").json
     assert (counted["owners_dropped"], counted["links_dropped"]) == (2, 1)
+
+
+@as_root
+def test_a_program_that_becomes_roots_is_not_set_user_id(run: Run, dfs: HttpNameNode, tmp_path):
+    (tmp_path / "d").mkdir()
+    for name, uid in (("others", 1234), ("roots", 0)):
+        (tmp_path / "d" / name).write_text("x")
+        os.chown(f"d/{name}", uid, uid)
+        (tmp_path / "d" / name).chmod(0o6755)
+    for _ in range(2):
+        ok(run("sync", "-q", "d", "dfs:/d"))
+        assert [entry.info.mode for entry in dfs.ls("/d")] == [0o755, 0o6755]
+
+
+def test_acls_are_copied_and_not_inherited(run: Run, tmp_path):
+    def acls(top):
+        found = {path: sorted(os.listxattr(path)) for path in [top, *entries(top)]}
+        return [[(name, os.getxattr(path, name)) for name in names] for path, names in found.items()]
+
+    rules = [(0x01, 7, -1), (0x02, 7, os.geteuid()), (0x04, 5, -1), (0x10, 7, -1), (0x20, 0, -1)]
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *rule) for rule in rules)
+    (first := tmp_path / "first").mkdir()
+    (first / "shared").write_text("x")
+    try:
+        os.setxattr(first / "shared", "system.posix_acl_access", acl)
+    except OSError:
+        pytest.skip("needs POSIX ACLs")
+    os.setxattr(first, "system.posix_acl_default", acl)
+    (tmp_path / "private/folder").mkdir(parents=True)
+    (tmp_path / "private/file").write_text("secret")
+    for _ in range(2):
+        ok(run("sync", "-a", "first", "dfs:/1"))
+        ok(run("sync", "-a", "dfs:/1", "last"))
+        assert acls(tmp_path / "last") == acls(first)
+        if (tmp_path / "private").exists():
+            (tmp_path / "private").rename(first / "private")  # a rename inherits nothing
 
 
 @pytest.mark.parametrize("offsets", [[], [0], [5 << 30, (5 << 30) + 65536, (1 << 40) - 4096]])

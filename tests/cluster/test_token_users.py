@@ -9,6 +9,7 @@ import pytest
 import requests
 
 from dfslib.client.namenode import HttpNameNode
+from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.remote_side import RemoteSide
 from dfslib.model import FileType
 from dfslib.wire.trees import Action, Change, Metadata
@@ -155,3 +156,26 @@ def test_tree_copies_obey_the_tokens_user_and_scope(guarded: Cluster, ann: HttpN
             with pytest.raises(PermissionError):
                 target.apply(copy, source)
         assert list(RemoteSide(scoped.transport, "/home").entries("")) == ["ann"]
+
+
+@pytest.mark.parametrize("archive", [False, True])
+def test_a_copy_that_loses_its_owner_is_counted_and_not_set_user_id(guarded, ann, keeper, archive):
+    for name, uid, gid in (("bobs", 1001, 1001), ("teams", 1000, 50)):
+        keeper.tee(f"/home/ann/a/{name}", b"program", parents=True)
+        keeper.chown(f"/home/ann/a/{name}", uid, gid)
+        keeper.chmod(f"/home/ann/a/{name}", 0o6755)
+    keeper.chown("/home/ann/a", 1000, 1000)
+    with HttpNameNode(guarded.url, token=keeper.create_token(uid=1000, groups=[50]).token) as member:
+        summary = member.copy_within("/home/ann/a", "/home/ann/b", TransferOptions(archive=archive))
+    copies = [(entry.info.uid, entry.info.gid, entry.info.mode) for entry in ann.ls("/home/ann/b")]
+    assert copies == [(1000, 1000, 0o755), (1000, 50, 0o6755)]
+    assert summary.owners_dropped == 1
+
+
+@pytest.mark.parametrize("metadata", [Metadata(mtime_ns=1), Metadata(xattrs={b"trusted.a": None})])
+def test_a_hard_link_in_a_batch_gives_no_rights_to_the_file(ann, keeper, metadata):
+    keeper.tee("/home/ann/roots", b"x", mode=0o644)
+    keeper.setxattr("/home/ann/roots", "trusted.a", b"1")
+    link = Change(Action.LINK, b"link", FileType.FILE, Metadata(), b"roots")
+    with pytest.raises(PermissionError):
+        RemoteSide(ann.transport, "/home/ann").apply([link, Change(Action.SET, b"link", FileType.FILE, metadata)])

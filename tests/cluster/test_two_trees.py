@@ -161,6 +161,8 @@ def test_nothing_is_deleted_where_a_directory_could_not_be_read(
         (("nix", "dfs:/nix"), 1, "No such file"),
         (("/a", "/a/x"), 1, "one is in the other"),
         (("dfs:/a/x", "dfs:/"), 1, "one is in the other"),
+        (("--delete", "/inner", "/a"), 1, "one is in the other"),
+        (("/a", "/inner/new"), 1, "one is in the other"),
         (("/a", "/link"), 1, "both are the same"),
         (("a", "b"), 2, "which side is in DFS?"),
         (("--delete", "empty", "dfs:/a"), 1, "empty is empty"),
@@ -175,10 +177,11 @@ def test_a_mistake_changes_nothing(
     (tmp_path / "file").touch()
     dfs.makedirs("/a/x")
     dfs.symlink("a", "/link")
+    dfs.symlink("a/x", "/inner")
     dfs.write_text("/file", "")
     result = run("sync", *arguments)
     assert (result.status, result.err.count("\n"), said in result.err) == (status, 1, True)
-    assert [str(entry) for entry in dfs.ls("/")] == ["a", "file", "link"]
+    assert [str(entry) for entry in dfs.ls("/")] == ["a", "file", "inner", "link"]
     assert dfs.isdir("/a/x")
 
 

@@ -232,7 +232,7 @@ class Carrier:
             return left
         self._tally.pace(sum(len(change.data) for change in changes))
         try:
-            self._b.apply(changes, self._a if isinstance(self._a, RemoteSide) else None)
+            dropped = self._b.apply(changes, self._a if isinstance(self._a, RemoteSide) else None)
         except OSError as error:
             if error.errno == errno.EMSGSIZE:  # a proxy limits the size of requests
                 return left + self._send_halves([step for step, _ in sent])
@@ -243,6 +243,8 @@ class Carrier:
             if error.errno in (errno.EXDEV, errno.ENOTSUP):
                 self._may_batch = False
             return steps
+        if self._run.options.archive or isinstance(self._a, RemoteSide):  # other uploads only name the local user
+            self._run.count(owners_dropped=dropped)
         for directory in directories:
             directory.setup = None
         for step, size in sent:

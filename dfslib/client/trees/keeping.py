@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import stat
 from typing import Final
+
+from msgspec.structs import replace
 
 from dfslib.client.owners import Owner, own_umask, own_user
 from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.local_side import LocalSide
-from dfslib.client.trees.sides import Side, Status
+from dfslib.client.trees.sides import Side, Status, Xattrs, is_directory
 from dfslib.wire.trees import Metadata
 
 _WITHOUT_SET_ID: Final = 0o1777
@@ -39,7 +42,8 @@ class Keeping:
             return Metadata()
         uid, gid = self._owner(source, is_new=present is None)
         mtime_ns = source.st_mtime_ns if options.keep_times and not is_link else None
-        return Metadata(mode, uid, gid, mtime_ns, self._xattrs(path, source, None) if options.checked else None)
+        metadata = Metadata(mode, uid, gid, mtime_ns, self._xattrs(path, source, None) if options.checked else None)
+        return self._without_foreign_set_id(metadata, source, present)
 
     def of_existing(self, path: str, source: Status, present: Status) -> Metadata:
         """Return the attributes of an entry whose content stays."""
@@ -47,7 +51,8 @@ class Keeping:
             return self.of_copy(path, source, present)
         if not self._options.keep_times or stat.S_ISLNK(source.st_mode):
             return Metadata()
-        return Metadata(source.st_mode & self._mask, mtime_ns=source.st_mtime_ns)
+        metadata = Metadata(source.st_mode & self._mask, mtime_ns=source.st_mtime_ns)
+        return self._without_foreign_set_id(metadata, source, present)
 
     def is_met(self, metadata: Metadata, present: Status) -> bool:
         """Whether setting `metadata` would change nothing."""
@@ -69,6 +74,13 @@ class Keeping:
             owner = (self._user.uid or 0, self._user.gid or 0) if self._is_download else (0, 0)
         return owner != (source.st_uid, source.st_gid)
 
+    def _without_foreign_set_id(self, metadata: Metadata, source: Status, present: Status | None) -> Metadata:
+        """Clear the set-id bits of a program whose copy would run as another user or group."""
+        mode = metadata.mode or 0
+        if mode <= _WITHOUT_SET_ID or is_directory(source) or not self.drops_owner(metadata, source, present):
+            return metadata
+        return replace(metadata, mode=mode & _WITHOUT_SET_ID)
+
     def _owner(self, source: Status, *, is_new: bool) -> Owner:
         if self._is_upload:
             is_kept = self._options.keep_owners and not self._user.is_given
@@ -77,8 +89,15 @@ class Keeping:
 
     def _xattrs(self, path: str, source: Status, present: Status | None) -> dict[bytes, bytes | None] | None:
         wanted = self._a.xattrs(path, source)
-        had = {} if present is None else self._b.xattrs(path, present)
+        had = self._inherited(source) if present is None else self._b.xattrs(path, present)
         names = (name for name in wanted.keys() | had.keys() if self._b.may_set_xattr(name))
         # A change of the owner clears capabilities, so all are set again.
         is_chowned = present is not None and (present.st_uid, present.st_gid) != (source.st_uid, source.st_gid)
         return {name: wanted.get(name) for name in names if is_chowned or wanted.get(name) != had.get(name)} or None
+
+    def _inherited(self, source: Status) -> Xattrs:
+        """Return the ACLs that a new local entry may get from its directory, with a value that no source has."""
+        if not self._is_download or not hasattr(os, "removexattr") or stat.S_ISLNK(source.st_mode):
+            return {}
+        kinds = (b"access", b"default") if is_directory(source) else (b"access",)
+        return {b"system.posix_acl_" + kind: b"" for kind in kinds}

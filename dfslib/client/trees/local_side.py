@@ -142,7 +142,7 @@ def set_local_metadata(file: str | int, metadata: Metadata, *, is_link: bool = F
             os.chmod(file, metadata.mode & 0o777 | stat.S_IWUSR)  # xattr(7) requires write permission
         for name, value in metadata.xattrs.items():
             if value is None:
-                os.removexattr(file, name, follow_symlinks=not is_link)
+                _remove_xattr(file, name, follow=not is_link)
             else:
                 os.setxattr(file, name, value, follow_symlinks=not is_link)
     if metadata.mode is not None and not is_link:
@@ -151,6 +151,15 @@ def set_local_metadata(file: str | int, metadata: Metadata, *, is_link: bool = F
     if metadata.mtime_ns is not None:
         os.utime(file, ns=(metadata.mtime_ns, metadata.mtime_ns), follow_symlinks=not is_link)
     return is_owned
+
+
+def _remove_xattr(file: str | int, name: bytes, *, follow: bool) -> None:
+    """Remove an extended attribute if the file has it."""
+    try:
+        os.removexattr(file, name, follow_symlinks=follow)
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
 
 
 def _chown(file: str | int, uid: int, gid: int | None, *, follow: bool) -> bool:

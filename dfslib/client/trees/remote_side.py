@@ -94,8 +94,10 @@ class RemoteSide:
                 self._read_ahead = page.following
                 return found
 
-    def apply(self, changes: list[Change], source: RemoteSide | None = None) -> None:
-        """Apply changes in one transaction, all or none. Raises OSError(EXDEV) if one of them is in an export."""
+    def apply(self, changes: list[Change], source: RemoteSide | None = None) -> int:
+        """Apply changes in one transaction, all or none. Return how many entries did not get their owner or group.
+
+        Raises OSError(EXDEV) if one of them is in an export."""
         text = "" if source is None else query(source=remote_paths.absolute(source.top))
         request = HttpRequest(
             "POST",
@@ -105,7 +107,7 @@ class RemoteSide:
             repeat=Repeat.ONCE,
             filename=self.place(os.fsdecode(changes[-1].path)),
         )
-        self.operations.transport.send(request)
+        return int(self.operations.transport.send(request).headers.get(routes.HEADER_OWNERS_DROPPED, 0))
 
     def target(self, path: str, found: Status) -> str:
         return (

@@ -109,6 +109,7 @@ class WriteView(ReadView):
         return self._txn.writes
 
     def end_step(self) -> None:
+        self._renamed.clear()  # a name that one step has changed permits nothing in the next
         self._txn.end_step()
 
     def before(self, key: bytes) -> bytes | None:
@@ -203,7 +204,9 @@ class WriteView(ReadView):
             self._made.add(ino)
             return records.encode(self._own(new))
         if ino in self._made or ino in self._written:
-            new = replace(new, uid=old.uid, gid=old.gid)  # who uploads tells whose it was there
+            # An upload names the owner that the file had on the client. Only a supplementary group is a choice.
+            is_chosen = self._owns(old) and new.gid != self._user.gid and new.gid in self._user.groups
+            new = replace(new, uid=old.uid, gid=new.gid if is_chosen else old.gid)
         if ino not in self._made:
             self._require_change(old, new)
         if new.mode != old.mode:
@@ -235,7 +238,8 @@ class WriteView(ReadView):
             raise AccessDenied
         if is_content:
             self._written.add(ino)
-        follows = ino in self._written or ino in self._renamed or new.nlink != old.nlink or new.ctime_ns == old.ctime_ns
+        keeps_times = (new.ctime_ns, new.mtime_ns) == (old.ctime_ns, old.mtime_ns)
+        follows = ino in self._written or ino in self._renamed or new.nlink != old.nlink or keeps_times
         if not follows and not owns:  # it was asked for, even if it changes nothing but the ctime
             if new.mtime_ns != new.ctime_ns:
                 raise NotPermitted("only who owns it sets its times")

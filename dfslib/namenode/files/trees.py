@@ -3,14 +3,16 @@ file has data."""
 
 from __future__ import annotations
 
+import stat
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 
 import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NotSupported
-from dfslib.model import FILE_SIZE_MAX, Attr, BlockRef, InodeId, Origin
+from dfslib.model import FILE_SIZE_MAX, Attr, BlockRef, FileType, InodeId, Origin, User
 from dfslib.namenode.access.admission import payer_of, who_asks
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.permissions import READ, require
@@ -80,7 +82,8 @@ class TreeRoutes:
             require(context.who.user, attr, READ)
 
         with naming(target.text):
-            changes = await self._read_changes(request, identity)
+            requested = await self._read_changes(request, identity)
+            changes = [_permitted(change, context.who.user) for change in requested]
             stored: dict[int, tuple[BlockRef, int]] = {}
             async with AsyncExitStack() as held:
                 packs = []
@@ -92,7 +95,10 @@ class TreeRoutes:
                 outcome = await self._service.run(ApplyBatch(top, source, changes, stored, require_readable), context)
                 for pack in packs:
                     pack.used = not outcome.repeated
-        return web.Response(status=204)
+        dropped = sum(
+            one is not other and not _makes_directory(one) for one, other in zip(requested, changes, strict=True)
+        )
+        return web.Response(status=204, headers={routes.HEADER_OWNERS_DROPPED: str(dropped)})
 
     async def _read_changes(self, request: web.Request, identity: IdentifiedRequest | None) -> list[trees.Change]:
         body = self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
@@ -129,3 +135,23 @@ class TreeRoutes:
             origin = Origin(prefix + change.path, InodeId(0) if attr.is_dir else attr.ino, 0, 0)
             found.setdefault(self._writer.copies(attr.replication), {})[index] = change.data, origin
         return found
+
+
+def _permitted(change: trees.Change, user: User | None) -> trees.Change:
+    """Return `change` without an owner or group that `user` cannot set. Their set-id bits go too, as with cp -a: the
+    program must not run as the user who copied it."""
+    if user is None:
+        return change
+    metadata, lost_bits = change.metadata, 0
+    if metadata.uid not in (None, user.uid):
+        metadata, lost_bits = replace(metadata, uid=None), stat.S_ISUID
+    if metadata.gid not in (None, *user.all_groups):
+        metadata, lost_bits = replace(metadata, gid=None), lost_bits | stat.S_ISGID
+    if metadata.mode is not None and change.type is not FileType.DIRECTORY:
+        metadata = replace(metadata, mode=metadata.mode & ~lost_bits)
+    return replace(change, metadata=metadata) if lost_bits else change
+
+
+def _makes_directory(change: trees.Change) -> bool:
+    """Such a change may be in several batches, and a later SET gives the directory its attributes."""
+    return change.action is trees.Action.MAKE and change.type is FileType.DIRECTORY

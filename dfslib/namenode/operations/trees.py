@@ -149,6 +149,7 @@ def _make(txn: Txn, tree: _Tree, change: Change, now_ns: int) -> Attr | None:
         if present is None or present.ino != file.ino:
             _vacate(txn, place, change, now_ns)
             link(txn, file.ino, place.parent, place.name, now_ns)
+            txn.end_step()  # later changes of the file are checked on their own
         return None
     if change.type is not FileType.DIRECTORY:
         _vacate(txn, place, change, now_ns)
