@@ -144,8 +144,8 @@ def test_fsspec_moves_out_of_an_export_only_what_it_has_copied(cluster: Cluster,
         patches.setattr(HttpNameNode, "copy_within", copy_then_write)
         with pytest.raises(OSError, match="not removed"):
             fs.mv("/rw/moved", "/interrupted", recursive=True)
-    fs.mv("/rw/moved", "/moved", recursive=True)
-    assert (fs.cat("/moved/late"), fs.info("/moved/early")["mtime"], source.exists()) == (b"late", 1000, False)
+    fs.mv("/rw/moved", "/arrived", recursive=True)
+    assert (fs.cat("/arrived/late"), fs.info("/arrived/early")["mtime"], source.exists()) == (b"late", 1000, False)
 
 
 KILLED = """

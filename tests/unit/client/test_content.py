@@ -302,7 +302,7 @@ def test_two_processes_that_fetch_the_same_file_do_not_mix(tmp_path: Path) -> No
     assert not second.resumable
     second.write(b"second")
     first.write(b"first")
-    first.finish(0o4755, 1)
+    first.finish(lambda descriptor: os.fchmod(descriptor, 0o755))
     assert (tmp_path / "f").read_bytes() == b"first"
     assert (tmp_path / "f").stat().st_mode & 0o7777 == 0o755
     second.remove()
