@@ -33,8 +33,8 @@ COMMAND = Command(
     examples="""\
   dfs fsck && echo all is well
 
-The exit status is 1 where something is missing or broken. "lost" names each file that cannot be read whole at present,
-and whether a datanode that is away has what it lacks.""",
+The exit status is 1 if something is missing or broken. "lost" names each file that cannot be read in full now, and the
+unreachable datanodes that hold the rest. "misplaced" is a block whose replicas could be in more failure domains.""",
     configure=_configure,
     run=_run,
 )

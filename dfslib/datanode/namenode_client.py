@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -77,10 +77,16 @@ class _Reply(NamedTuple):
 
 class NamenodeClient:
     def __init__(
-        self, session: aiohttp.ClientSession, urls: str, trust: Trust, token: str | Path | None = None
+        self,
+        session: aiohttp.ClientSession,
+        urls: str,
+        trust: Trust,
+        token: str | Path | None = None,
+        wall_ns: Callable[[], int] = lambda: 0,
     ) -> None:
         """`urls` as DFS_NAMENODE_URL; the session stays the caller's. `token`, or the file that holds it, is sent only
-        with a request for a key, where an admin token counts as an approval."""
+        with a request for a key, where an admin token counts as an approval. `wall_ns`: reported in heartbeats."""
+        self._wall_ns = wall_ns
         self._token = token
         self._session = session
         self._trust = trust
@@ -162,7 +168,7 @@ class NamenodeClient:
         return await self._call("POST", routes.CLUSTER_REPORT, ReportAnswer, request, _REPORT_TIMEOUT)
 
     async def heartbeat(self, request: HeartbeatRequest) -> HeartbeatAnswer:
-        request = replace(request, readings=self._trust.readings.names)
+        request = replace(request, readings=self._trust.readings.names, time_ms=self._wall_ns() // 10**6)
         timeout = _IN_GROUP_TIMEOUT if len(self._urls) > 1 else _TIMEOUT
         answer, signed = await self._ask("POST", routes.CLUSTER_HEARTBEAT, HeartbeatAnswer, request, timeout)
         self._trust.beaten(answer, signed)

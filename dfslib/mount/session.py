@@ -69,6 +69,8 @@ log = logging.getLogger("dfs.session")
 _RETRY_FIRST_S: Final = 0.05
 _RETRY_MOST_S: Final = 1.0
 """A namenode that has started waits for little longer until mounts tell what they have completed."""
+_TIME_EVERY_S: Final = 1.0
+"""How often a busy mount reports its clock."""
 _SHORT_S: Final = 1.0
 """A connection that ends before."""
 _GOODBYE_S: Final = 2.0
@@ -127,7 +129,7 @@ class SessionClient:
     asked. `timeout_s`: how long a call waits for a namenode that is away. `name`: of the mount, for operators.
     `chance`: keeps apart those that come back after a restart. `since_boot_s` goes on while the machine sleeps, and
     while the process is stopped in the midst of a step: what the namenode allows for a time is over then. `token`: see
-    ShownToken. `on_session`: see Options."""
+    ShownToken. `on_session`: see Options. `wall_ns`: reported to the namenode, which detects clock skew."""
 
     def __init__(
         self,
@@ -141,6 +143,7 @@ class SessionClient:
         tls: ClientTls | None = None,
         predecessors: Predecessors | None = None,
         on_session: Callable[[str, str], None] = lambda session, token: None,
+        wall_ns: Callable[[], int] = lambda: 0,
     ) -> None:
         self._urls = [one.rstrip("/") for one in full_urls(url)]
         self._url = self._urls[0]
@@ -152,6 +155,8 @@ class SessionClient:
         self._since_boot_s = since_boot_s
         self._token = ShownToken(token, full_urls(url))
         self._on_session = on_session
+        self._wall_ns = wall_ns
+        self._time_due_s = 0.0
         self._dialing = Dialing(self._token, tls or ClientTls())
         self._predecessors = predecessors or Predecessors((), url)
         self._id = ""
@@ -307,9 +312,16 @@ class SessionClient:
 
     def _new(self, operation: Operation, *, first: bool) -> tuple[int, Pending]:
         self._seq = seq = self._seq + 1
-        frame = encode(Request(seq, operation, next(iter(self._pending), seq)))
+        frame = encode(Request(seq, operation, next(iter(self._pending), seq), self._time_to_report_ms()))
         self._pending[seq] = pending = Pending(frame, first=first)
         return seq, pending
+
+    def _time_to_report_ms(self) -> int:
+        """Return the wall clock for a request, or 0. A request that queues behind others would arrive late."""
+        if self._pending or not self._ready or (now_s := self._since_boot_s()) < self._time_due_s:
+            return 0
+        self._time_due_s = now_s + _TIME_EVERY_S
+        return self._wall_ns() // 10**6
 
     async def _wait(self, seq: int, pending: Pending, operation: Operation, patient: bool) -> Result:
         try:
@@ -395,7 +407,7 @@ class SessionClient:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 dead = [] if self._id else self._predecessors.find()
-                hello = Hello(PROTOCOL_VERSION, self._name, self._id, dead, VERSION)
+                hello = Hello(PROTOCOL_VERSION, self._name, self._id, dead, VERSION, self._wall_ns() // 10**6)
                 await socket.send_bytes(encode(hello))
                 first = _decode(await socket.receive())
         except (OSError, TimeoutError, aiohttp.ClientError, Unavailable) as error:

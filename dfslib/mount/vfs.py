@@ -103,7 +103,7 @@ class VFS:
         tls = ClientTls.of_environment()
         self._session = SessionClient(
             url, name, self, options.timeout_s, ports.chance, ports.lease_clock.monotonic_s, options.token, tls,
-            Predecessors(options.local_folders, url), options.on_session,
+            Predecessors(options.local_folders, url), options.on_session, clock.wall_ns,
         )  # fmt: skip
         self._tree = KnownTree(options.names, lambda ino: self._forgetting.remembers_no_more(ino))
         self._invalidations = Invalidations(lambda ino: self._leaves.changed(ino))

@@ -7,11 +7,13 @@ from itertools import islice
 from typing import Final
 
 from dfslib.model import REPLICATION_ALL, ROOT, InodeId, NodeId, format_block
+from dfslib.namenode.blocks.placement import is_misplaced
 from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.checkpoint.second_log import SecondLog
 from dfslib.namenode.exports.exporters import Exporters
-from dfslib.namenode.membership.registry import NodeState, Registry
+from dfslib.namenode.health.census import Reach
+from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
@@ -195,23 +197,25 @@ class ClusterStatus:
         return FsckBody(count == 0, totals.files + totals.directories, blocks, count, problems)
 
     def _missing(self, txn: ReadTxn) -> Iterator[list[ProblemBody]]:
-        """For each block that is in use, what is wrong with its copies: where all are lost, for each of its files."""
-        now = self._monotonic()
-        there = {node.id for node in self._registry.readable(now)}
-        known = [node for node in self._registry.all() if self._registry.state(node, now) is not NodeState.DEAD]
+        """Yield the problems of each block in use: one for the block, or one for each file if it is unreadable."""
+        reach = Reach.of(self._registry, self._monotonic())
+        domains = {node.id: node.domain for node in self._registry.all() if node.id in reach.expected}
+        available = set(domains.values())
         for block, record in records.scan_blocks(txn):
-            if not record.live or record.deferred:
+            if not record.wants_copies:
                 continue
-            copies = sum(1 for node in record.nodes if node in there)
-            wanted = wanted_copies(txn, block, self._replication)
-            if wanted == REPLICATION_ALL:
-                wanted = max(1, len(known))
-            if copies >= wanted:
+            asked = wanted_copies(txn, block, self._replication)
+            copies, wanted = reach.replicas(record.nodes, asked)
+            placed = [domains[node] for node in record.nodes if node in domains]
+            if copies >= wanted and not is_misplaced(placed, asked, available):
                 yield []
                 continue
             users = list(dict.fromkeys(str(ino) for ino, _ in records.scan_references(txn, block)))
             if copies:
                 kind, detail = "missing copies", f"{copies} of {wanted} copies are on live datanodes"
+                if copies >= wanted:
+                    kind, detail = "misplaced", f"its {len(placed)} replicas are in too few failure domains: "
+                    detail += ", ".join(sorted(set(placed)))
                 if len(users) > 1:
                     detail += f"; {len(users) - 1} more files use the block"
                 users = users[:1]

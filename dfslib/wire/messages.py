@@ -236,7 +236,8 @@ class DfBody(msgspec.Struct, frozen=True):
 
 
 class ProblemBody(msgspec.Struct, frozen=True):
-    """`kind` is `missing copies`, `lost` (no copy on any live datanode) or `metadata` (a broken invariant)."""
+    """`kind` is `missing copies`, `lost` (no replica on a reachable datanode), `misplaced` (replicas in too few failure
+    domains) or `metadata` (a broken invariant)."""
 
     kind: str
     path: str
@@ -375,6 +376,8 @@ class HeartbeatRequest(msgspec.Struct, frozen=True):
     stored_bytes: Amount = 0
     sent_bytes: Amount = 0
     readings: Annotated[list[str], Meta(max_length=1000)] = []
+    time_ms: Amount = 0
+    """The datanode's wall clock; 0 if it is not given."""
 
     def __post_init__(self) -> None:
         _check_blocks(copied=self.copied, failed=self.failed, bad=self.bad)

@@ -123,6 +123,8 @@ class Hello(Greeting, frozen=True):
     session: str = ""
     dead: Annotated[list[str], msgspec.Meta(max_length=DEAD_MAX)] = []
     version: Version = ""
+    time_ms: int = 0
+    """As in `Request`."""
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
@@ -548,6 +550,8 @@ class Request(msgspec.Struct, frozen=True, array_like=True):
     seq: int
     operation: Operation
     done_below: int = 0
+    time_ms: int = 0
+    """The mount's wall clock, to detect skew; 0 in most requests."""
 
 
 # ------------------------------------------------------------------------------------------ namenode's frames

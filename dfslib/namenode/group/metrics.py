@@ -8,7 +8,11 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from dfslib.namenode.health.facts import Facts
+from dfslib.namenode.health.metrics import state_metrics
+from dfslib.namenode.health.rules import assess
 from dfslib.wire.group import GroupBody
+from dfslib.wire.messages import ClusterBody
 
 
 class GroupCollector(Collector):
@@ -36,7 +40,16 @@ class GroupCollector(Collector):
         ]
 
 
+class _NoLeaderCollector(Collector):
+    """Reports the health in the place of a leader."""
+
+    def collect(self) -> list[GaugeMetricFamily]:
+        return state_metrics(assess(Facts(ClusterBody("", "", 0, "", 0, 0.0, 0, []), has_leader=False)))
+
+
 def text_of_follower(group: GroupBody) -> bytes:
     registry = CollectorRegistry()
     registry.register(GroupCollector(lambda: group, leads=False))
+    if not any(one.role == "leader" for one in group.namenodes):
+        registry.register(_NoLeaderCollector())
     return generate_latest(registry)

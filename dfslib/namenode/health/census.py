@@ -123,6 +123,7 @@ class Census:
         self._monotonic = monotonic
         self._repair_progress = repair_progress
         self._reach: Reach | None = None
+        self._is_indexed = False
         self._pass: _Pass | None = None
         """The one that is under way."""
         self._last: BlockCounts | None = None
@@ -148,13 +149,15 @@ class Census:
     def _step(self) -> float | None:
         """Return the time that the step took, or None if no more are needed."""
         began_s = self._monotonic()
-        if (reach := Reach.of(self._registry, began_s)) != self._reach:
-            self._reach, self._pass, self._last = reach, None, None
+        reach, is_indexed = Reach.of(self._registry, began_s), self._engine.read(self._can_use_indexes)
+        if (reach, is_indexed) != (self._reach, self._is_indexed):
+            self._reach, self._is_indexed, self._pass, self._last = reach, is_indexed, None, None
         if self._pass is None:
             now_at = (self._repair_progress(), self._engine.history.head.number)
             if not self._is_due(now_at, began_s):
                 return None
-            self._pass, self._began_at = self._engine.read(partial(self._begin, reach)), now_at
+            self._pass = self._engine.read(lambda txn: _Pass(txn, reach, self._replication, is_indexed=is_indexed))
+            self._began_at = now_at
         self._engine.read(partial(self._pass.step, self._monotonic))
         took_s = self._monotonic() - began_s
         self._pass.spent_s += took_s
@@ -172,6 +175,11 @@ class Census:
         has_changed = now_at[0] != self._began_at[0] if is_well else now_at != self._began_at
         return has_changed and now_s >= self._next_s
 
-    def _begin(self, reach: Reach, txn: ReadTxn) -> _Pass:
+    def _can_use_indexes(self, txn: ReadTxn) -> bool:
+        """Not before the survey has marked what a new default replication or, under `all`, a new datanode lacks."""
         index = holders.find_index(txn)
-        return _Pass(txn, reach, self._replication, is_indexed=index is not None and index.is_kept)
+        if index is None or not index.is_kept or index.replication != self._replication:
+            return False
+        if self._replication != REPLICATION_ALL:
+            return True
+        return index.after is None and {one.id for one in self._registry.all() if not one.drained} <= set(index.nodes)

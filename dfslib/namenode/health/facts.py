@@ -50,8 +50,6 @@ class Facts(NamedTuple):
     drained: Collection[str] = ()
     """The ids of datanodes that an operator is removing."""
     blocks: BlockCounts = BlockCounts()
-    misplaced: int = 0
-    """Blocks whose replicas are in fewer failure domains than they could be."""
     copies_per_s: float = 0.0
     """The recent speed of repair; 0 if it is not known."""
     write_refusal: str = ""

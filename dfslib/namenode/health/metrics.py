@@ -6,21 +6,25 @@ from prometheus_client.core import GaugeMetricFamily
 
 from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.rules import assess
-from dfslib.wire.health import LEVELS
+from dfslib.wire.health import LEVELS, ClusterHealthBody
 
 
-def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
-    """The block counts are left out while the metadata is not open: they are unknown, not zero."""
-    health = assess(facts)
+def state_metrics(health: ClusterHealthBody) -> list[GaugeMetricFamily]:
     state = GaugeMetricFamily("dfs_health", "0: ok, 1: degraded, 2: critical", value=LEVELS[health.state])
     findings = GaugeMetricFamily("dfs_health_finding", "1 for each current finding", labels=["code", "severity"])
     for finding in health.findings:
         findings.add_metric([finding.code, finding.severity], 1)
+    return [state, findings]
+
+
+def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
+    """The block counts are left out while the metadata is not open: they are unknown, not zero."""
+    found = state_metrics(assess(facts))
     if facts.cluster.metadata.state != "open":
-        return [state, findings]
+        return found
     counts = (
         ("unavailable", "Blocks without a replica on a reachable datanode", facts.blocks.unavailable),
         ("under_replicated", "Readable blocks with too few reachable replicas", facts.blocks.under_replicated),
-        ("misplaced", "Blocks with replicas in too few failure domains", facts.misplaced),
+        ("misplaced", "Blocks with replicas in too few failure domains", facts.cluster.repair.misplaced),
     )
-    return [state, findings, *(GaugeMetricFamily(f"dfs_blocks_{name}", text, value=n) for name, text, n in counts)]
+    return [*found, *(GaugeMetricFamily(f"dfs_blocks_{name}", text, value=n) for name, text, n in counts)]

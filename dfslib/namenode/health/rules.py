@@ -113,7 +113,9 @@ def _replicas(facts: Facts) -> _Findings:
         if len(blocks.short) > 1:
             replicas = f"too few replicas, in the worst case {have} of {wanted}"
         risk = (
-            "One more failure can lose data." if have == 1 else f"The data survives {_count(have - 1, 'more failure')}."
+            "One more disk failure can lose data."
+            if have == 1
+            else f"The data survives {_count(have - 1, 'more disk failure')}."
         )
         yield FindingBody(
             "blocks_under_replicated",
@@ -122,11 +124,11 @@ def _replicas(facts: Facts) -> _Findings:
             f"{_readability(blocks)} {risk}",
             _repair_outlook(facts),
         )
-    if facts.misplaced:
+    if misplaced := facts.cluster.repair.misplaced:
         yield FindingBody(
             "blocks_misplaced",
             DEGRADED,
-            f"{_count(facts.misplaced, 'block has', 'blocks have')} replicas in too few failure domains.",
+            f"{_count(misplaced, 'block has', 'blocks have')} replicas in too few failure domains.",
             "The failure of one domain can take several replicas of a block, or all of them.",
             "Replicas are moved automatically. If the number does not fall, free space in the other domains.",
         )

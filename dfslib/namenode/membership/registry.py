@@ -16,6 +16,7 @@ from dfslib.model import BLOCK_SIZE, NodeId, is_exporter
 from dfslib.namenode.membership.incarnations import GONE_S, Admitted, Presence
 from dfslib.namenode.membership.standings import Standings
 from dfslib.namenode.namespace.records import AdmittedRecord, NodeRecord
+from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.server_urls import place_of
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
@@ -104,6 +105,7 @@ class Datanode:
     """Of the process that joined; empty if its volume could not record one."""
     joins: int = 0
     """Counts the processes that joined, to tell what one acknowledged from what its successor has."""
+    clock: ClockOffset = field(default_factory=ClockOffset)
     rivals: dict[str, int] = field(default_factory=dict)
     """Other incarnations that asked for its place, and its `beat` when they came."""
     named_domain: str = ""
@@ -302,6 +304,7 @@ class Registry:
         if node.unsure:
             node.unsure_for_s += min(_BEAT_S, now_s - node.beat_s)
         node.beat_s = now_s
+        node.clock.add(request.time_ms, now_ns, now_s)
         node.last_seen_ns, node.heard_s = now_ns, now_s
         node.lost = False
         node.beat += 1

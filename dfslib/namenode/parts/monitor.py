@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from dfslib.errors import NoSpace, NotEnoughDatanodes
 from dfslib.namenode.health.census import Census
 from dfslib.namenode.health.facts import Facts, Skew, Space
+from dfslib.namenode.health.follower_clocks import FollowerClocks
 from dfslib.namenode.health.rules import assess
 from dfslib.namenode.metadata.failures import FULL_BYTES
 from dfslib.namenode.parts.blocks import Blocks
@@ -20,9 +21,11 @@ from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import ClusterBody, MetadataBody
 
 _EVERY_S: Final = 0.5
+_CLOCKS_EVERY_S: Final = 10
 _SPEED_SAMPLES: Final = 60
 """Repair's speed is the mean over about half a minute."""
 _COMMIT_BYTES: Final = 64 << 20
@@ -41,6 +44,7 @@ class Monitor:
         blocks: Blocks,
         sessions: Sessions,
         count_waiting: Callable[[], int],
+        group: Callable[[], GroupBody],
     ) -> None:
         self._given = given
         self._engine = store.engine
@@ -53,11 +57,16 @@ class Monitor:
         self._census = Census(
             store.engine, peers.registry, given.replication, self._monotonic, lambda: blocks.repair.progress
         )
+        self._followers = FollowerClocks(group, peers.tls, given.ports.clock.wall_ns)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
         """When repair had made how many copies, while it is at work."""
         self._archived: tuple[int | None, float] | None = None
         """The last archived commit, and when the archive was last seen to advance or to be complete."""
-        self.chores: Final = (Chore(self._census.run_once, _EVERY_S, "census"), Chore(self._sample, _EVERY_S, "health"))
+        self.chores: Final = (
+            Chore(self._census.run_once, _EVERY_S, "census"),
+            Chore(self._sample, _EVERY_S, "health"),
+            Chore(self._followers.run_once, _CLOCKS_EVERY_S, "clocks"),
+        )
 
     async def _sample(self) -> None:
         """Record the progress of repair and of the metadata archive."""
@@ -134,4 +143,7 @@ class Monitor:
         return self._keeper.detail or next(filter(None, (one.refusal_at(now_s) for one in self._registry.all())), "")
 
     def _skews(self) -> list[Skew]:
-        return []
+        now_s = self._monotonic()
+        nodes = [Skew("datanode", one.id[:8], one.clock.ahead_s(now_s)) for one in self._registry.readable(now_s)]
+        mounts = [Skew("mount", one.name, one.clock.ahead_s(now_s)) for one in self._sessions.all() if one.connection]
+        return [*nodes, *self._followers.skews, *mounts]

@@ -76,7 +76,9 @@ class Running:
             policy,
             clients.had_token,
         )
-        monitor = Monitor(given, store, peers, copies, blocks, files.sessions, acceptance.count_waiting)
+        monitor = Monitor(
+            given, store, peers, copies, blocks, files.sessions, acceptance.count_waiting, namenodes.standing
+        )
         self.setup: Final = SetupCode(clients, keeper.cluster, given.ports.chance, monotonic_s)
         self.authenticator: Final = Authenticator(policy, clients, keeper.cluster, self.setup)
         cluster_routes = ClusterRoutes(

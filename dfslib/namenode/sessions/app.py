@@ -34,6 +34,7 @@ from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import LEAVE_S, Session
 from dfslib.namenode.sessions.table import Sessions, seen_by
 from dfslib.runtime.audit import NOBODY_KNOWN, audit
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.answers import answer_json
@@ -83,8 +84,10 @@ class SessionRoutes:
         tasks: Tasks,
         limits: Limits,
         may_answer: Callable[[], bool] = lambda: True,
+        clock: Clock | None = None,
     ) -> None:
-        """`may_answer`: no other namenode can lead the group at this moment."""
+        """`may_answer`: no other namenode can lead the group at this moment. `clock`: to compare with mounts'."""
+        self._clock = clock
         self._may_answer = may_answer
         self._sessions = sessions
         self._requests = requests
@@ -163,6 +166,7 @@ class SessionRoutes:
                 session = await self._sessions.begin(hello.name)
                 session.payer = payer
         session.version = hello.version
+        self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
         session.may_rely = who.user is None and not who.is_bound
         restarted, told = session.known_before, self._sessions.tell_nodes()
@@ -193,6 +197,7 @@ class SessionRoutes:
                 session.send(Failure(-1, InvalidArgument.code, f"no frame of a session: {error}"))
                 return
             self._sessions.leaves.heard(session)
+            self._note_time(session, request.time_ms)
             if isinstance(request.operation, Goodbye):
                 self._sessions.disconnected(session, connection)
                 await self._sessions.end(session)
@@ -207,6 +212,10 @@ class SessionRoutes:
                 except ConnectionError:
                     return
             await asyncio.sleep(0)  # what has come in advance waits for everybody else's turn
+
+    def _note_time(self, session: Session, time_ms: int) -> None:
+        if time_ms and self._clock is not None:
+            session.clock.add(time_ms, self._clock.wall_ns(), self._clock.monotonic_s())
 
     def _take(self, session: Session, request: Request) -> None:
         if self._leaves_to_others(session):

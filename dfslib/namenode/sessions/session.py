@@ -19,6 +19,7 @@ from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.operations.recalls import Told
 from dfslib.namenode.sessions.connection import Connection
+from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.wire.session import Answer, Attributes, Failure, Invalidate, Nodes, Recall, Waiting, encode
 
 LEAVE_S: Final = 1.0
@@ -60,6 +61,7 @@ class Session:
         """It may open again what has no name any more."""
         self.version = ""
         """The release that the mount stated when it last connected."""
+        self.clock: Final = ClockOffset()
         self.who = ANYBODY
         """Whose mount it is, as he showed when it last came."""
         self.payer = ""

@@ -1,0 +1,48 @@
+# Prometheus alerting rules for DFS. docs/monitoring.md has the scrape configuration and the codes of findings.
+# The rules aggregate over instances, so that an alert stays pending or firing when another namenode takes the lead.
+groups:
+  - name: dfs
+    rules:
+      - alert: DfsCritical
+        expr: max by (cluster, code) (dfs_health_finding{severity="critical"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "DFS cannot serve some reads or writes: {{ $labels.code }}"
+          description: Run `dfs status` to see what it means for the data and what to do.
+
+      - alert: DfsNamenodesDown
+        expr: max by (cluster) (up{job="dfs-namenode"}) == 0 or absent(up{job="dfs-namenode"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No DFS namenode answers Prometheus
+          description: Check that a namenode runs, that the job dfs-namenode exists, and that its token is valid.
+
+      - alert: DfsDegraded
+        expr: max by (cluster, code) (dfs_health_finding{severity="degraded"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "DFS is degraded: {{ $labels.code }}"
+          description: Run `dfs status` to see what it means for the data and what to do.
+
+      - alert: DfsSpaceRunningOut
+        expr: predict_linear(max by (cluster) (dfs_available_bytes)[6h:5m], 2 * 86400) < 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: DFS will be full within two days at the current rate
+          description: Delete files or add a datanode.
+
+      - alert: DfsDatanodeBadBlocks
+        expr: increase(dfs_datanode_bad_blocks_total[1h]) > 0 or increase(dfs_datanode_scrub_bad_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The datanode {{ $labels.instance }} has found damaged blocks"
+          description: They are replaced from other replicas. Check this datanode's disk.

@@ -1,0 +1,26 @@
+"""Estimates how far a peer's wall clock is from this one, from the times that its messages carry."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+_SAMPLES: Final = 3
+_VALID_S: Final = 600.0
+"""An idle mount sends nothing, and its clock may have been corrected meanwhile."""
+
+
+class ClockOffset:
+    """A delayed message makes a clock look slow, so the smallest of the last few offsets counts."""
+
+    def __init__(self) -> None:
+        self._samples: deque[tuple[float, float]] = deque(maxlen=_SAMPLES)
+
+    def add(self, peer_ms: int, own_ns: int, now_s: float) -> None:
+        """Record a peer's time on arrival; 0 means that the message had none. `now_s` is monotonic."""
+        if peer_ms:
+            self._samples.append((now_s, peer_ms / 1e3 - own_ns / 1e9))
+
+    def ahead_s(self, now_s: float) -> float:
+        """Return how far the peer is ahead; 0 without recent samples."""
+        return min((ahead_s for at_s, ahead_s in self._samples if now_s - at_s < _VALID_S), key=abs, default=0.0)
