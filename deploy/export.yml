@@ -41,4 +41,4 @@ services:
       restart_policy: {condition: any, delay: 1s}
 
 volumes:
-  export:
+  export: {driver: local}

@@ -33,4 +33,4 @@ services:
       restart_policy: {condition: any, delay: 1s}
 
 volumes:
-  redis:
+  redis: {driver: local}

@@ -11,4 +11,5 @@ services:
 
 volumes:
   data:
+    driver: local
     name: '{{index .Service.Labels "com.docker.stack.namespace"}}_data_{{.Task.Slot}}'
