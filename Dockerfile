@@ -2,13 +2,14 @@
 ARG BASE_IMAGE=python:3.12-slim-bookworm
 
 FROM ${BASE_IMAGE} AS build
-# One virtual environment, exactly as locked; the final image gets it without pip's caches and without a compiler, without
-# what `dfs ca` needs, since the key of a CA belongs on no server, and without what colours source code for rich.
+# One virtual environment, exactly as locked. The final image has no pip, no compiler, no source maps, no syntax colouring,
+# and nothing that `dfs ca` needs, since the key of a CA belongs on no server.
 RUN python3 -m venv /opt/dfs
 COPY requirements/runtime.lock /tmp/runtime.lock
 RUN /opt/dfs/bin/python -m pip install --no-cache-dir --disable-pip-version-check --no-compile \
         --require-hashes -r /tmp/runtime.lock \
     && /opt/dfs/bin/python -m pip uninstall -y --quiet cryptography cffi pycparser pygments setuptools pip \
+    && find /opt/dfs -name '*.map' -path '*/swagger_ui_bundle/*' -delete \
     && find /opt/dfs -depth -name __pycache__ -type d -exec rm -r {} +
 COPY server.py dfs.py name_node.py data_node.py export_node.py http_client.py /opt/dfs/app/
 COPY dfs /opt/dfs/app/dfs

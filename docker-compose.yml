@@ -27,6 +27,8 @@ services:
       DFS_NODE_CLASS: name_node.NameNode
       # Datanodes join here without a secret or an approval. NEVER publish this port.
       DFS_JOIN_PORT: "8190"
+      # Only in the stack's network, which a swarm host's own processes cannot reach.
+      DFS_JOIN_HOST: hostname
       DFS_AUTH: ${DFS_AUTH:-}
       DFS_JOIN: ${DFS_JOIN:-}
       DFS_REPLICATION: ${DFS_REPLICATION:-all}

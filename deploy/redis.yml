@@ -7,6 +7,7 @@ services:
   name:
     environment:
       DFS_LOG_URL: redis://redis:6379/0
+    networks: [default, redis]
     deploy:
       replicas: ${NAME_REPLICAS:-2}
       placement:
@@ -14,7 +15,8 @@ services:
 
   redis:
     image: ${REDIS_IMAGE:-redis:7}
-    # Only the stack's network reaches it. Never publish its port: it has no password.
+    # It has no password: never publish its port, and attach it to no other network.
+    networks: [redis]
     command: redis-server --appendonly yes --appendfsync always --save "" --maxmemory-policy noeviction --protected-mode no
     user: redis
     read_only: true
@@ -31,6 +33,11 @@ services:
         constraints: [node.labels.dfs.redis == true]
       update_config: {order: stop-first}
       restart_policy: {condition: any, delay: 1s}
+
+networks:
+  default: {}
+  # An internal network has no link to docker_gwbridge, by which a swarm host's own processes would reach the Redis.
+  redis: {internal: true}
 
 volumes:
   redis: {driver: local}

@@ -348,8 +348,13 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_JOIN_PORT", _port, None, ("namenode",),
-        "a second port, on which new servers need neither the secret nor an approval; only the cluster's own network "
-        "may reach it",
+        "a second port, on which new servers need no approval; only the cluster's own network may reach it; with a "
+        "secret (`DFS_SECRET_FILE`), the port admits nobody by itself",
+    ),
+    Setting(
+        "DFS_JOIN_HOST", _text, None, ("namenode",),
+        "address or host name on which the join port listens, and only on that network interface; `hostname`: this "
+        "machine's or container's own name; unset: `DFS_HOST`",
     ),
     Setting(
         "DFS_TLS_CERT", _pem, None, _SERVERS,

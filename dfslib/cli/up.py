@@ -63,6 +63,7 @@ _GIVE_S: Final = 10.0
 _OWN: Final = (
     "DFS_NODE_CLASS", "DFS_HOST", "DFS_PORT", "DFS_DB_PATH", "DFS_FS_ROOT", "DFS_NAMENODE_URL",
     "DFS_ADVERTISE_HOST", "DFS_PUBLIC_URL", "DFS_NEW_CLUSTER", "DFS_NODE_ID", "DFS_PEERS", "DFS_JOIN_PORT",
+    "DFS_JOIN_HOST",
 )  # fmt: skip
 _REREAD: Final = ("DFS_SECRET_FILE", "DFS_TLS_CERT", "DFS_TLS_CA")
 """Files that servers read again at SIGHUP. It ends those that have none."""

@@ -92,6 +92,8 @@ class NameNode:
         credentials = Credentials(settings, env.get("DFS_SECRET_FILE", ""))
         if settings["DFS_JOIN_PORT"] == settings["DFS_PORT"]:
             raise ConfigError("DFS_JOIN_PORT must differ from DFS_PORT: anyone who reaches it can add a datanode")
+        if settings["DFS_JOIN_HOST"] and not settings["DFS_JOIN_PORT"]:
+            raise ConfigError("DFS_JOIN_HOST says where the join port listens: set DFS_JOIN_PORT too, or unset it")
         if settings["DFS_NODE_ID"] and not settings["DFS_PEERS"]:
             raise ConfigError("DFS_NODE_ID (--id) is one of a group, which DFS_PEERS (--peers) has to name")
         if settings["DFS_PEERS"] and settings["DFS_LOG_URL"]:

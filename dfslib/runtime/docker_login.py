@@ -45,6 +45,7 @@ class _Container(NamedTuple):
 
     id: str
     stack: tuple[str, str]
+    service: str
     variables: Mapping[str, str]
     ports: Mapping[str, Any]
 
@@ -104,7 +105,7 @@ def _look(endpoint: str, urls: Sequence[str], limit_s: float) -> str:
                 published = [*_host_ports(stack), *_mesh_ports(engine, namenode)]
                 names = _trusted_names(stack)
                 if all(_leads_to(url, addresses[url], names, published) for url in urls):
-                    return _create_token(engine, namenode)
+                    return _create_token(engine, [one for one in stack if _namenode_port(one.variables)])
     except (docker.errors.DockerException, OSError) as error:
         raise Unavailable(f"the Docker engine failed: {error}") from error
     return ""
@@ -142,7 +143,8 @@ def _containers(engine: APIClient) -> Iterator[_Container]:
         labels = found["Config"].get("Labels") or {}
         stack = next(((name, labels[name]) for name in _STACK_LABELS if name in labels), ("", found["Id"]))
         ports = found["NetworkSettings"].get("Ports") or {}
-        yield _Container(found["Id"], stack, _variables(found["Config"]), ports)
+        service = labels.get("com.docker.swarm.service.name", "")
+        yield _Container(found["Id"], stack, service, _variables(found["Config"]), ports)
 
 
 def _variables(spec: Mapping[str, Any]) -> dict[str, str]:
@@ -197,9 +199,18 @@ def _listens(address: _Address, port: int) -> bool:
     return True
 
 
-def _create_token(engine: APIClient, namenode: _Container) -> str:
-    run = engine.exec_create(namenode.id, [*_CREATE, token_name()])["Id"]
-    out, err = ((part or b"").decode(errors="replace").strip() for part in engine.exec_start(run, demux=True))
-    if read_token(out) is None:
-        raise Unavailable(f"`dfs token create` failed in the container {namenode.id[:12]}: {err[-300:] or 'no token'}")
-    return out
+def _create_token(engine: APIClient, namenodes: Sequence[_Container]) -> str:
+    """Try each namenode: on a database and without a secret, only the leader's key is accepted. Raises Unavailable."""
+    for namenode in namenodes:
+        run = engine.exec_create(namenode.id, [*_CREATE, token_name()])["Id"]
+        out, err = ((part or b"").decode(errors="replace").strip() for part in engine.exec_start(run, demux=True))
+        if read_token(out) is not None:
+            return out
+    if namenode.service and namenode.variables.get("DFS_LOG_URL") and not namenode.variables.get("DFS_SECRET_FILE"):
+        reason = err.partition("\n")[0][:300]
+        raise Unavailable(
+            "only the leading namenode can create a token: on its host, run "
+            f"`docker exec $(docker ps -q -f name={namenode.service} | head -1) dfs token create --admin`; "
+            f"`docker service ps {namenode.service}` lists the hosts to try. The namenode here reported: {reason}"
+        )
+    raise Unavailable(f"`dfs token create` failed in the container {namenode.id[:12]}: {err[-300:] or 'no token'}")

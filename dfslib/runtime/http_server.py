@@ -11,6 +11,7 @@ from typing import Any, Final, cast
 from aiohttp import StreamReader, web
 
 from dfslib.errors import InvalidArgument
+from dfslib.runtime.listeners import open_listeners
 from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ServerTls
 from dfslib.runtime.tls_site import TlsSite
@@ -63,15 +64,18 @@ class HttpServer:
 
         server.request_factory = make_tracked_request
 
-    async def listen(self, host: str, port: int, tls: ServerTls | None = None) -> None:
-        """Accept connections on one more address. Raises OSError."""
-        if tls is None:
-            loop = asyncio.get_running_loop()
-            self._listeners.append(await loop.create_server(self.protocol, host, port, backlog=_BACKLOG))
-        else:
+    async def listen(self, host: str, port: int, tls: ServerTls | None = None, *, is_confined: bool = False) -> None:
+        """Accept connections on one more address. Raises OSError. `is_confined`: see `open_listeners`."""
+        loop = asyncio.get_running_loop()
+        if tls is not None:
             site = TlsSite(self.protocol, host, port, tls.context, _BACKLOG, tls.most)
-            await site.start()
+            await site.start(is_confined=is_confined)
             self._tls_sites.append(site)
+        elif is_confined:
+            for listener in await open_listeners(host, port, _BACKLOG, is_confined=True):
+                self._listeners.append(await loop.create_server(self.protocol, sock=listener, backlog=_BACKLOG))
+        else:
+            self._listeners.append(await loop.create_server(self.protocol, host, port, backlog=_BACKLOG))
 
     def protocol(self) -> asyncio.Protocol:
         """Return the protocol for a new connection."""

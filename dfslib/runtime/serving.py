@@ -64,8 +64,9 @@ class Node(Protocol):
     """What its answers say that it is (wire/servers.py)."""
     event_loop: ClassVar[str]
     """`uvloop`, or `asyncio` (the default) whose `sendfile` is real."""
-    extra_ports: Sequence[int]
-    """Further ports on which the same application is served."""
+    extra_ports: Sequence[tuple[str | None, int]]
+    """Further hosts and ports on which the same application is served. A port with a host accepts connections only on
+    that host's network interfaces; None stands for the server's own host, without that limit."""
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Node:
@@ -227,8 +228,9 @@ async def serve_in_loop(
 
     try:
         await runner.setup()
-        for one in (*getattr(node, "extra_ports", ()), port):
-            await runner.listen(host, one, tls)
+        for extra_host, extra_port in getattr(node, "extra_ports", ()):
+            await runner.listen(extra_host or host, extra_port, tls, is_confined=extra_host is not None)
+        await runner.listen(host, port, tls)
         work = [node.run_while_serving] if hasattr(node, "run_while_serving") else []
         if hasattr(node, "until_ready"):
             work.append(tell_when_ready)

@@ -24,6 +24,7 @@ from dfslib.runtime import logins
 from dfslib.runtime.logins import Login
 from dfslib.runtime.logs import event
 from dfslib.security.setup_codes import read_setup_code
+from dfslib.security.tokens import claims_operator
 
 log = logging.getLogger("dfs.login")
 
@@ -87,6 +88,11 @@ class ShownToken:
             return NoToken(
                 "the namenode does not accept this setup code: it changes at each start, and replaces a token only "
                 f"until the metadata is open; after that, run `{command}`"
+            )
+        if claims_operator(refused):
+            return NoToken(
+                "the namenode does not accept this key or secret: it is another cluster's, the clocks differ, or "
+                "another namenode leads and has a key of its own; run the command on the leader's host"
             )
         if not refused:
             return NoToken(f"the namenode requires a token: run `{command}`")

@@ -13,6 +13,7 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
+from dfslib.runtime.listeners import open_listeners
 from dfslib.runtime.logs import event
 from dfslib.runtime.rates import Rate, payer_at
 from dfslib.wire.servers import NEEDS_TLS, SPEAKS_HTTPS
@@ -62,19 +63,10 @@ class TlsSite:
         self._listening: list[asyncio.Task[None]] = []
         self._greetings: dict[asyncio.Task[None], None] = {}
 
-    async def start(self) -> None:
-        """Raises OSError."""
-        loop = asyncio.get_running_loop()
-        found = await loop.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        listeners: list[socket.socket] = []
-        try:
-            for family, address in dict.fromkeys((one[0], one[4]) for one in found):
-                listeners.append(_listen(family, address, self._size))
-        except OSError:
-            for listener in listeners:
-                listener.close()
-            raise
-        self._listening = [loop.create_task(self._accept(listener), name="accept") for listener in listeners]
+    async def start(self, *, is_confined: bool = False) -> None:
+        """Raises OSError. `is_confined`: see `open_listeners`."""
+        listeners = await open_listeners(self._host, self._port, self._size, is_confined=is_confined)
+        self._listening = [asyncio.create_task(self._accept(listener), name="accept") for listener in listeners]
 
     async def stop(self) -> None:
         tasks = [*self._listening, *self._greetings]
@@ -122,22 +114,6 @@ class TlsSite:
                     await loop.connect_accepted_socket(self._protocol, connection, ssl=self._context)
         except OSError as error:  # also TimeoutError and ssl.SSLError: strangers, and clients that do not believe us
             log.debug(event("no TLS", reason=str(error) or type(error).__name__))
-
-
-def _listen(family: int, address: object, backlog: int) -> socket.socket:
-    """Raises OSError."""
-    listener = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
-            listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        listener.setblocking(False)
-        listener.bind(address)  # type: ignore[arg-type]  # as getaddrinfo gives it
-        listener.listen(backlog)
-    except BaseException:
-        listener.close()
-        raise
-    return listener
 
 
 async def _speaks_tls(connection: socket.socket, wait_s: float) -> bool:

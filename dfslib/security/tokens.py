@@ -43,7 +43,7 @@ def read_token(text: str) -> Token | None:
 
 def is_token(text: str) -> bool:
     """Whether it is meant as one."""
-    return read_token(text) is not None or text.startswith(_OF_ROOT)
+    return read_token(text) is not None or claims_operator(text)
 
 
 def operator_token(root: Root, now_s: float) -> str:
@@ -51,8 +51,13 @@ def operator_token(root: Root, now_s: float) -> str:
     return _OF_ROOT + passes.make_pass(root.first.of_operators(), passes.EVERYTHING, now_s)
 
 
+def claims_operator(text: str) -> bool:
+    """Whether `text` was made from a root key, valid or not."""
+    return text.startswith(_OF_ROOT)
+
+
 def is_of_operator(root: Root, text: str, now_s: float) -> bool:
-    if not text.startswith(_OF_ROOT):
+    if not claims_operator(text):
         return False
     for key in root.keys:
         with suppress(AccessDenied):

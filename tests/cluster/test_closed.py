@@ -209,6 +209,15 @@ def test_the_join_port_admits_servers_but_no_clients(closed: Cluster) -> None:
     assert Stranger(inner, revoked).enrol().error == "EUNPROVEN"
 
 
+def test_the_join_port_listens_only_on_the_join_host(closed: Cluster) -> None:
+    elsewhere = use_join_port(closed)
+    closed.namenode.env["DFS_JOIN_HOST"] = "127.0.0.2"
+    start_for_code(closed.namenode)
+    assert Stranger(elsewhere.replace("127.0.0.1", "127.0.0.2"), "f" * 32).enrol().status == 200
+    with pytest.raises(ConnectionRefusedError):
+        Stranger(elsewhere, "e" * 32).enrol()
+
+
 def test_only_an_admin_token_stands_for_an_approval(closed: Cluster) -> None:
     admin = log_in(closed.url, start_for_code(closed.namenode)).json()["token"]
     writer = call(closed.url, "POST", routes.TOKENS, **bearer(admin)).json()["token"]

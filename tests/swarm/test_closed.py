@@ -15,7 +15,7 @@ from aiohttp import web
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.datanode.node import DataNode
 from dfslib.namenode.node import NameNode
-from dfslib.runtime import logins
+from dfslib.runtime import docker_login, logins
 from dfslib.runtime.docker_login import token_from_engine
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import routes
@@ -38,7 +38,7 @@ _INTRODUCTION = json.dumps({"node_id": "f" * 32, "protocol": PROTOCOL_VERSION})
 
 
 def new_stack(name, image, *overlays, **env):
-    made = Stack(name, image, [*_OVERLAYS, *overlays], **env)
+    made = Stack(name, image, list(dict.fromkeys([*_OVERLAYS, *overlays])), **env)
     made.url = made.url.replace("localhost", "127.0.0.1")
     return made
 
@@ -81,6 +81,14 @@ def deploy(on_swarm):
         one.remove(volumes=True)
 
 
+@pytest.fixture
+def redis_image(on_swarm):
+    """Also labels this host as the one for the Redis."""
+    node = engine.client().nodes.list()[0]
+    node.update(node.attrs["Spec"] | {"Labels": {"dfs.redis": "true"}})
+    return engine.redis_image()
+
+
 def published_ports(stack):
     """Return the published port for each port in a container, as swarm reports them."""
     services = engine.client().services.list(filters={"label": f"com.docker.stack.namespace={stack.name}"})
@@ -106,6 +114,23 @@ def requests_for(method, pattern):
         return
     for one in ("GET", "PUT", "POST", "PATCH", "DELETE"):  # a route that only rejects what no other one matches
         yield one, path, (401, 403, 404, 405)
+
+
+def reachable_from_host(container, port):
+    """Return the container's addresses at which this host reaches `port` through docker_gwbridge.
+
+    Choosing the interface needs no privileges, and keeps every packet on the test engine's bridge.
+    """
+    addresses = container.exec_run(["hostname", "--all-ip-addresses"]).output.decode().split()
+    assert addresses
+    reached = []
+    for address in (one for one in addresses if ":" not in one):
+        with socket.socket() as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"docker_gwbridge")
+            client.settimeout(5)
+            if client.connect_ex((address, port)) == 0:
+                reached.append(address)
+    return reached
 
 
 def test_the_setup_code_logs_in_from_anywhere(cluster):
@@ -153,6 +178,26 @@ def test_every_route_of_every_published_port_is_closed(cluster, tmp_path):
     with HttpNameNode(cluster.url, token=token) as dfs:
         assert dfs.cat(f"/{_SECRET}") == b"secret-content"
         assert len(dfs.status().nodes) == 1
+
+
+def test_the_host_cannot_reach_the_join_port(cluster):
+    (namenode,) = cluster.containers("name")
+    assert len(reachable_from_host(namenode, 8180)) > 1, "an address alone does not keep the host out"
+    assert reachable_from_host(namenode, 8190) == []
+
+
+def test_the_join_port_does_not_listen_in_the_ingress_network(deploy, monkeypatch):
+    """Tasks are attached to that network also on a kernel without IPVS."""
+    monkeypatch.setattr(sys.modules[__name__], "_OVERLAYS", [])
+    stack = deploy()
+    wait_until(lambda: stack.containers("name", health="healthy"), "the namenode answers", 2 * DEADLINE_S, 0.5)
+    (namenode,) = stack.containers("name")
+    networks = namenode.attrs["NetworkSettings"]["Networks"]
+    assert networks.keys() == {"ingress", f"{stack.name}_default"}
+    table = namenode.exec_run(["cat", "/proc/net/tcp"]).output.decode()
+    listening = re.findall(rf"(\w{{8}}):{8190:04X} 0{{8}}:0000 0A", table)
+    addresses = [socket.inet_ntoa(int(one, 16).to_bytes(4, sys.byteorder)) for one in listening]
+    assert addresses == [networks[f"{stack.name}_default"]["IPAddress"]]
 
 
 @pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="/dev/fuse is missing: nothing can be mounted here")
@@ -236,15 +281,49 @@ def test_an_export_joins_as_an_overlay(deploy, with_engine, tmp_path):
         wait_until(lambda: any(one.state != "away" for one in dfs.status().exports), "it is exported", pause_s=0.5)
 
 
-def test_the_redis_overlay_is_closed_and_works(deploy, with_engine):
-    node = engine.client().nodes.list()[0]
-    node.update(node.attrs["Spec"] | {"Labels": {"dfs.redis": "true"}})
-    stack = deploy("redis", REDIS_IMAGE=engine.redis_image(), NAME_REPLICAS="1")
+def test_the_redis_overlay_is_closed_and_works(deploy, with_engine, redis_image):
+    stack = deploy("redis", REDIS_IMAGE=redis_image, NAME_REPLICAS="1")
     stack.wait_settled()
     assert requests.get(f"{stack.url}fs/", timeout=DEADLINE_S).status_code == 401
     assert Stranger(stack.url, "f" * 32).enrol().error == "EUNPROVEN"
     assert published_ports(stack).keys() == {8180, 8181}
+    assert reachable_from_host(stack.containers("name")[0], 8190) == []
+    assert reachable_from_host(stack.containers("redis")[0], 6379) == []
     with HttpNameNode(stack.url, 2 * DEADLINE_S) as dfs:
         dfs.tee("/one", b"content")
         stack.kill("name")
+        assert dfs.cat("/one") == b"content"
+
+
+def test_a_follower_on_redis_relays_joins_and_says_where_to_get_a_token(deploy, with_engine, redis_image, tmp_path):
+    """Both namenodes run on this host, each with its own volume, key and published port."""
+    overlay = {
+        "version": "3.8",
+        "services": {"name": {"deploy": {"placement": {"max_replicas_per_node": 2}}}},
+        "volumes": {"name": {"name": "dfs-overlay0_name_{{.Task.Slot}}"}},
+    }
+    (tmp_path / "two.yml").write_text(json.dumps(overlay))
+    stack = deploy("host-ports", "redis", tmp_path / "two.yml", REDIS_IMAGE=redis_image, NAME_PORT="0")
+    stack.wait_settled()
+    create = ["dfs", "token", "create", "--admin", "--quiet"]
+    leader, follower = sorted(stack.containers("name"), key=lambda one: one.exec_run(create).exit_code)
+    url = f"http://127.0.0.1:{follower.ports['8180/tcp'][0]['HostPort']}/"
+
+    enrol = f"import requests; print(requests.post('http://{{}}:8190{routes.CLUSTER_ENROL}', {_INTRODUCTION!r}))"
+    address = follower.attrs["NetworkSettings"]["Networks"][f"{stack.name}_default"]["IPAddress"]
+    assert Stranger(url, "e" * 32).enrol().error == "EUNPROVEN"
+    assert b"[200]" in stack.containers("data")[0].exec_run(["python", "-c", enrol.replace("{}", address)]).output
+
+    with HttpNameNode(url) as dfs:
+        dfs.tee("/one", b"content")
+    with pytest.MonkeyPatch.context() as patch:  # as if the leader ran on another host
+        listed = docker_login._containers
+        patch.setattr(docker_login, "_containers", lambda api: (one for one in listed(api) if one.id != leader.id))
+        logins.file_of(url).unlink()
+        with HttpNameNode(url) as dfs, pytest.raises(PermissionError, match="only the leading namenode") as refused:
+            dfs.ls("/")
+    print(refused.value)
+    (command,) = re.findall(r"`(docker exec .*?)`", str(refused.value))
+    token = documents.run([command], {r"\| head -1": f"-f id={leader.id}"}).strip()
+    with HttpNameNode(url, token=token) as dfs:
         assert dfs.cat("/one") == b"content"

@@ -70,10 +70,11 @@ def test_containers_share_a_directory_of_the_tree(on_swarm: str, project: compos
         documents.run([serve], {"volume-driver=dfs": "volume-driver=dfstest", "IMAGE": service})
         wait_until(lambda: "g" in dfs("ls", "/projects").split(), "the service has written", pause_s=0.5)
         assert dfs("cat", "/projects/g") == "from a service\n"
-        requests.put(f"{project.url}fs/projects/g", b"x" * _LONG, timeout=DEADLINE_S).raise_for_status()
+        options = {"auth": ("", project.token), "timeout": DEADLINE_S}
+        requests.put(f"{project.url}fs/projects/g", b"x" * _LONG, **options).raise_for_status()
         read = "print(open('/data/g').read().count('x'))"
         assert int(engine.command("run", "--rm", "-v", "web:/data", engine.BASE, "python3", "-c", read)) == _LONG
-        metrics = requests.get(f"http://localhost:{project.env['DATA_PORT']}/metrics", timeout=DEADLINE_S).text
+        metrics = requests.get(f"http://localhost:{project.env['DATA_PORT']}/metrics", **options).text
         sent = float(metrics.partition("\ndfs_datanode_sent_bytes_total ")[2].split()[0])
         assert sent < _LONG, "it is read from the disk of the datanode's container"
     finally:

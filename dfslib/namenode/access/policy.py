@@ -9,6 +9,7 @@ That depends on where the namenode listens and never on a client's address, whic
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +19,9 @@ from dfslib.server_urls import is_loopback
 from dfslib.wire import routes
 
 _FORWARDED: Final = ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via")
+OWN_NAME: Final = "hostname"
+"""As DFS_JOIN_HOST: this machine's name. Docker resolves it to a container's addresses in its own networks, and not to
+those in the ingress network or on docker_gwbridge, which the host reaches."""
 
 
 class Policy(NamedTuple):
@@ -27,6 +31,7 @@ class Policy(NamedTuple):
     """For clients. None: once the first token exists."""
     needs_approval: bool | None
     """For new servers without the secret. None: once the first token exists."""
+    join_host: str | None
     join_port: int | None
     has_secret: bool
     """If so, the join port admits no server by itself: the operator has asked for more than trust in a network."""
@@ -40,13 +45,14 @@ class Policy(NamedTuple):
             is_public,
             default if auth is None else auth,
             default if join is None else join,
+            socket.gethostname() if settings["DFS_JOIN_HOST"] == OWN_NAME else settings["DFS_JOIN_HOST"],
             settings["DFS_JOIN_PORT"],
             settings["DFS_SECRET_FILE"] is not None,
         )
 
     @property
-    def extra_ports(self) -> tuple[int, ...]:
-        return () if self.join_port is None else (self.join_port,)
+    def extra_ports(self) -> tuple[tuple[str | None, int], ...]:
+        return () if self.join_port is None else ((self.join_host, self.join_port),)
 
     def is_local(self, request: web.Request) -> bool:
         """Whether only this machine can have sent the request. With DFS_AUTH=required, none counts as local: that is

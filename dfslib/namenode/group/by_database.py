@@ -12,7 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 from dfslib.config import ConfigError
 from dfslib.errors import InvalidArgument, Unavailable
-from dfslib.namenode.access.policy import Policy
+from dfslib.namenode.access.policy import OWN_NAME, Policy
 from dfslib.namenode.group.database import Database
 from dfslib.namenode.group.database_log import NOTE, DatabaseLog
 from dfslib.namenode.group.handover import Handover
@@ -130,7 +130,10 @@ class ByDatabase:
         settings = self._settings
         scheme = "https" if settings["DFS_TLS_CERT"] else "http"
         port: int = settings["DFS_JOIN_PORT"] or settings["DFS_PORT"]  # followers relay new datanodes, too
-        chosen = advertised_url(settings["DFS_ADVERTISE_HOST"], settings["DFS_HOST"], port, scheme)
+        listens_on = settings["DFS_JOIN_HOST"] or settings["DFS_HOST"]
+        if listens_on == OWN_NAME:  # others may not resolve that name, and it may have several addresses
+            listens_on = ""
+        chosen = advertised_url(settings["DFS_ADVERTISE_HOST"], listens_on, port, scheme)
         for host in _hosts_in(settings["DFS_LOG_URL"]):
             if url := await Addresses(port, chosen, "", scheme).url_towards(f"//{host}"):
                 return url

@@ -35,7 +35,7 @@ async def _approve_twice() -> None:
     trust = Trust(root_of(b"secret"), CLOCK, random.Random(1), registry.standings.accepts, has_secret=True)
     acceptance = Acceptance(
         engine, trust, cluster, registry, Orders(), Mock(), CLOCK.monotonic_s, CLOCK.wall_ns,
-        Policy(False, None, None, None, False), lambda: False,
+        Policy(False, None, None, None, None, False), lambda: False,
     )  # fmt: skip
     with pytest.raises(Unproven):
         await acceptance.enrol(NODE, ADDRESS, is_vouched=False)
