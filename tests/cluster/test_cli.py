@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Protocol
 
 import pytest
-import requests
 
 from tests.children import child
 from tests.cluster.plain_http import call, read_file
