@@ -2,7 +2,6 @@
 
 import { beginCluster } from "./cluster.js";
 import { begin, showFolder } from "./files.js";
-import { logout } from "./login.js";
 import { split } from "./names.js";
 import { beginUploads } from "./uploads.js";
 
@@ -23,7 +22,6 @@ function show() {
 
 begin();
 beginUploads();
-$("log-out").onclick = logout;
 addEventListener("hashchange", show);
 document.addEventListener("visibilitychange", beginCluster);
 show();
