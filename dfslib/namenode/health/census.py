@@ -139,7 +139,9 @@ class Census:
         found = self._pass.counts if self._pass is not None else None
         if self._last is None:
             return found or BlockCounts(is_complete=False)
-        return found if found is not None and found.unavailable > self._last.unavailable else self._last
+        last = self._last
+        is_worse = found is not None and (found.unavailable, bool(found.short)) > (last.unavailable, bool(last.short))
+        return found if found is not None and is_worse else last
 
     async def run_once(self) -> None:
         """Complete a pass, if one is due."""
