@@ -1,40 +1,65 @@
-// Requests to the namenode that serves this page.
+// Requests to the namenode that serves this page. Each has a timeout and can be aborted.
+//
+// Options of `send` and `ask`: `headers`, `body`, `signal` (an AbortSignal) and `timeoutMs`. An aborted request throws
+// the signal's reason, by default a DOMException named "AbortError".
 
-import { login } from "./login.js";
+const READ_TIMEOUT_MS = 30_000;
+const CHANGE_TIMEOUT_MS = 300_000; // a recursive delete can take minutes
 
-/** What the server says of a request that it refused. */
+/** An error response. `code` is the `error` field of its JSON body, or "" if it came from a proxy. */
 export class Refused extends Error {
   constructor(status, body) {
-    const reason = body.message || `the server answered ${status}`;
-    super(status === 403 ? `you may not do this: ${reason}` : reason);
+    const reason = body.message || `the server answered with status ${status}`;
+    super(status === 403 ? `permission denied: ${reason}` : reason);
     this.status = status;
     this.code = body.error || "";
   }
 }
 
-/** The answer, whatever it is. Where the server asks for a token, that is entered first. */
-export async function send(method, address, headers = {}) {
-  const answer = await fetch(address, { method, headers, cache: "no-store" });
-  if (answer.status !== 401) return answer;
-  await login();
-  return send(method, address, headers);
+/** A request that timed out or whose connection failed. A change may have been applied all the same. */
+export class NoAnswer extends Error {}
+
+let checkLogin = async () => {};
+
+/** Sets the function that is awaited after each 401 response, before the caller sees it. */
+export function onUnauthorized(check) {
+  checkLogin = check;
 }
 
-/** The answer's JSON, null where it has none. Throws Refused, or an Error where the server does not answer. */
-export async function ask(method, address, headers = {}) {
-  let answer;
+const isRead = (method) => method === "GET" || method === "HEAD";
+
+/** Runs `read` on the response, within the timeout. */
+async function exchange(method, address, { headers, body, signal, timeoutMs, checksLogin = true }, read) {
+  const limitMs = timeoutMs ?? (isRead(method) ? READ_TIMEOUT_MS : CHANGE_TIMEOUT_MS);
+  const timeout = AbortSignal.timeout(limitMs);
+  const either = signal ? AbortSignal.any([signal, timeout]) : timeout;
   try {
-    answer = await send(method, address, headers);
+    const response = await fetch(address, { method, headers, body, cache: "no-store", signal: either });
+    if (response.status === 401 && checksLogin) await checkLogin();
+    const result = await read(response);
+    signal?.throwIfAborted();
+    return result;
   } catch {
-    throw new Error("the namenode does not answer");
+    signal?.throwIfAborted();
+    const reason = timeout.aborted ? `the server did not answer within ${limitMs / 1000} s` : "the server cannot be reached";
+    throw new NoAnswer(isRead(method) ? reason : `${reason}, so the result is unknown`);
   }
-  const text = await answer.text();
+}
+
+/** Returns the Response, whatever its status. The timeout also covers reading its body. Throws NoAnswer. */
+export function send(method, address, options = {}) {
+  return exchange(method, address, options, (response) => response);
+}
+
+/** Returns the JSON body, or null if it is empty. Throws Refused or NoAnswer. */
+export async function ask(method, address, options = {}) {
+  const [{ ok, status }, text] = await exchange(method, address, options, async (response) => [response, await response.text()]);
   let body = null;
   try {
-    body = text && JSON.parse(text);
+    body = text ? JSON.parse(text) : null;
   } catch {
-    throw new Error(`what answers is no namenode (${answer.status})`);
+    if (ok) throw new Refused(status, { message: "the answer did not come from a namenode: check the proxy" });
   }
-  if (!answer.ok) throw new Refused(answer.status, body || {});
+  if (!ok) throw new Refused(status, body ?? {});
   return body;
 }
