@@ -91,6 +91,7 @@ COMMANDS: Final = (
     Listed("setrep", "set how many copies files have"),
     Listed("completion", "have the shell complete commands, options and paths"),
     Listed("profile", "keep names for namenodes, for --profile", "keep_profiles"),
+    Listed("balance", "show how blocks move to even out the disks"),
     Listed("drain", "move a datanode's blocks elsewhere, so that it can be taken away"),
     Listed("forget", "strike a datanode that is gone for good"),
     Listed("evict", "end the session of a mount that others are waiting for"),

@@ -31,6 +31,7 @@ from dfslib.errors import DfsError
 from dfslib.wire import messages, routes
 
 if TYPE_CHECKING:
+    from dfslib.client.balance import Balance
     from dfslib.client.members import MemberInfo
     from dfslib.client.mounts import MountInfo
     from dfslib.client.remote_paths import RemotePath
@@ -59,6 +60,12 @@ class Administration:
         """Capacity and use of the cluster, in bytes."""
         answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_DF))
         return usage_of_body(self.transport.decode(answer, messages.DfBody))
+
+    def balance(self) -> Balance:
+        """Return the plan and the progress of rebalancing, which runs by itself."""
+        from dfslib.client import balance  # few programs need it, as `backup`
+
+        return balance.balance(self.transport)
 
     def fsck(self) -> Health:
         """Verify the metadata and count the copies of every block."""

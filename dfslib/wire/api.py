@@ -14,7 +14,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import messages, routes, trees
+from dfslib.wire import balance, messages, routes, trees
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
@@ -237,6 +237,7 @@ ENDPOINTS: Final = (
     Endpoint(Who.CLIENT, "GET", f"{routes.BROWSE}/{{path}}", "A directory as links, whoever asks", "text/html"),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER, "The datanodes, and how the cluster is", _CLUSTER),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER_DF, "How much room there is", messages.DfBody),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_BALANCE, "The plan and progress of rebalancing", balance.BalanceBody),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_ACTIVITY, "What was done in the last 15 minutes", messages.ActivityBody),
     Endpoint(
         Who.WHOLE, "GET", routes.CLUSTER_FSCK, "Check the metadata, and count each block's copies", messages.FsckBody

@@ -55,6 +55,9 @@ class Disk:
         self.is_full = False
         self.free_bytes: int | None = None
         """What it tells to have left, whatever is written; None: plenty."""
+        self.size_bytes: int | None = None
+        """If set, blocks and `foreign_bytes` use up the free space."""
+        self.foreign_bytes = 0
         self.may_end_readers = False
         """The namenode's store is damaged: whoever reads it may be ended by that."""
         self.slowness = 1.0
@@ -171,6 +174,9 @@ class Disk:
                 file.write(content)
             self._wrong_bits[path.name, bytes(content)] = wrong ^ {(byte, bit)}
         return len(chosen)
+
+    def block_bytes(self) -> int:
+        return sum(path.stat().st_size for path in self.folder.glob("blocks/*/*"))
 
     def rotten(self) -> list[str]:
         """Those blocks that nobody has found yet."""

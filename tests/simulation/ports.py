@@ -92,6 +92,9 @@ class DiskPort(port.Disk):
 
     def space(self, file: Path | str | int) -> os.statvfs_result:
         os.statvfs(file)  # which raises where it is gone
+        if self._disk is not None and (size := self._disk.size_bytes) is not None:
+            free = max(0, size - self._disk.foreign_bytes - self._disk.block_bytes())
+            return os.statvfs_result((1, 1, size, free, free, *(_FREE_BLOCKS,) * 3, 0, 255))
         free = 0 if self._disk is not None and self._disk.is_full else _FREE_BLOCKS
         if self._disk is not None and self._disk.free_bytes is not None:
             free = min(free, self._disk.free_bytes // 4096)

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from tests.simulation.attributes import compare_attributes
+from tests.simulation.capacity import change_capacity
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, World
 from tests.simulation.contents import change_contents
@@ -165,6 +166,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "watchers": watch_changes,
     "members": harm_members,
     "sharing": share_blocks,
+    "capacity": change_capacity,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""

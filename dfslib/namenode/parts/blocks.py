@@ -22,8 +22,11 @@ from dfslib.namenode.parts.copies import Copies
 from dfslib.namenode.parts.given import Chore, Given
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.repair.balancer import Balancer
+from dfslib.namenode.repair.selection import Selection
 from dfslib.namenode.repair.surplus import Surplus
 from dfslib.namenode.repair.survey import Survey
+from dfslib.namenode.repair.throttle import Throttle
 from dfslib.namenode.repair.worker import Repair
 from dfslib.namenode.status import ClusterStatus
 from dfslib.runtime.ids import BlockIds
@@ -36,6 +39,7 @@ _TAILS_EVERY_S: Final = 60
 _REPAIR_EVERY_S: Final = 0.5
 _SURPLUS_EVERY_S: Final = 0.5
 _SURVEY_EVERY_S: Final = 1
+_BALANCE_EVERY_S: Final = 1
 _DEATHS_EVERY_S: Final = 1
 _DEFER_S: Final = 1
 """Small writes of a mount are brought to datanodes together so often."""
@@ -60,11 +64,12 @@ class Blocks:
         self.orders: Final = Orders()
         self.in_flight: Final = InFlight(monotonic_s)
         new_id = BlockIds(wall_ns, chance)
+        wanted = partial(wanted_copies, default=default)
         self.repair: Final = Repair(
             engine,
             registry,
             self.orders,
-            lambda txn, block: wanted_copies(txn, block, default),
+            wanted,
             monotonic_s,
             lambda: keeper.safe_mode.held,
             lambda: self.survey.is_kept,
@@ -86,7 +91,24 @@ class Blocks:
             chance,
             on_bad=lacks,
         )
-        self.survey: Final = Survey(engine, default, monotonic_s, self.repair.changed)
+        self.survey: Final = Survey(engine, default, monotonic_s, self.repair.changed, self.repair.domains)
+
+        def obstacle() -> str:
+            if keeper.safe_mode.held:
+                return "deletions are suspended after a restore; dfs release resumes them"
+            return "" if self.survey.is_kept else "the block index is being built"
+
+        self.balancer: Final = Balancer(
+            engine,
+            registry,
+            self.orders,
+            self.repair,
+            Selection(engine, wanted, self.in_flight, monotonic_s),
+            Throttle(given.settings["DFS_BALANCE_RATE"]),
+            monotonic_s,
+            obstacle=obstacle,
+            is_dropping=lambda: surplus.is_busy,
+        )
         self.writer: Final = BlockWriter(
             session,
             registry,
@@ -148,6 +170,7 @@ class Blocks:
             Chore(self.repair.run_once, _REPAIR_EVERY_S, "repair"),
             Chore(surplus.run_once, _SURPLUS_EVERY_S, "surplus"),
             Chore(self.survey.run_once, _SURVEY_EVERY_S, "survey"),
+            Chore(self.balancer.run_once, _BALANCE_EVERY_S, "balance"),
             Chore(compaction.run_once, _COMPACT_EVERY_S, "compaction"),
             Chore(compaction.merge_tails, _TAILS_EVERY_S, "tails"),
             Chore(self.deferral.run_once, _DEFER_S, "deferral"),

@@ -32,6 +32,7 @@ from dfslib.namenode.parts.given import Chore, Given
 from dfslib.namenode.parts.monitor import Monitor
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.repair.app import BalanceRoutes
 from dfslib.namenode.upgrade import UpgradeRoutes
 
 _FIND_EVERY_S: Final = 1
@@ -122,6 +123,7 @@ class Running:
         backups = BackupRoutes(copies.backups, keeper, monitor.cluster, given.tasks, settings["DFS_BODY_TIMEOUT"])
         self.routes: Final[list[web.RouteDef]] = [
             *cluster_routes.routes(),
+            *BalanceRoutes(blocks.balancer).routes(),
             *namenodes.routes(),
             *PageRoutes(activity.body).routes(),
             *UpgradeRoutes(registry, files.sessions, monotonic_s).routes(),

@@ -24,6 +24,7 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.copies import lacking
 from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.namenode.repair.domains import is_crowded
 from dfslib.namenode.repair.planner import (
     BlockState,
     Copy,
@@ -33,6 +34,7 @@ from dfslib.namenode.repair.planner import (
     gone,
     has_safe_copy,
     is_short,
+    keeps_domains,
     make_plan,
 )
 from dfslib.namenode.repair.rounds import Round, Tally
@@ -60,6 +62,8 @@ class Present(NamedTuple):
     members: Mapping[NodeId, Member]
     known: Collection[NodeId]
     alive: frozenset[NodeId]
+    moving: Mapping[BlockId, NodeId]
+    """The blocks that rebalancing is moving, and their sources."""
 
 
 class Finding(NamedTuple):
@@ -75,6 +79,8 @@ class Finding(NamedTuple):
     dropped: tuple[NodeId, ...]
     is_settled: bool
     shown: frozenset[NodeId] | None = None
+    members: Mapping[NodeId, Member] | None = None
+    """The datanodes when the block was examined, for their failure domains."""
 
 
 class _Seen(NamedTuple):
@@ -171,11 +177,23 @@ class Looking:
     def plan(self, blocks: Iterable[BlockId], present: Present) -> list[Copy]:
         """The copies that these blocks lack."""
 
-        def read(txn: ReadTxn) -> list[BlockState]:
-            found = [(block, records.find_block(txn, block)) for block in blocks]
-            return [self._state(txn, block, record) for block, record in found if record and record.wants_copies]
+        seen = self._engine.read(partial(self._read_blocks, blocks, present))
+        return make_plan([each.state for each in seen], present.members).copies
 
-        return make_plan(self._engine.read(read), present.members).copies
+    def drop_surplus(self, blocks: Iterable[BlockId], present: Present) -> None:
+        """Have the surplus replicas of a few blocks dropped without waiting for a round to reach them."""
+        seen = self._engine.read(partial(self._read_blocks, blocks, present))
+        for finding in self._found(seen, make_plan([each.state for each in seen], present.members), present):
+            if finding.dropped:
+                self._prove(finding)
+
+    def _read_blocks(self, blocks: Iterable[BlockId], present: Present, txn: ReadTxn) -> list[_Seen]:
+        found = [(block, records.find_block(txn, block)) for block in blocks]
+        return [
+            _Seen(record, holders.find_mark(txn, block, record), self._state(txn, block, record, present))
+            for block, record in found
+            if record and record.wants_copies
+        ]
 
     def _begin(self, members: Mapping[NodeId, Member], queued: int) -> None:
         now = self._monotonic()
@@ -237,7 +255,7 @@ class Looking:
                 else:
                     skipped = one is self._held and self._is_elsewhere(record, keys.owner(key))
                 if not skipped:
-                    seen.append(_Seen(record, mark, self._state(txn, block, record)))
+                    seen.append(_Seen(record, mark, self._state(txn, block, record, present)))
             if len(seen) >= _STEP_BLOCKS or self._monotonic() >= until_s:
                 break
         return seen
@@ -246,8 +264,9 @@ class Looking:
         """Whether the round has met the block before, on another datanode: each counts once."""
         return any(other < number and other in self._away for other in map(keys.node_number, record.nodes))
 
-    def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord) -> BlockState:
-        return BlockState(block, record.size, record.nodes, self._wanted(txn, block), record.crc32c)
+    def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord, present: Present) -> BlockState:
+        wanted = self._wanted(txn, block)
+        return BlockState(block, record.size, record.nodes, wanted, record.crc32c, present.moving.get(block))
 
     def _found(self, seen: Sequence[_Seen], plan: Plan, present: Present) -> list[Finding]:
         index = self._engine.read(records.get_index) if self._is_indexed() else None
@@ -263,9 +282,17 @@ class Looking:
             nodes = tuple(node for node in record.nodes if node not in given_up)
             # One that holds a datanode back keeps its mark: the round of that datanode's blocks has passed it over.
             is_safe = has_safe_copy(state, present.members)
-            is_settled = is_safe and index is not None and lacking(nodes, state.wanted, index.nodes) == 0
+            # The survey only examines it again when the domains differ from those of the index, so both views count.
+            is_settled = (
+                is_safe
+                and index is not None
+                and lacking(nodes, state.wanted, index.nodes) == 0
+                and state.block not in plan.misplaced
+                and not is_crowded(nodes, state.wanted, index.domains)
+            )
             if given_up or (is_settled and mark is not None):
-                found.append(Finding(state.block, record, mark, state.wanted, nodes, tuple(dropped), is_settled))
+                finding = Finding(state.block, record, mark, state.wanted, nodes, tuple(dropped), is_settled)
+                found.append(finding._replace(members=present.members))
         return found
 
     async def _settle(self, present: Present, delete: Callable[[Drop], None]) -> None:
@@ -289,7 +316,7 @@ def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> l
             continue
         if finding.nodes != record.nodes:
             there = alive if finding.shown is None else alive & finding.shown
-            if len(there.intersection(finding.nodes)) < max(1, finding.wanted):
+            if len(there.intersection(finding.nodes)) < max(1, finding.wanted) or _loses_domain(finding, there):
                 continue
             record = replace(record, nodes=finding.nodes)
             holders.put_block(txn, block, record)
@@ -297,3 +324,13 @@ def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> l
         if finding.is_settled:
             holders.settled(txn, block, record)
     return drops
+
+
+def _loses_domain(finding: Finding, there: Collection[NodeId]) -> bool:
+    """Return whether the drops would cost a failure domain, given that only the replicas on `there` are certain."""
+    members = finding.members or {}
+
+    def domains(nodes: Iterable[NodeId]) -> list[str]:
+        return [members[node].domain for node in nodes if node in there and node in members and members[node].counts]
+
+    return not keeps_domains(domains(finding.record.nodes), domains(finding.nodes), finding.wanted)

@@ -1,16 +1,17 @@
 """What to copy where, and which copies are too many. Pure: the same cluster has the same plan.
 
 A copy counts while its datanode is not dead and is not being drained; a suspect one may be back in a moment.
+A block in too few failure domains gets a replica in another domain, which makes one of the old replicas surplus.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.blocks.placement import Candidate, place
+from dfslib.namenode.blocks.placement import Candidate, is_misplaced, place
 
 PLAN_MAX: Final = 5000
 """Copies in one plan; the worst off are in it, the rest waits for the next one."""
@@ -28,6 +29,10 @@ class Member(NamedTuple):
     """Alive, with space, not being drained: it can be copied to."""
     counts: bool
     """Its copies count."""
+    used: int = 0
+    """Bytes in its blocks."""
+    filesystem: str = ""
+    """Equal for datanodes that share free space; empty if unknown."""
 
     @property
     def is_safe(self) -> bool:
@@ -36,13 +41,15 @@ class Member(NamedTuple):
 
 
 class BlockState(NamedTuple):
-    """A block in use. `wanted` is a number of copies or REPLICATION_ALL. `crc32c`: of its bytes."""
+    """A block in use. `wanted` is a number of copies or REPLICATION_ALL. `crc32c`: of its bytes.
+    `source`: the holder from which rebalancing is moving it."""
 
     block: BlockId
     size: int
     holders: Sequence[NodeId]
     wanted: int
     crc32c: int | None = None
+    source: NodeId | None = None
 
 
 class Copy(NamedTuple):
@@ -67,7 +74,7 @@ class Plan(NamedTuple):
     """`copies` most urgent first. `short`: blocks that lack copies. `lost`: blocks with no readable copy.
 
     `held_back`: for each datanode, its blocks that lack copies, or have none that counts and can be read: with
-    none, it can go.
+    none, it can go. `misplaced`: blocks with enough replicas in too few failure domains.
     """
 
     copies: list[Copy]
@@ -75,6 +82,7 @@ class Plan(NamedTuple):
     short: int
     lost: list[BlockId]
     held_back: dict[NodeId, int]
+    misplaced: list[BlockId]
 
 
 def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) -> Plan:
@@ -83,29 +91,36 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
     drops: list[Drop] = []
     lost: list[BlockId] = []
     held_back: dict[NodeId, int] = {}
+    misplaced: list[BlockId] = []
     short = 0
+    available = {member.domain for member in members.values() if member.counts}
     for state in blocks:
         counted = [node for node in state.holders if node in members and members[node].counts]
         sources = tuple(node for node in state.holders if node in members and members[node].readable)
         missing = _missing(state, counted, members)
-        if missing < 0:
+        domains = [members[node].domain for node in counted]
+        targets: list[NodeId] = []
+        if missing > 0:
+            short += 1
+            if sources:
+                targets = _targets(state, missing, members)
+            elif not counted:
+                lost.append(state.block)
+        elif is_misplaced(domains, state.wanted, available):
+            misplaced.append(state.block)
+            best = _targets(state, state.wanted - len(set(domains)), members) if sources else []
+            targets = _in_new_domains(best, domains, members)
+        if missing < 0 and not targets:
             drops += _surplus(state, -missing, members)
         if missing > 0 or not has_safe_copy(state, members):
             for node in state.holders:
                 held_back[node] = held_back.get(node, 0) + 1
-        if missing <= 0:
-            continue
-        short += 1
-        if not sources:
-            if not counted:
-                lost.append(state.block)
-            continue
-        for target in _targets(state, missing, members):
+        for target in targets:
             copy = Copy(len(sources), state.block, state.size, target, sources, state.crc32c)
             heapq.heappush(urgent, (-copy.copies, -copy.block, copy))
             if len(urgent) > PLAN_MAX:
                 heapq.heappop(urgent)
-    return Plan(sorted(copy for _, _, copy in urgent), drops[:PLAN_MAX], short, lost, held_back)
+    return Plan(sorted(copy for _, _, copy in urgent), drops[:PLAN_MAX], short, lost, held_back, misplaced)
 
 
 def is_short(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
@@ -136,7 +151,7 @@ def _missing(state: BlockState, counted: Sequence[NodeId], members: Mapping[Node
 
 
 def _targets(state: BlockState, missing: int, members: Mapping[NodeId, Member]) -> list[NodeId]:
-    """Where new copies go: hosts that have none first, then by rendezvous as new blocks do."""
+    """Choose the targets of new replicas: unused failure domains first, then by rendezvous as for new blocks."""
     candidates = {
         member.node: Candidate(member.node, member.domain, member.free)
         for member in members.values()
@@ -154,8 +169,22 @@ def _targets(state: BlockState, missing: int, members: Mapping[NodeId, Member]) 
     return chosen
 
 
+def _in_new_domains(nodes: Iterable[NodeId], taken: Iterable[str], members: Mapping[NodeId, Member]) -> list[NodeId]:
+    """Return the first of `nodes` in each domain that is not taken."""
+    firsts: dict[str, NodeId | None] = dict.fromkeys(taken)
+    for node in nodes:
+        firsts.setdefault(members[node].domain, node)
+    return [node for node in firsts.values() if node is not None]
+
+
+def keeps_domains(before: Collection[str], after: Collection[str], wanted: int) -> bool:
+    """Return whether replicas in the domains `after` are spread as well as in `before`, for `wanted` replicas."""
+    return len(set(after)) >= min(wanted, len(set(before)))
+
+
 def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -> list[Drop]:
-    """The copies to give up: those that placement likes least, as long as enough remain on live datanodes."""
+    """Choose the replicas to drop: the source of a move, then those that placement likes least. Enough replicas and
+    failure domains remain on live datanodes."""
     live = [
         Candidate(member.node, member.domain, member.free)
         for node in state.holders
@@ -164,5 +193,7 @@ def _surplus(state: BlockState, excess: int, members: Mapping[NodeId, Member]) -
     spare = min(excess, len(live) - state.wanted)
     if spare <= 0:
         return []
-    kept = place(live, state.block, len(live) - spare)
+    others = [candidate for candidate in live if candidate.node != state.source]
+    can_move = keeps_domains([one.domain for one in live], [one.domain for one in others], state.wanted)
+    kept = place(others if can_move else live, state.block, len(live) - spare)
     return [Drop(state.block, candidate.node) for candidate in live if candidate.node not in kept]

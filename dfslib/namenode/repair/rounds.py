@@ -24,16 +24,17 @@ _LOST_KEPT: Final = 10
 
 class Tally:
     """`short`: blocks that lack copies; `lost`: those of them without a copy that can be read, and `examples` of these.
-    `held_back`: for each datanode, as a plan's."""
+    `held_back`, `misplaced`: as in a plan."""
 
     def __init__(self) -> None:
-        self.short = self.lost = self.copies = 0
+        self.short = self.lost = self.copies = self.misplaced = 0
         self.examples: list[BlockId] = []
         self.held_back: Counter[NodeId] = Counter()
 
     def add(self, plan: Plan) -> None:
         self.short += plan.short
         self.lost += len(plan.lost)
+        self.misplaced += len(plan.misplaced)
         self.copies += len(plan.copies)
         self.examples += plan.lost[: _LOST_KEPT - len(self.examples)]
         self.held_back.update(plan.held_back)

@@ -87,8 +87,14 @@ class Surplus:
         self._chance = chance
         self._on_bad = on_bad
         self._waiting: dict[BlockId, Finding] = {}
+        self._is_deciding = False
         self._silent_until_s: dict[NodeId, float] = {}
         self._rests_until_s: dict[BlockId, float] = {}
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether surplus replicas are waiting to be verified or dropped."""
+        return self._is_deciding or bool(self._waiting)
 
     def take(self, finding: Finding) -> None:
         """Have it proved that a block has copies to spare."""
@@ -101,7 +107,11 @@ class Surplus:
         self._rests_until_s = {block: until_s for block, until_s in self._rests_until_s.items() if until_s > now_s}
         while self._waiting:
             began_s = self._monotonic()
-            await self._decide([self._waiting.pop(block) for block in list(self._waiting)[:RANGES_MAX]])
+            self._is_deciding = True
+            try:
+                await self._decide([self._waiting.pop(block) for block in list(self._waiting)[:RANGES_MAX]])
+            finally:
+                self._is_deciding = False
             await asyncio.sleep(_REST * (self._monotonic() - began_s))
 
     async def _decide(self, findings: Sequence[Finding]) -> None:

@@ -2,15 +2,15 @@
 release that keeps none has written last.
 
 That is so after a start with another `DFS_REPLICATION`, and when a datanode comes that is new: what is to be on all of
-them has no copy there. Whatever else changes the copies of a block marks it by itself (namespace/holders.py). A survey
-goes on where it was when its process ended.
+them has no copy there. It is also so when datanodes are grouped into other failure domains. Whatever else changes the
+copies of a block marks it by itself (namespace/holders.py). A survey goes on where it was when its process ended.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import chain, islice
 from typing import Final
@@ -23,6 +23,7 @@ from dfslib.namenode.metadata.history import History
 from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.copies import lacking, wanted_copies
 from dfslib.namenode.namespace.records import IndexRecord
+from dfslib.namenode.repair.domains import Groups, group, is_crowded, only_shrinks
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.repair")
@@ -45,9 +46,11 @@ class Survey:
         replication: int,
         monotonic: Callable[[], float],
         on_marked: Callable[[], None],
+        domains: Callable[[], Mapping[NodeId, str]] = dict,
     ) -> None:
         """`replication`: of files that ask for nothing of their own. `on_marked` is called when there are blocks for
-        repair to look at."""
+        repair to look at. `domains` returns the failure domain of each datanode that counts."""
+        self._domains = domains
         self._engine = engine
         self._replication = replication
         self._monotonic = monotonic
@@ -65,22 +68,28 @@ class Survey:
         while await self._engine.transact(_mark_recopied):
             self._on_marked()
             await asyncio.sleep(0)
-        if self._engine.read(self._is_due) and await self._engine.transact(self._aim):
+        groups = group(self._domains())
+        if self._engine.read(partial(self._is_due, groups)) and await self._engine.transact(partial(self._aim, groups)):
             await self._look_at_all()
 
-    def _is_due(self, txn: ReadTxn) -> bool:
+    def _is_due(self, groups: Groups, txn: ReadTxn) -> bool:
         index = records.get_index(txn)
-        return index is None or index.after is not None or not self._is_aimed(txn, index)
+        return index is None or index.after is not None or index.domains != groups or not self._is_aimed(txn, index)
 
     def _is_aimed(self, txn: ReadTxn, index: IndexRecord) -> bool:
         return (index.replication, index.nodes) == (self._replication, _nodes(txn))
 
-    def _aim(self, txn: Txn) -> bool:
-        """Whether there is an index to go on with: begun anew where it is for another cluster than there is now."""
+    def _aim(self, groups: Groups, txn: Txn) -> bool:
+        """Record the current cluster in the index, and restart the survey if the change can affect settled blocks.
+        Return whether blocks remain to be surveyed."""
         index = records.get_index(txn)
-        if index is not None and not self._is_aimed(txn, index):
-            records.put_index(txn, replace(index, replication=self._replication, nodes=_nodes(txn), after=b""))
-        return index is not None
+        if index is None:
+            return False
+        after = index.after if self._is_aimed(txn, index) and only_shrinks(index.domains, groups) else b""
+        aimed = replace(index, replication=self._replication, nodes=_nodes(txn), domains=groups, after=after)
+        if aimed != index:
+            records.put_index(txn, aimed)
+        return after is not None
 
     async def _look_at_all(self) -> None:
         began_s, keys_seen = self._monotonic(), 0
@@ -146,8 +155,10 @@ def _look_at(txn: Txn, key: bytes, value: bytes, index: IndexRecord) -> None:
         holding = keys.holding(keys.node_number(node), block)
         if not index.is_kept and txn.get(holding) is None:
             txn.put(holding, b"")
-    if record.wants_copies and lacking(record.nodes, wanted_copies(txn, block, index.replication), index.nodes):
-        holders.look_at(txn, block, record)
+    if record.wants_copies:
+        wanted = wanted_copies(txn, block, index.replication)
+        if lacking(record.nodes, wanted, index.nodes) or is_crowded(record.nodes, wanted, index.domains):
+            holders.look_at(txn, block, record)
 
 
 def _is_right(txn: ReadTxn, key: bytes) -> bool:

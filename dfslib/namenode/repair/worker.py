@@ -19,6 +19,7 @@ from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.repair.looking import Finding, Looking, Present
+from dfslib.namenode.repair.moves import Moves
 from dfslib.namenode.repair.planner import BlockState, Copy, Drop, Member, make_plan
 from dfslib.runtime.logs import event
 from dfslib.wire.messages import CopyOrder
@@ -35,7 +36,8 @@ _LATE_S: Final = 10.0
 
 
 class Progress(NamedTuple):
-    """For the status. `short`: blocks that lacked copies when they were looked at last."""
+    """For the status. `short`: blocks that lacked copies when they were looked at last. `misplaced`: blocks with
+    enough replicas in too few failure domains."""
 
     short: int
     lost: int
@@ -79,16 +81,18 @@ class Repair:
         self._running: dict[NodeId, dict[BlockId, _Running]] = {}
         self._again: set[BlockId] = set()
         """Blocks whose copies were ordered or waited, and will not be made as they were planned."""
-        self._members: dict[NodeId, tuple[NodeState, bool]] = {}
+        self._members: dict[NodeId, tuple[NodeState, bool, str]] = {}
         self._has_ordered = False
         """Since it was looked last whether that is all."""
         self._done = 0
+        self.moves: Final = Moves()
 
     @property
     def progress(self) -> Progress:
         tallies = self._looking.tallies
         short, lost = sum(tally.short for tally in tallies), sum(tally.lost for tally in tallies)
-        return Progress(short, lost, _count(self._waiting), _count(self._running), self._done)
+        misplaced = sum(tally.misplaced for tally in tallies)
+        return Progress(short, lost, _count(self._waiting), _count(self._running), self._done, misplaced)
 
     @property
     def is_at_work(self) -> bool:
@@ -103,7 +107,7 @@ class Repair:
 
     def is_busy(self, node: NodeId) -> bool:
         """Whether copies to this datanode are under way: what it says of them is waited for."""
-        return bool(self._running.get(node))
+        return bool(self._running.get(node)) or self.moves.is_copying_to(node)
 
     def changed(self) -> None:
         """Something happened after which blocks may lack copies."""
@@ -113,6 +117,21 @@ class Repair:
         """A datanode comes anew, maybe since an answer did not reach it: nobody knows which orders it has. Each one may
         be given twice."""
         self._again.update(self._running.pop(node, {}))
+        self.moves.ended(node, list(self.moves.copying))
+
+    def members(self) -> Mapping[NodeId, Member]:
+        """Return the datanodes that are not dead."""
+        return self._present(self._monotonic()).members
+
+    def domains(self) -> dict[NodeId, str]:
+        """Return the failure domain of each datanode that is neither dead nor drained."""
+        now = self._monotonic()
+        nodes = [node for node in self._registry.all() if not (node.drained or node.dead)]
+        return {node.id: node.domain for node in nodes if self._registry.state(node, now) is not NodeState.DEAD}
+
+    def drop_surplus(self, blocks: Iterable[BlockId]) -> None:
+        """Have the surplus replicas of a few blocks verified and dropped now."""
+        self._looking.drop_surplus(blocks, self._present(self._monotonic()))
 
     def make_up(self, blocks: Mapping[BlockId, int], without: Collection[NodeId]) -> None:
         """Have blocks copied now until so many datanodes have them, not counting those of `without`: they are there,
@@ -149,13 +168,13 @@ class Repair:
         """Look who is there and what lacks copies, and give the orders that datanodes have room for."""
         now = self._monotonic()
         members = {
-            node.id: (self._registry.state(node, now), self._registry.is_writable(node, now))
+            node.id: (self._registry.state(node, now), self._registry.is_writable(node, now), node.domain)
             for node in self._registry.all()
         }
         if members != self._members:
             self._members = members
             self.changed()
-            self._take_back(node for node, (state, _) in members.items() if state is not NodeState.ALIVE)
+            self._take_back(node for node, (state, *_) in members.items() if state is not NodeState.ALIVE)
         for running in self._running.values():
             for block in [block for block, order in running.items() if now - order.since_s > _GIVE_UP_S]:
                 del running[block]
@@ -183,6 +202,7 @@ class Repair:
             return
         unused = await self._engine.transact(lambda txn: _enter(txn, node, copied, bad))
         self._orders.delete(unused, [node])
+        self.moves.ended(node, (*copied, *failed))
         done = set(copied)
         for block in (*copied, *failed):
             if self._running.get(node, {}).pop(BlockId(block), None) is not None and block in done:
@@ -209,9 +229,11 @@ class Repair:
                     readable=node.id in readable,
                     writable=self._registry.is_writable(node, now),
                     counts=not node.drained and not node.leaving,
+                    used=node.used,
+                    filesystem=node.filesystem,
                 )
         known = frozenset(node.id for node in self._registry.all())
-        return Present(members, known, frozenset(node.id for node in self._registry.alive(now)))
+        return Present(members, known, frozenset(node.id for node in self._registry.alive(now)), self.moves.sources)
 
     def _order(self, copies: Sequence[Copy], *, first: bool = False) -> None:
         """Have them made when their datanodes have room, `first`: before all that wait."""

@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
+from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.namenode.namespace import holders
+from dfslib.namenode.namespace.records import BlockRecord
+from dfslib.namenode.repair.domains import group, only_shrinks
+from dfslib.namenode.repair.looking import Finding, settle
 from dfslib.namenode.repair.planner import BlockState, Member, make_plan
+from dfslib.runtime.system import EXECUTOR
 
 SIZE = 1000
 
@@ -84,8 +92,9 @@ def test_all_means_every_datanode_that_can_take_it() -> None:
     st.lists(st.tuples(st.sets(st.sampled_from("abcdef"), max_size=6), st.integers(1, 4)), max_size=20),
     st.lists(st.sampled_from(["alive", "full", "suspect", "drained", "dead"]), min_size=6, max_size=6),
     st.lists(st.sampled_from(["x", "y", "z"]), min_size=6, max_size=6),
+    st.sampled_from([None, *"abcdef"]),
 )
-def test_every_plan(blocks: list[tuple[set[str], int]], states: list[str], hosts: list[str]) -> None:
+def test_every_plan(blocks: list[tuple[set[str], int]], states: list[str], hosts: list[str], source) -> None:
     there = members(
         *(
             member(name, state=state, host=host)
@@ -94,7 +103,7 @@ def test_every_plan(blocks: list[tuple[set[str], int]], states: list[str], hosts
         )
     )
     known = [block(number, "".join(sorted(holders)), wanted) for number, (holders, wanted) in enumerate(blocks)]
-    plan = make_plan(known, there)
+    plan = make_plan([state._replace(source=source) for state in known], there)
     for state in known:
         counted = {node for node in state.holders if node in there and there[node].counts}
         readable = {node for node in state.holders if node in there and there[node].readable}
@@ -102,11 +111,48 @@ def test_every_plan(blocks: list[tuple[set[str], int]], states: list[str], hosts
         dropped = [drop.node for drop in plan.drops if drop.block == state.block]
         assert len(set(targets)) == len(targets)
         assert all(there[target].writable and target not in state.holders for target in targets)
-        assert len(targets) <= max(0, state.wanted - len(counted))
+        domains = {there[node].domain for node in counted}
+        if len(counted) < state.wanted:
+            assert len(targets) <= state.wanted - len(counted)
+        else:  # each new replica adds a domain, and none is left out that could be added
+            usable = {one.domain for one in there.values() if one.writable and one.node not in state.holders} - domains
+            gained = max(0, min(state.wanted - len(domains), len(usable))) if readable else 0
+            assert len(targets) == len({there[target].domain for target in targets} - domains) == gained
+            assert state.block in plan.misplaced or not targets
         assert not (targets and dropped)
         assert set(dropped) <= counted
         if dropped:  # as many as wanted stay where they can be read
             assert len((counted & readable) - set(dropped)) >= state.wanted
+            before, after = ({there[node].domain for node in (counted & readable) - out} for out in (set(), {*dropped}))
+            assert len(after) >= min(state.wanted, len(before))
         if targets:
             assert readable
     assert plan.copies == sorted(plan.copies)
+
+
+def test_a_replica_stays_if_the_only_one_in_another_domain_is_not_verified() -> None:
+    there = members(*(member(name, host=host) for name, host in zip("abcd", "xxyz", strict=True)))
+    record = BlockRecord(SIZE, 0, SIZE, tuple("abcd"))
+
+    def drops(txn, shown):
+        holders.put_block(txn, 1, record)
+        mark = holders.find_mark(txn, 1, record)
+        finding = Finding(1, record, mark, 2, tuple("abc"), ("d",), False, frozenset(shown), there)
+        return settle([finding], frozenset(there), txn)
+
+    engine = MemoryEngine(EXECUTOR)
+    assert asyncio.run(engine.transact(lambda txn: (drops(txn, "abd"), drops(txn, "abcd")))) == ([], [(1, "d")])
+    engine.close()
+
+
+def test_only_a_change_that_can_misplace_blocks_needs_a_survey() -> None:
+    def needs_survey(before: str, after: str) -> bool:
+        """One letter for the domain of each datanode."""
+        return not only_shrinks(*(group(dict(zip("abcd", domains, strict=False))) for domains in (before, after)))
+
+    assert needs_survey("xx", "xxy")
+    assert needs_survey("xyz", "xxz")
+    assert needs_survey("xxyy", "xyyy")
+    assert not needs_survey("xxyy", "zzyy")
+    assert not needs_survey("xxyy", "xxy")
+    assert not needs_survey("xyz", "xyzw")
