@@ -33,6 +33,7 @@ services:
       DFS_JOIN: ${DFS_JOIN:-}
       DFS_REPLICATION: ${DFS_REPLICATION:-all}
       DFS_MIN_REPLICAS: ${DFS_MIN_REPLICAS:-}
+      DFS_BALANCE_RATE: ${DFS_BALANCE_RATE:-64MiB}
       DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
       DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}
       DFS_AUDIT: ${DFS_AUDIT:-access}
@@ -72,6 +73,8 @@ services:
       DFS_PORT: "8181"
       DFS_NAMENODE_URL: http://name:8190/
       DFS_PUBLIC_URL: ${DATA_HOST:?set DATA_HOST to the address by which clients reach the datanodes, or load .env into the shell}:${DATA_PORT:-8181}
+      # Swarm fills this in. Compose does not, and the datanode then identifies the machine by itself.
+      DFS_FAILURE_DOMAIN: "{{.Node.Hostname}}.{{.Node.ID}}"
       DFS_RESERVED_SPACE: ${DFS_RESERVED_SPACE:-64MiB}
       DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
       DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}

@@ -147,13 +147,7 @@ class Balancer:
         if levels.is_balanced:
             self._is_limited = False
         elif moves := await self._select(levels):
-            self._is_in_batch = True
-            try:
-                await self._move(moves)
-            finally:
-                self._repair.moves.clear()
-                self._is_in_batch = False
-                self._quiet_at_s = self._monotonic() + _QUIET_S
+            await self._move(moves)
 
     def _observe(self) -> float:
         now_s = self._monotonic()
@@ -173,12 +167,25 @@ class Balancer:
         return moves
 
     async def _move(self, moves: Sequence[Move]) -> None:
-        started = await self._copy(moves)
+        self._is_in_batch = True
+        try:
+            started = await self._copy(moves)
+            await self._drop(started)
+            await self._review(started)
+        finally:
+            self._repair.moves.clear()
+            self._is_in_batch = False
+            self._quiet_at_s = self._monotonic() + _QUIET_S
+
+    async def _drop(self, started: Sequence[Move]) -> None:
         async for step in _steps(started):
             self._repair.drop_surplus(move.block for move in step)
         until_s = self._monotonic() + _STALLED_S
         while self._is_dropping() and self._observe() < until_s:  # noqa: ASYNC110 - the throttle samples meanwhile
             await asyncio.sleep(_POLL_S)
+
+    async def _review(self, started: Sequence[Move]) -> None:
+        """Count the finished moves, and set aside for a while the datanodes on which all moves failed."""
         failed: set[NodeId] = set()
         done: list[Move] = []
         async for step in _steps(started):
