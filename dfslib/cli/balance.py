@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.sizes import human
+from dfslib.cli.sizes import human, percent
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
@@ -43,10 +43,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def table(balance: Balance) -> list[str]:
     """Return one line for each disk, with its level now and after the plan."""
-    rows = [["DATANODES", "DOMAIN", "SIZE", "USED", "LEVEL", "CHANGE", "AFTER"]]
+    rows = [["DATANODES", "DOMAIN", "SIZE", "USED", "USE%", "CHANGE", "AFTER"]]
     for disk in balance.disks:
         change = f"{'+' if disk.change > 0 else '-'}{human(abs(disk.change))}" if disk.change else "0"
-        now, after = (f"{used / disk.size:.0%}" for used in (disk.used, disk.used + disk.change))
+        now, after = (percent(used, disk.size - used) for used in (disk.used, disk.used + disk.change))
         nodes = ",".join(node[:8] for node in disk.nodes)
         rows.append([nodes, disk.domain, human(disk.size), human(disk.used), now, change, after])
     return list(align(rows, "llrrrrr")) if balance.disks else []
@@ -70,7 +70,7 @@ COMMAND = Command(
   dfs balance
 
 The cluster rebalances by itself; this command only watches, and Ctrl-C does not stop the moves. It exits with 0 when
-the disks are balanced, and with 1 if they cannot be or DFS_BALANCE_RATE is off. LEVEL is the used share of the space
+the disks are balanced, and with 1 if they cannot be or DFS_BALANCE_RATE is off. USE% is the used share of the space
 that is available to DFS.""",
     configure=_configure,
     run=_run,
