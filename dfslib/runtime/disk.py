@@ -56,6 +56,10 @@ class Disk(ABC):
         """Return whether `sync_filesystem` makes writes durable on the file system of this file."""
         return True
 
+    def pin(self, fd: int, name: Path) -> Path:
+        """Return a path that leads to the open directory `fd` even if its disk is unmounted from `name`."""
+        return name
+
     def sync_directory(self, path: Path | str) -> None:
         """Make the names in a directory durable: the sync of a file does not."""
         if os.name != "posix":  # Windows opens no directory; the command writes backups and keys there

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from dfslib.errors import DfsError
+from dfslib.runtime.pinned_folders import with_real_names
 from dfslib.runtime.redaction import RedactingFormatter, redacted
 
 _TIME: Final = "%Y-%m-%dT%H:%M:%S"
@@ -29,7 +30,7 @@ class _AsJson(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         said = record.msg if isinstance(record.msg, Event) else None
-        fields = {name: str(value) for name, value in said.values.items()} if said is not None else {}
+        fields = {name: with_real_names(str(value)) for name, value in said.values.items()} if said is not None else {}
         fixed = {
             "time": f"{self.formatTime(record, _TIME)}.{int(record.msecs):03d}Z",
             "severity": record.levelname,
@@ -62,7 +63,7 @@ def event(what: str, /, **values: object) -> Event:
     """One event as `what key=value ...`; values with spaces, quotes or control characters are quoted."""
     parts = [what]
     for key, value in values.items():
-        text = str(value)
+        text = with_real_names(str(value))
         if not text or not text.isprintable() or any(c in text for c in " \"'="):
             text = ascii(text)
         parts.append(f"{key}={text}")

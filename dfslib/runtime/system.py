@@ -20,6 +20,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.linux_calls import filesystem_type, read_without_waiting
+from dfslib.runtime.pinned_folders import pinned_path
 from dfslib.runtime.ports import Ports
 
 _libc_syncfs: Final = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None) if os.name == "posix" else None
@@ -56,6 +57,9 @@ class SystemDisk(Disk):
 
     def can_sync_filesystem(self, fd: int) -> bool:
         return filesystem_type(fd) in _HONOUR_SYNCFS
+
+    def pin(self, fd: int, name: Path) -> Path:
+        return pinned_path(fd, name)
 
     def sync_store(self, env: Any) -> None:
         env.sync(True)

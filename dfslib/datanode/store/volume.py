@@ -11,6 +11,9 @@
     position-*      how far the newest of them went (position.py)
     quarantine/     bad files, for a second look and for a person
 
+All files are reached through `pinned`, a path to the open folder. So if the disk is unmounted, no write can land on the
+bare mount point, not even one that is under way.
+
 Knows nothing of what the files hold; `block_store` and `metadata_files` do.
 """
 
@@ -19,6 +22,8 @@ from __future__ import annotations
 import fcntl
 import logging
 import os
+import re
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -27,11 +32,13 @@ import msgspec
 
 from dfslib.datanode.store import incarnation
 from dfslib.datanode.store.incarnation import Incarnation
+from dfslib.datanode.store.mount_points import MountPoints
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
 from dfslib.migrations import FIRST_FORMAT, too_new
 from dfslib.model import EXPORTER, NodeId
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
+from dfslib.runtime.pinned_folders import real_names_in_errors
 from dfslib.version import FORMAT_VERSION
 from dfslib.wire.undecodable import UNDECODABLE
 
@@ -44,6 +51,8 @@ _LOCK: Final = "lock"
 _OF_NOBODY: Final = frozenset({"lost+found", _LOCK, _IDENTITY_NEW})
 """Names that may stand in a folder without making it someone's: mkfs's own, and what a first start that
 was interrupted leaves behind."""
+_REWRITTEN: Final = re.compile(r"position-[-.0-9a-f]+|(scrub\.json|unsynced-since|sync-failed)(\.new)?")
+"""Files that a running datanode may write again before it notices that its folder was emptied."""
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -59,51 +68,64 @@ class Identity(msgspec.Struct, frozen=True):
 class Volume:
     """An opened and locked volume. Not shared between processes; `close` gives it back."""
 
-    def __init__(self, root: Path, lock_fd: int, identity: Identity, chance: Random, disk: Disk) -> None:
+    def __init__(
+        self, root: Path, pinned: Path, held: ExitStack, identity: Identity, chance: Random, disk: Disk
+    ) -> None:
+        """`held` closes the folder and its lock."""
         self.root = root
-        self._lock_fd = lock_fd
+        self.pinned = pinned
+        self._folder = pinned.stat()
+        self._held = held
         self._identity = identity
         self._chance = chance
         self._disk = disk
         self._incarnation: Incarnation | None = None
 
     @classmethod
-    def open(cls, root: Path, chance: Random, disk: Disk, *, is_exporter: bool = False) -> Volume:
-        """Lock the volume, and make it one where `root` is missing or empty. `is_exporter`: one without blocks.
+    def open(
+        cls, root: Path, chance: Random, disk: Disk, *, is_exporter: bool = False, mounts: MountPoints | None = None
+    ) -> Volume:
+        """Lock the volume, or create one if `root` is missing or empty. `is_exporter`: one without blocks.
 
-        Raises ForeignVolume where another process uses it, or where a folder holds other things; OSError
-        where the folder cannot be made or read.
+        Raises ForeignVolume if another process uses it, the folder holds other things, or `mounts` knows that its disk
+        is not mounted; OSError if the folder cannot be created or read.
         """
         if not root.is_dir():
+            if mounts is not None:
+                mounts.require_mounted(root)
             root.mkdir(parents=True)
             # The new name must outlive a power cut as well as what is stored below it.
             disk.sync_directory(root.parent)
-        strangers = {entry.name for entry in root.iterdir()} - _OF_NOBODY
-        if strangers and _IDENTITY not in strangers:
-            raise ForeignVolume(
-                f"the folder holds other things ({min(strangers)!r}, ...) and no {_IDENTITY}; "
-                "give the datanode an empty one",
-                str(root),
-            )
-        lock_fd = os.open(root / _LOCK, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        try:
-            try:
-                fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                what = "this folder is exported there already: its key" if is_exporter else "the volume"
-                raise ForeignVolume(f"{what} is in use by another process", str(root)) from None
-            identity = _read_identity(root)
-            if identity is None:
-                identity = Identity(_new_id(chance, is_exporter=is_exporter), "", FORMAT_VERSION)
-                _write_identity(root, identity, disk)
-                log.info(event("new volume", root=root, node=identity.node_id))
-            for name in () if is_exporter else _FOLDERS:
-                (root / name).mkdir(exist_ok=True)
-            disk.sync_directory(root)
-        except BaseException:
-            os.close(lock_fd)
-            raise
-        return cls(root, lock_fd, identity, chance, disk)
+        with ExitStack() as held:
+            folder_fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            held.callback(os.close, folder_fd)
+            pinned = disk.pin(folder_fd, root)
+            with real_names_in_errors():
+                leftovers = []
+                if not (pinned / _IDENTITY).exists():
+                    if mounts is not None:
+                        mounts.require_mounted(root)
+                    leftovers = _require_unused(pinned, root)
+                lock_fd = os.open(pinned / _LOCK, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+                held.callback(os.close, lock_fd)
+                try:
+                    fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                except BlockingIOError:
+                    what = "this folder is exported there already: its key" if is_exporter else "the volume"
+                    raise ForeignVolume(f"{what} is in use by another process", str(root)) from None
+                identity = _read_identity(pinned)
+                if identity is None:
+                    for leftover in leftovers:
+                        leftover.unlink(missing_ok=True)
+                    identity = Identity(_new_id(chance, is_exporter=is_exporter), "", FORMAT_VERSION)
+                    _write_identity(pinned, identity, disk)
+                    log.info(event("new volume", root=root, node=identity.node_id))
+                for name in () if is_exporter else _FOLDERS:
+                    (pinned / name).mkdir(exist_ok=True)
+                disk.sync_directory(pinned)
+            if mounts is not None:
+                mounts.remember(root, disk)
+            return cls(root, pinned, held.pop_all(), identity, chance, disk)
 
     @property
     def node_id(self) -> NodeId:
@@ -119,10 +141,29 @@ class Volume:
         """The highest epoch of the cluster that this volume was bound to."""
         return self._identity.epoch
 
-    def incarnation(self) -> Incarnation:
-        """This process's, from the first call on; not for several threads at once."""
+    def require_present(self) -> None:
+        """Raise ForeignVolume if the folder was emptied, removed or unmounted. Both names are in the kernel's cache."""
+        try:
+            if os.path.samestat(self.root.stat(), self._folder):
+                (self.pinned / _IDENTITY).stat()
+                return
+            what = "its disk was unmounted, or the folder was replaced"
+        except (FileNotFoundError, NotADirectoryError):
+            what = "it was emptied or removed, or its disk was unmounted"
+        except OSError:  # a failing disk: reads and writes report that, and the rest of it may still be readable
+            return
+        raise ForeignVolume(
+            f"the folder no longer holds the volume of datanode {self.node_id}: {what}. Mount the disk and start the "
+            "datanode again. If the folder is empty then, it joins as a new datanode and is refilled",
+            str(self.root),
+        )
+
+    def incarnation(self, filesystem: str = "") -> Incarnation:
+        """Return this process's incarnation, which the first call creates. `filesystem`: as in `Location`. Not for
+        several threads at once."""
         if self._incarnation is None:
-            self._incarnation = incarnation.begin(self.root, self._chance, self._disk)
+            place = f"{filesystem}:{self._folder.st_ino}" if filesystem else ""
+            self._incarnation = incarnation.begin(self.pinned, self._chance, self._disk, place)
         return self._incarnation
 
     def bind(self, cluster_id: str, epoch: int) -> None:
@@ -147,7 +188,7 @@ class Volume:
         if identity == self._identity:
             return
         try:
-            _write_identity(self.root, identity, self._disk)
+            _write_identity(self.pinned, identity, self._disk)
         except OSError as error:
             if (cluster_id, epoch) != (self.cluster_id, self.epoch):
                 raise
@@ -158,9 +199,26 @@ class Volume:
 
     def close(self) -> None:
         """Unlock. Does nothing the second time."""
-        if self._lock_fd >= 0:
-            os.close(self._lock_fd)
-            self._lock_fd = -1
+        self._held.close()
+
+
+def _require_unused(folder: Path, root: Path) -> list[Path]:
+    """Check that a folder without an identity may become a new volume, and return the leftovers to delete from it."""
+    leftovers = []
+    for entry in sorted(folder.iterdir()):
+        if _REWRITTEN.fullmatch(entry.name):
+            leftovers.append(entry)
+        elif entry.name not in _OF_NOBODY and not (entry.name in (*_FOLDERS, "log") and _has_no_files(entry)):
+            raise ForeignVolume(
+                f"the folder holds other things ({entry.name!r}, ...) and no {_IDENTITY}; "
+                "give the datanode an empty one",
+                str(root),
+            )
+    return leftovers
+
+
+def _has_no_files(folder: Path) -> bool:
+    return folder.is_dir() and not folder.is_symlink() and all(map(_has_no_files, folder.iterdir()))
 
 
 def _new_id(chance: Random, *, is_exporter: bool) -> str:

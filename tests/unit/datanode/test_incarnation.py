@@ -75,3 +75,8 @@ def test_unknown_fields_of_a_later_release_do_no_harm(tmp_path: Path) -> None:
     path = tmp_path / "incarnation.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"later": 1}))
     assert start(tmp_path).ancestors == [first.name]
+
+
+def test_only_processes_of_the_same_folder_and_boot_are_known_to_have_ended(tmp_path):
+    places = ["here", "here", "here", "copy", "copy", "", ""]
+    assert [incarnation.begin(tmp_path, CHANCE, DISK, place).ended for place in places] == [0, 1, 2, 0, 1, 0, 0]

@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from dfslib.datanode.store.mount_points import MountPoints
 from dfslib.datanode.store.volume import Volume
 from dfslib.errors import ForeignVolume, InputOutput, Unavailable
+from dfslib.runtime.logs import event
 from dfslib.runtime.system import CHANCE, DISK
 from dfslib.version import FORMAT_VERSION
 
@@ -84,6 +86,7 @@ def test_a_folder_with_other_things_is_refused(tmp_path: Path) -> None:
 def test_blocks_without_identity_are_refused(tmp_path: Path) -> None:
     Volume.open(tmp_path, CHANCE, DISK).close()
     (tmp_path / "identity.json").unlink()
+    (tmp_path / "blocks" / "0100").touch()
     with pytest.raises(ForeignVolume):
         Volume.open(tmp_path, CHANCE, DISK)
 
@@ -126,3 +129,41 @@ def test_an_older_volume_that_takes_no_writes_still_joins_its_cluster(tmp_path):
 
 def _format(root: Path) -> int:
     return int(json.loads((root / "identity.json").read_text())["format"])
+
+
+def test_writes_follow_the_folder_and_not_its_name(tmp_path):
+    volume = Volume.open(tmp_path / "root", CHANCE, DISK)
+    volume.require_present()
+    (tmp_path / "root").rename(tmp_path / "away")
+    (tmp_path / "root").mkdir()
+    volume.bind("cluster", 1)
+    assert not list((tmp_path / "root").iterdir())
+    assert event("said", path=volume.pinned / "tmp") == f"said path={tmp_path}/away/tmp"
+    with pytest.raises(ForeignVolume, match="unmounted"):
+        volume.require_present()
+    volume.close()
+
+
+def test_what_a_datanode_leaves_in_its_emptied_folder_is_no_obstacle_but_blocks_are(tmp_path):
+    (tmp_path / "blocks/00").mkdir(parents=True)
+    position, block = tmp_path / "position-000001-02-ab", tmp_path / "blocks/00/0100"
+    for path in (position, block, tmp_path / "scrub.json"):
+        path.touch()
+    with pytest.raises(ForeignVolume, match="blocks"):
+        Volume.open(tmp_path, CHANCE, DISK)
+    assert position.exists()
+    block.unlink()
+    Volume.open(tmp_path, CHANCE, DISK).close()
+    assert not position.exists()
+
+
+def test_no_volume_is_created_below_an_unmounted_entry_of_fstab(tmp_path):
+    fstab, mountinfo, root = tmp_path / "fstab", tmp_path / "mountinfo", tmp_path / "my disk/volume"
+    fstab.write_text(f"# x {tmp_path}\n\nUUID=1 none swap\nUUID=2\t{tmp_path}/my\\040disk/ ext4 nofail\n")
+    mountinfo.write_text("1 0 8:1 / / rw\n")
+    mounts = MountPoints(None, fstab, mountinfo)
+    with pytest.raises(ForeignVolume, match=r"nothing is mounted at .*my disk, but .*fstab lists it"):
+        Volume.open(root, CHANCE, DISK, mounts=mounts)
+    assert not root.parent.exists()
+    mountinfo.write_text(f"1 0 8:1 / / rw\n2 1 8:2 / {tmp_path}/my\\040disk rw\n")
+    Volume.open(root, CHANCE, DISK, mounts=mounts).close()
