@@ -73,6 +73,7 @@ COMMANDS: Final = (
     Listed("df", "show how much room there is"),
     Listed("du", "show how much directories hold"),
     Listed("status", "show the cluster's health, its servers and its mounts"),
+    Listed("top", "show live traffic by token and by mount"),
     Listed("fsck", "check the metadata and count the copies of every block"),
     Listed("touch", "make empty files, or set the times of those that are there"),
     Listed("ln", "make links"),

@@ -40,8 +40,8 @@ COMMAND = Command(
     examples="""\
   dfs df -h
 
-Size, Used and Free add up the disks of the live datanodes. Available is what new files can take, each with all
-of its copies; Content is what all files hold, each counted once.""",
+Size, Used and Free add up the disks of the live datanodes; a shared disk counts once. Available is what new files
+can take, with their replicas, until writes are refused. Content is what all files hold, each counted once.""",
     configure=_configure,
     run=_run,
 )

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from dfslib.client.mounts import MountInfo
     from dfslib.client.remote_paths import RemotePath
     from dfslib.client.tokens import NewToken, TokenInfo
+    from dfslib.client.traffic import Traffic
 
 
 class Administration:
@@ -71,6 +72,12 @@ class Administration:
         """Verify the metadata and count the copies of every block."""
         answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_FSCK, answer_timeout_s=LONG_ANSWER_S))
         return health_of_body(self.transport.decode(answer, messages.FsckBody))
+
+    def traffic(self) -> Traffic:
+        """Return requests and bytes by token and by mount. Raises PermissionError for a scoped token."""
+        from dfslib.client import traffic  # few programs need it
+
+        return traffic.traffic(self.transport)
 
     def mounts(self) -> list[MountInfo]:
         """Who has the tree mounted or may come back: first mounts that have lost something, then those that are there.

@@ -16,6 +16,7 @@ from aiohttp import web
 from dfslib.config import load_for
 from dfslib.datanode.app import make_app
 from dfslib.datanode.commit_queue import CommitQueue
+from dfslib.datanode.downloads import Downloads
 from dfslib.datanode.layouts import Layouts
 from dfslib.datanode.local_door import LocalDoor
 from dfslib.datanode.location import locate
@@ -32,6 +33,7 @@ from dfslib.datanode.services import Services
 from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.metadata_files import MetadataFiles
+from dfslib.datanode.store.mount_points import MountPoints
 from dfslib.datanode.store.second_log import SecondLog
 from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.store.volume_sync import NOTE_EVERY_S, VolumeSync
@@ -42,6 +44,7 @@ from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.local_sockets import folder_of_datanode
 from dfslib.runtime.logs import event
 from dfslib.runtime.own_address import Addresses
+from dfslib.runtime.pinned_folders import real_names_in_errors
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.secret_file import read_secrets
 from dfslib.runtime.system import SYSTEM
@@ -86,6 +89,8 @@ class Settings:
     """Whether it listens on anything but loopback."""
     token: str | Path | None = field(default=None, repr=False)
     domain: str | None = None
+    state_folder: Path | None = None
+    """For notes that must outlive the volume (store/mount_points.py)."""
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
@@ -109,7 +114,14 @@ class Settings:
             is_public=not is_loopback(values["DFS_HOST"]),
             token=values["DFS_TOKEN"] or values["DFS_TOKEN_FILE"],
             domain=values["DFS_FAILURE_DOMAIN"],
+            state_folder=_state_folder(env),
         )
+
+
+def _state_folder(env: Mapping[str, str]) -> Path | None:
+    if state := env.get("XDG_STATE_HOME"):
+        return Path(state, "dfs")
+    return Path(env["HOME"], ".local/state/dfs") if env.get("HOME") else None
 
 
 class DataNode:
@@ -159,8 +171,8 @@ class DataNode:
     async def run_while_serving(self) -> None:
         """Keep the namenode informed, from when the socket accepts until cancelled.
 
-        Raises ForeignVolume where this volume is another cluster's, Fenced where another process is this datanode:
-        the process must end then.
+        Raises ForeignVolume if the volume is gone or is another cluster's, and Fenced if another process is this
+        datanode. The process must end then.
         """
         if self._registration is None:
             raise RuntimeError("the application has not been started")
@@ -189,8 +201,10 @@ class DataNode:
         clock, chance, disk, executor = ports.clock, ports.chance, ports.disk, ports.executor
         metrics = Metrics()
         async with AsyncExitStack() as stack:
-            volume = await asyncio.to_thread(Volume.open, settings.root, chance, disk)
+            mounts = MountPoints(settings.state_folder)
+            volume = await asyncio.to_thread(Volume.open, settings.root, chance, disk, mounts=mounts)
             stack.callback(volume.close)
+            stack.enter_context(real_names_in_errors())
 
             losses = Losses(executor)
             door: LocalDoor | None = None
@@ -205,10 +219,10 @@ class DataNode:
                     self._registration.report_soon()
 
             store = await asyncio.to_thread(
-                BlockStore, volume.root, settings.reserved_bytes, clock.wall_ns, disk, executor, on_finding=on_finding
+                BlockStore, volume.pinned, settings.reserved_bytes, clock.wall_ns, disk, executor, on_finding=on_finding
             )
             stack.callback(store.close)
-            sync = await asyncio.to_thread(VolumeSync, store, volume.root, clock, executor, is_told=losses.is_told)
+            sync = await asyncio.to_thread(VolumeSync, store, volume.pinned, clock, executor, is_told=losses.is_told)
             stack.callback(sync.close)
             # Ended before the volume is unlocked: whatever still writes is waited for.
             pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
@@ -221,7 +235,7 @@ class DataNode:
             metrics.watch(store)
             commits = CommitQueue(store, executor)
             stack.push_async_callback(commits.close)
-            ring = await asyncio.to_thread(KeyRing, volume.root, disk)
+            ring = await asyncio.to_thread(KeyRing, volume.pinned, disk)
             trust = Trust(volume, ring, self._secret, clock.monotonic_s, chance)
             peers = await stack.enter_async_context(open_peer_session(trust.headers, self._tls))
             block_client = BlockClient(self._tls)
@@ -232,15 +246,15 @@ class DataNode:
             namenode = NamenodeClient(peers, settings.namenode_urls, trust, settings.token)
             metadata = await asyncio.to_thread(
                 MetadataFiles,
-                volume.root,
-                store.require_space,
+                volume.pinned,
+                store.require_metadata_space,
                 clock.wall_ns,
                 disk,
                 executor,
                 on_bad=lambda _: metrics.bad_metadata.inc(),
             )
             second_log = await asyncio.to_thread(
-                SecondLog, volume.root, store.require_space, lambda: volume.epoch, disk, executor
+                SecondLog, volume.pinned, store.require_metadata_space, lambda: volume.epoch, disk, executor
             )
             stack.callback(second_log.close)
             log_thread = WorkerThread(executor, "log")
@@ -250,6 +264,7 @@ class DataNode:
                 known = metadata.position
                 return max(known.value, second_log.position) if known.is_known else ""
 
+            downloads = Downloads(clock.monotonic_s)
             self._registration = Registration(
                 namenode,
                 volume,
@@ -261,15 +276,16 @@ class DataNode:
                 monotonic=clock.monotonic_s,
                 chance=chance,
                 position=position,
-                location=locate(volume.root, settings.domain),
+                location=locate(volume.pinned, settings.domain),
                 traffic=metrics.traffic,
+                downloads=downloads,
                 on_registered=lambda: metrics.registered.set(1),
             )
             stack.callback(self._forget_registration)
             second_look = SecondLook(store, pool, clock.monotonic_s, self._registration.report_soon)
             tasks.spawn(run_forever(second_look.run_once, LOOK_EVERY_S, "second look"), "second look")
             scrubber = Scrubber(
-                Scrubbed(store, metadata, volume.root / CURSOR_FILE),
+                Scrubbed(store, metadata, volume.pinned / CURSOR_FILE),
                 settings.scrub_every_s,
                 metrics,
                 clock,
@@ -292,6 +308,7 @@ class DataNode:
                 block_client=block_client,
                 namenode=namenode,
                 layouts=Layouts(namenode),
+                downloads=downloads,
                 metrics=metrics,
                 metrics_access=MetricsAccess(namenode, is_public=settings.is_public),
                 body_timeout_s=settings.body_timeout_s,

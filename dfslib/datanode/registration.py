@@ -4,6 +4,7 @@
       ^                                   | UnknownNode: join again at once
       +------- no answer: wait longer each time, and join again
       any --Fenced: another process is this datanode--> the process ends
+      any --the folder was emptied or unmounted--> the process ends
 
 Blocks are served all the while. The orders that come in answers (delete these) are carried out here.
 """
@@ -17,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from typing import Final, TypeVar
 
+from dfslib.datanode.downloads import Downloads
 from dfslib.datanode.location import Location
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.namenode_client import NamenodeClient
@@ -72,6 +74,7 @@ class Registration:
         monotonic: Callable[[], float],
         chance: Random,
         position: Callable[[], str],
+        downloads: Downloads,
         location: Location,
         traffic: Callable[[], tuple[int, int]] = lambda: (0, 0),
         on_registered: Callable[[], None] = lambda: None,
@@ -90,6 +93,7 @@ class Registration:
         self._position = position
         self._location = location
         self._traffic = traffic
+        self._downloads = downloads
         self._on_registered = on_registered
         self._incarnation = incarnation.NONE
         self._backoff_s = 0.0
@@ -111,9 +115,9 @@ class Registration:
         one."""
 
     async def run(self) -> None:
-        """Never returns. Raises ForeignVolume where the volume is another cluster's, Fenced where another process is
-        this datanode."""
-        self._incarnation = await self._in_thread(self._volume.incarnation)
+        """Never returns. Raises ForeignVolume if the volume is gone or is another cluster's, and Fenced if another
+        process is this datanode."""
+        self._incarnation = await self._in_thread(self._volume.incarnation, self._location.filesystem)
         while True:
             try:
                 await self._join()
@@ -151,6 +155,7 @@ class Registration:
         self._report_wanted = True
 
     async def _join(self) -> None:
+        self._volume.require_present()
         usage = self._store.usage()
         answer = await self._namenode.join(
             JoinRequest(
@@ -170,6 +175,7 @@ class Registration:
                 incarnation=self._incarnation.name,
                 starts=self._incarnation.starts,
                 ancestors=self._incarnation.ancestors,
+                ended=self._incarnation.ended,
                 domain=self._location.domain,
                 filesystem=self._location.filesystem,
             )
@@ -204,6 +210,7 @@ class Registration:
             await self._delete(answer.delete)
 
     async def _beat(self) -> None:
+        self._volume.require_present()
         loop = asyncio.get_running_loop()
         began = loop.time()
         outcomes, losses = self._replication.outcomes(), self._losses.untold()
@@ -249,6 +256,8 @@ class Registration:
             incarnation=self._incarnation.name,
             stored_bytes=stored,
             sent_bytes=sent,
+            downloading=self._downloads.needed_blocks(),
+            downloaded=self._downloads.take_counts(),
         )
 
     async def _delete(self, blocks: list[int]) -> None:

@@ -12,6 +12,7 @@ import aiohttp
 from aiohttp import web
 
 from dfslib.datanode.commit_queue import CommitQueue
+from dfslib.datanode.downloads import Downloads
 from dfslib.datanode.layouts import Layouts
 from dfslib.datanode.losses import Losses
 from dfslib.datanode.metrics import Metrics
@@ -43,6 +44,7 @@ class Services:
     block_client: BlockClient
     namenode: NamenodeClient
     layouts: Layouts
+    downloads: Downloads
     metrics: Metrics
     metrics_access: MetricsAccess
     body_timeout_s: float

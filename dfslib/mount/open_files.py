@@ -52,6 +52,8 @@ class OpenFiles:
     ) -> None:  # fmt: skip
         self._session = session
         self._reader = reader
+        self.read_bytes = 0
+        """Since the last report to the namenode."""
         self._parts = parts
         self._invalidations = invalidations
         self._tree = tree
@@ -293,7 +295,9 @@ class OpenFiles:
         await self._session.until_settled(handle.file.ino)
         await self.states.refresh(handle.file)
         self.accesses.note(handle)
-        return await self._reader.read(handle, self._writers.get(handle.file.ino), offset, size)
+        pieces = await self._reader.read(handle, self._writers.get(handle.file.ino), offset, size)
+        self.read_bytes += sum(map(len, pieces))
+        return pieces
 
     def begin_read(self, number: Handle, offset: int, size: int, done: ReadDone) -> bool:
         """As `FileSystem.begin_read`."""
@@ -305,6 +309,7 @@ class OpenFiles:
         if (writer is not None and not writer.idle) or not self._reader.begin(handle, offset, size, done):
             return False
         self.accesses.note(handle)
+        self.read_bytes += min(size, max(0, handle.file.attr.size - offset))
         return True
 
     async def write(

@@ -310,6 +310,10 @@ class SessionClient:
         seq, pending = self._new(operation, first=False)
         return seq, self._wait(seq, pending, operation, patient)
 
+    def notify(self, operation: Operation) -> None:
+        """Send an operation that has no answer. It is dropped if there is no connection."""
+        self._send(Pending(encode(Request(0, operation)), first=False))
+
     def _new(self, operation: Operation, *, first: bool) -> tuple[int, Pending]:
         self._seq = seq = self._seq + 1
         frame = encode(Request(seq, operation, next(iter(self._pending), seq), self._time_to_report_ms()))

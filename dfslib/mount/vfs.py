@@ -179,6 +179,7 @@ class VFS:
         )
         self._tell_accesses_s = 0.0
         self._changes = 0
+        self._written_bytes = 0
         """Of anything, by anybody, as far as it is heard of."""
         self._completing = Completing(
             self._session, clock, self._tasks, self._files.loose, self._forgetting.remembers_no_more,
@@ -235,10 +236,16 @@ class VFS:
         self._files.seal(self._clock.monotonic_s() - _AGE_S)
         self._completing.downgrade_idle()
 
+    def _report_traffic(self) -> None:
+        if self._session.connected and (self._files.read_bytes or self._written_bytes):
+            self._session.notify(wire.Transferred(self._files.read_bytes, self._written_bytes))
+            self._files.read_bytes = self._written_bytes = 0
+
     async def _tick(self) -> None:
         self._retries.expire()
         self._local.tick()
         self._passthrough.tick()
+        self._report_traffic()
         if self._session.connected and self._clock.monotonic_s() >= self._tell_accesses_s:
             self._tell_accesses_s = self._clock.monotonic_s() + _ACCESSES_S
             await self._files.accesses.tell()
@@ -476,6 +483,7 @@ class VFS:
         self._changes += 1
         opened = self._files.get(handle)
         count = await self._reserve.write(caller, handle, offset, data, append=append, kill_privileges=kill_privileges)
+        self._written_bytes += count
         if opened.mode is OpenMode.DIRECT:
             await self._sharing.wrote_directly(opened)
             if sync:

@@ -69,6 +69,7 @@ def make_app(
 
     def count(request: web.Request, response: web.StreamResponse) -> None:
         metrics.count(request.method, response.status)
+        metrics.traffic.count_http(request)
 
     async def healthz(request: web.Request) -> web.Response:
         if routes.READY in request.query and cluster.state is State.OPEN:

@@ -15,6 +15,7 @@ from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.metrics import health_metrics
 from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.traffic import Traffic
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import DfBody, MetadataBody
 
@@ -28,6 +29,7 @@ class Metrics:
         shipper: Shipper,
         group: Callable[[], GroupBody],
         sessions: Sessions,
+        traffic: Traffic,
     ) -> None:
         self._registry = CollectorRegistry()
         self._registry.register(GroupCollector(group, leads=True))
@@ -35,6 +37,8 @@ class Metrics:
         self._registry.register(_CopiesCollector(metadata, shipper))
         self._registry.register(DelegationsCollector(sessions.delegations))
         self._registry.register(MountsCollector(sessions))
+        self._registry.register(traffic)
+        self.traffic = traffic
         requests = Counter("dfs_namenode_requests", "Requests answered", ["method", "status"], registry=self._registry)
         self._labelled = requests.labels
         self._counters: dict[tuple[str, int], Counter] = {}

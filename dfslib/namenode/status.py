@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
 from itertools import islice
+from operator import attrgetter
 from typing import Final
 
-from dfslib.model import REPLICATION_ALL, ROOT, InodeId, NodeId, format_block
+from dfslib.model import ROOT, InodeId, NodeId, format_block
+from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.placement import is_misplaced
 from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.checkpoint.keeper import Keeper
@@ -71,6 +74,7 @@ class ClusterStatus:
         self._repair = repair
         self._monotonic = monotonic
         self._started_s = monotonic()
+        self._storable = lru_cache(maxsize=1)(storable)  # programs call statfs far more often than space changes
 
     def cluster(self) -> ClusterBody:
         now = self._monotonic()
@@ -155,12 +159,13 @@ class ClusterStatus:
     def df(self) -> DfBody:
         alive = self._registry.alive(self._monotonic())
         totals = self._engine.read(records.get_totals) if self._is_there else Totals()
-        free = sorted((node.free for node in alive), reverse=True)
+        disks = {node.pool: node for node in sorted(alive, key=attrgetter("free"))}.values()
+        spaces = tuple(Space(node.domain, node.pool, node.free) for node in alive)
         return DfBody(
-            capacity=sum(node.capacity for node in alive),
+            capacity=sum(node.capacity for node in disks),
             used=sum(node.used for node in alive),
-            free=sum(free),
-            available=_available(free, self._replication),
+            free=sum(node.free for node in disks),
+            available=self._storable(spaces, self._replication, self._required(self._replication)),
             bytes=totals.bytes,
             files=totals.files,
             directories=totals.directories,
@@ -233,14 +238,6 @@ def _seconds(time_ns: int | None) -> float | None:
 
 def _count_garbage(txn: ReadTxn) -> int:
     return sum(1 for _ in islice(records.scan_state(txn, keys.GARBAGE), _GARBAGE_COUNTED))
-
-
-def _available(free: list[int], replication: int) -> int:
-    """Bytes of files that still fit; an estimate where copies go to some of the datanodes."""
-    if not free:
-        return 0
-    copies = len(free) if replication == REPLICATION_ALL else min(replication, len(free))
-    return min(free) if copies == len(free) else sum(free) // copies
 
 
 def _named(txn: ReadTxn, problems: list[ProblemBody]) -> list[ProblemBody]:

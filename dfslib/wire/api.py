@@ -20,6 +20,7 @@ from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
 from dfslib.wire.mounts import MountsBody
 from dfslib.wire.tokens import NewTokenBody, TokensBody
+from dfslib.wire.traffic import TrafficBody
 from dfslib.wire.versions import Role
 
 Kind = Literal["text", "flag", "number", "seconds", "mode", "path"]
@@ -238,6 +239,7 @@ ENDPOINTS: Final = (
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER, "The datanodes, and how the cluster is", _CLUSTER),
     Endpoint(Who.CLIENT, "GET", routes.CLUSTER_DF, "How much room there is", messages.DfBody),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_BALANCE, "The plan and progress of rebalancing", balance.BalanceBody),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_TRAFFIC, "Requests and bytes by token and by mount", TrafficBody),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_ACTIVITY, "What was done in the last 15 minutes", messages.ActivityBody),
     Endpoint(
         Who.WHOLE, "GET", routes.CLUSTER_FSCK, "Check the metadata, and count each block's copies", messages.FsckBody

@@ -28,6 +28,10 @@ PAGE_MAX: Final = 20_000
 """Blocks in one page of a report, which is one transaction; datanodes send 5,000."""
 BATCH_MAX: Final = 10_000
 """Files in a batch."""
+DOWNLOADING_MAX: Final = 2000
+"""Blocks that a heartbeat lists as needed by downloads: 40 KB, for up to 125 GiB of files."""
+DOWNLOADERS_MAX: Final = 500
+"""Tokens whose downloads a heartbeat reports."""
 Incarnation = Annotated[str, Meta(max_length=64)]
 """The name of one process of a datanode; empty if its volume could not record one."""
 
@@ -222,8 +226,8 @@ class ClusterBody(msgspec.Struct, frozen=True):
 
 
 class DfBody(msgspec.Struct, frozen=True):
-    """`capacity`, `used` and `free` add up the live datanodes' volumes; `available` is what files can
-    still take with the cluster's replication; `bytes` is what all files hold, each counted once."""
+    """`capacity`, `used` and `free` add up the live datanodes' disks, each counted once; `available` is what new files
+    can take until writes are refused; `bytes` is what all files hold, each counted once."""
 
     capacity: int
     used: int
@@ -308,6 +312,8 @@ class JoinRequest(msgspec.Struct, frozen=True):
     incarnation: Incarnation = ""
     starts: Amount = 0
     ancestors: Annotated[list[Incarnation], Meta(max_length=1000)] = []
+    ended: Amount = 0
+    """How many of the last `ancestors` ran in this very folder, and so have surely ended."""
     domain: Annotated[str, Meta(max_length=255)] = ""
     filesystem: Annotated[str, Meta(max_length=255)] = ""
 
@@ -376,6 +382,10 @@ class HeartbeatRequest(msgspec.Struct, frozen=True):
     stored_bytes: Amount = 0
     sent_bytes: Amount = 0
     readings: Annotated[list[str], Meta(max_length=1000)] = []
+    downloading: Annotated[list[Amount], Meta(max_length=DOWNLOADING_MAX)] | None = []
+    """The blocks that current downloads need. None: they are too many to list, or not known in advance."""
+    downloaded: Annotated[dict[str, Amount], Meta(max_length=DOWNLOADERS_MAX)] = {}
+    """Bytes of files sent since the previous heartbeat, by the id of the client's token; "" without one."""
     time_ms: Amount = 0
     """The datanode's wall clock; 0 if it is not given."""
 

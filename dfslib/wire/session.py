@@ -527,11 +527,18 @@ class Follow(msgspec.Struct, frozen=True, array_like=True, tag=36):
     lost: _Count = 0
 
 
+class Transferred(msgspec.Struct, frozen=True, array_like=True, tag=40):
+    """The bytes that programs have read and written since the last report. It has no answer and is not sent again."""
+
+    read_bytes: Annotated[int, msgspec.Meta(ge=0)]
+    written_bytes: Annotated[int, msgspec.Meta(ge=0)]
+
+
 Operation = (
     Lookup | GetAttr | SetAttr | ReadDirectory | Create | Link | Unlink | Rmdir | Rename | Open | Close | GetLayout
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Forget | Goodbye | NoteAccess
-    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed
+    | ReadDeferred | GetExport | GaveBack | Delegate | Reserve | Follow | Probed | Transferred
 )  # fmt: skip
 
 

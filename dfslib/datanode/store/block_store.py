@@ -402,6 +402,12 @@ class BlockStore:
         if free <= 0 or free < size:
             raise NoSpace(f"the datanode has {max(0, free)} bytes left for blocks")
 
+    def require_metadata_space(self, size: int) -> None:
+        """As `require_space`, but half of the reserve may be used: metadata must be protected on a full cluster too."""
+        space = self.disk.space(self._root)
+        if space.f_flag & os.ST_RDONLY or self._free(space) + self._reserved // 2 < max(1, size):
+            raise NoSpace("the datanode has no space left for metadata")
+
     @contextmanager
     def writing(self, block: BlockId) -> Iterator[WriteIntent]:
         """Let deletions know of a write from its very beginning. One that is left by an exception is cancelled."""
@@ -526,7 +532,8 @@ class BlockStore:
         names.sync(names.changed())
 
     def _make_directory(self, number: int) -> None:
-        self._directories[number].mkdir(parents=True, exist_ok=True)
+        (self._root / "blocks").mkdir(exist_ok=True)  # never the root: its disk may be gone
+        self._directories[number].mkdir(exist_ok=True)
         self.disk.sync_directory(self._root / "blocks")
 
     # Counting and listing

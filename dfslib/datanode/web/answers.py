@@ -31,6 +31,8 @@ class Representation:
     replan: Callable[[int, int], Replan] | None = None
     """Gives, for the range [start, end) of the content, the Replan of that answer."""
     from_peers: bool = True
+    meter: Callable[[int], None] = lambda size: None
+    """Called with the number of bytes as they are sent."""
 
 
 async def answer(request: web.Request, services: Services, content: Representation) -> web.StreamResponse:
@@ -47,10 +49,11 @@ async def answer(request: web.Request, services: Services, content: Representati
     if planned.size <= SMALL_BYTES:
         data = await sender.read(pieces) if planned.size else b""
         services.metrics.sent_bytes.inc(len(data))
+        content.meter(len(data))
         return web.Response(status=planned.status, headers=planned.headers, body=data)
     response = web.StreamResponse(status=planned.status, headers=planned.headers)
     response.content_length = planned.size
-    await sender.send(request, response, await listed(pieces), _replan(content, planned))
+    await sender.send(request, response, await listed(pieces), _replan(content, planned), content.meter)
     return response
 
 

@@ -44,7 +44,9 @@ class Member:
 
 
 class Archive:
-    def __init__(self, services: Services, response: web.StreamResponse) -> None:
+    def __init__(self, services: Services, response: web.StreamResponse, query: str) -> None:
+        """`query`: of the request, which names its client."""
+        self._meter = services.downloads.meter(query)
         self._services = services
         self._response = response
         self._waiting: list[Member] = []
@@ -129,6 +131,7 @@ class Archive:
         data = b"".join(parts)
         self._is_within_member = is_within_member
         self._services.metrics.sent_bytes.inc(len(data))
+        self._meter(len(data))
         await self._response.write(data)
 
 

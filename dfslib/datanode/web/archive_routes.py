@@ -18,6 +18,7 @@ from dfslib.datanode.web.archive import Archive, Member
 from dfslib.datanode.web.tree_walk import Found, TreeWalk
 from dfslib.errors import InvalidArgument
 from dfslib.transfer.body import whole_body
+from dfslib.transfer.http_errors import Handler
 from dfslib.wire import tar
 from dfslib.wire.messages import AttrBody, BatchBody, decode
 from dfslib.wire.paths import decode_component, parse_query
@@ -34,6 +35,16 @@ _TYPES: Final = {
 _BATCH_BYTES_MAX: Final = 4 << 20
 
 
+def _listed(handler: Handler) -> Handler:
+    """List each call as a running download, so that the namenode deletes no block early."""
+
+    async def listed(request: web.Request) -> web.StreamResponse:
+        with request.app[SERVICES].downloads.running(None):
+            return await handler(request)
+
+    return listed
+
+
 def archive_headers(name: bytes) -> dict[str, str]:
     """Of an answer that is saved under this name."""
     return {
@@ -42,6 +53,7 @@ def archive_headers(name: bytes) -> dict[str, str]:
     }
 
 
+@_listed
 async def get_tree(request: web.Request) -> web.StreamResponse:
     """Raises NotFound, NotADirectory where there is no such directory, Unavailable."""
     values = parse_query(request.rel_url.raw_query_string)
@@ -55,7 +67,7 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
     if request.method == "HEAD":
         return response
     await response.prepare(request)
-    archive = Archive(request.app[SERVICES], response)
+    archive = Archive(request.app[SERVICES], response, request.rel_url.raw_query_string)
     top = name.removesuffix(b".tar") + b"/"  # so that it is unpacked into one directory
     try:
         async for below, found in walk.below(first):
@@ -67,6 +79,7 @@ async def get_tree(request: web.Request) -> web.StreamResponse:
     return response
 
 
+@_listed
 async def get_batch(request: web.Request) -> web.StreamResponse:
     """The files of a BatchBody, in its order. Raises what keeps one from being read, before anything is sent; one whose
     layout the namenode has left out is looked up again at its turn."""
@@ -76,7 +89,7 @@ async def get_batch(request: web.Request) -> web.StreamResponse:
     bodies = await services.namenode.layouts(batch.files, within)
     response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
     await response.prepare(request)
-    archive = Archive(services, response)
+    archive = Archive(services, response, request.rel_url.raw_query_string)
     try:
         for part, body in zip(batch.files, bodies, strict=True):
             layout = VersionLayout(body or await services.namenode.layout_of(part, within))

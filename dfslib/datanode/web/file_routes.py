@@ -13,7 +13,7 @@ from aiohttp import web
 from dfslib.datanode.layouts import BodyPiece, VersionLayout, listed
 from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.web.answers import Representation, answer
-from dfslib.datanode.web.sending import Replan
+from dfslib.datanode.web.sending import SMALL_BYTES, Replan
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, NotEnoughDatanodes, NotFound
 from dfslib.model import Attr, FileType, InodeId, format_etag
 from dfslib.runtime.logs import event
@@ -57,7 +57,7 @@ async def get_file(request: web.Request) -> web.StreamResponse:
 
 
 async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> web.StreamResponse:
-    body = layout.body
+    body, services = layout.body, request.app[SERVICES]
     attr = Attr(ino=InodeId(body.ino), type=FileType.FILE, mode=0, version=body.version)
     content = Representation(
         what=f"file {display(encoded)!r} (inode {body.ino})",
@@ -66,9 +66,13 @@ async def _answer(request: web.Request, layout: VersionLayout, encoded: str) -> 
         pieces=layout.pieces,
         mtime_ns=body.mtime_ns,
         headers=_headers(request, decode_component(encoded)),
-        replan=lambda start, end: _replan(request.app[SERVICES], layout, start, end),
+        replan=lambda start, end: _replan(services, layout, start, end),
+        meter=services.downloads.meter(request.rel_url.raw_query_string),
     )
-    return await answer(request, request.app[SERVICES], content)
+    if body.size <= SMALL_BYTES:  # read at once
+        return await answer(request, services, content)
+    with services.downloads.running(layout):
+        return await answer(request, services, content)
 
 
 def _headers(request: web.Request, name: bytes) -> Mapping[str, str]:

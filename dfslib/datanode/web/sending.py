@@ -104,14 +104,19 @@ class Sender:
         return read_block(self._services.peers, urls, block, start, end, unreached=NotEnoughDatanodes)
 
     async def send(
-        self, request: web.Request, response: web.StreamResponse, pieces: list[BodyPiece], replan: Replan | None
+        self,
+        request: web.Request,
+        response: web.StreamResponse,
+        pieces: list[BodyPiece],
+        replan: Replan | None,
+        meter: Callable[[int], None],
     ) -> None:
         """Send a large answer. Raises as `read` while nothing was sent.
 
         Once the headers are out, a block that nobody has ends the connection in the middle of the body, so
         that the client notices; raises ConnectionAbortedError then.
         """
-        stream = _Stream(self, request, response)
+        stream = _Stream(self, request, response, meter)
         # All of them at once: the last block must be there still when the first gigabytes have been sent.
         with self._store.pinned({piece.block for piece in pieces if piece.block is not None}):
             try:
@@ -197,7 +202,10 @@ class Sender:
 class _Stream:
     """The windows of one answer on their way out."""
 
-    def __init__(self, sender: Sender, request: web.Request, response: web.StreamResponse) -> None:
+    def __init__(
+        self, sender: Sender, request: web.Request, response: web.StreamResponse, meter: Callable[[int], None]
+    ) -> None:
+        self._meter = meter
         self._sender = sender
         self._request = request
         self._response = response
@@ -255,6 +263,7 @@ class _Stream:
     async def _write(self, data: bytes | memoryview) -> None:
         await self._response.write(data)
         self.sent += len(data)
+        self._meter(len(data))
 
     async def _send_file(self, opened: OpenBlock, window: BodyPiece, expires_s: float) -> int:
         """How many bytes were sent: not all where the file has changed since its check, which holds until then."""
@@ -267,6 +276,7 @@ class _Stream:
             with suppress(asyncio.SendfileNotAvailableError):  # a file system without it
                 sent = await loop.sendfile(transport, file, window.start, len(window), fallback=False)
             self.sent += sent
+            self._meter(sent)
             step = _PIECE_BYTES  # a slow client keeps little memory
         for start in range(window.start + sent, window.end, step):
             try:

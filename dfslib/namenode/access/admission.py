@@ -177,6 +177,11 @@ def who_asks(request: web.Request) -> Principal:
     return who
 
 
+def client_of(request: web.Request) -> Principal | None:
+    """Return the sender, or None if the route is not for clients or the token was refused."""
+    return request.get(_WHO)
+
+
 def payer_of(request: web.Request) -> str:
     """Whose limits it counts for (limits.py). Who runs the cluster has none."""
     who = who_asks(request)

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from dfslib.model import BlockId, InodeId, NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
+from dfslib.namenode.blocks.reclaiming import Reclaimable
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import holders, keys, records
@@ -43,9 +44,11 @@ class GarbageCollector:
         delay_s: float,
         is_open: Container[InodeId],
         is_held: Callable[[], bool] = lambda: False,
+        assess: Callable[[], Reclaimable] = Reclaimable,
     ) -> None:
         """`delay_s`: how long an unused block is kept, for readers that were sent to it. `is_open`: the files that
-        programs have open, which are kept even without a name. `is_held`: no block is to be deleted now."""
+        programs have open, which are kept even without a name. `is_held`: no block is to be deleted now.
+        `assess` says which blocks are kept longer than the delay, and which may go before it."""
         self._engine = engine
         self._orders = orders
         self._in_flight = in_flight
@@ -53,11 +56,13 @@ class GarbageCollector:
         self._delay_s = delay_s
         self._is_open = is_open
         self._is_held = is_held
-        self._seen_s: dict[BlockId, float] = {}
-        """When this process first saw that a block is garbage: its age does not depend on the wall clock."""
+        self._assess = assess
+        self._seen: dict[BlockId, tuple[float, int]] = {}
+        """The monotonic time and the commit at which this process first saw that a block is garbage."""
 
     async def run_once(self) -> int:
         """Collect all that can be; how many blocks were given up."""
+        reclaimable = self._assess()
         while await self._engine.transact(lambda txn: reap(txn, _BATCH, self._clocks.wall_ns())):
             pass
         while await self._free_orphans():
@@ -67,7 +72,7 @@ class GarbageCollector:
             pass
         if self._is_held():
             return 0
-        ripe = await asyncio.to_thread(self._engine.read, self._look)
+        ripe = await asyncio.to_thread(self._engine.read, partial(self._look, reclaimable))
         total = 0
         for start in range(0, len(ripe), _BATCH):
             batch = ripe[start : start + _BATCH]
@@ -84,12 +89,18 @@ class GarbageCollector:
         seen = set(self._engine.read(lambda txn: closed_orphans(txn, _BATCH, self._is_open)))
         return await self._engine.transact(lambda txn: free_orphans(txn, _BATCH, self._is_open, seen)) if seen else 0
 
-    def _look(self, txn: ReadTxn) -> list[BlockId]:
-        """The blocks that have been garbage for the delay."""
-        now_s = self._clocks.monotonic_s()
+    def _look(self, reclaimable: Reclaimable, txn: ReadTxn) -> list[BlockId]:
+        """Return the garbage blocks that may be deleted now."""
+        now = now_s, _ = self._clocks.monotonic_s(), txn.number
         blocks = (BlockId(number) for number, _ in records.scan_state(txn, keys.GARBAGE))
-        self._seen_s = {block: self._seen_s.get(block, now_s) for block in blocks}
-        return [block for block, seen_s in self._seen_s.items() if now_s - seen_s >= self._delay_s]
+        self._seen = {block: self._seen.get(block, now) for block in blocks}
+        needed, is_urgent, unused_by_s, archived = reclaimable
+        return [
+            block
+            for block, (seen_s, commit) in self._seen.items()
+            if block not in needed
+            and (now_s - seen_s >= self._delay_s or (is_urgent and seen_s <= unused_by_s and commit <= archived))
+        ]
 
     def _collect(self, blocks: Sequence[BlockId], txn: Txn) -> list[Garbage]:
         """Take those of the blocks that are garbage still out of the metadata."""

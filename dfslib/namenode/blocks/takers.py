@@ -100,6 +100,7 @@ class Takers:
         free = [node.free if node.present else size for node in (*self._writable(full), *away)]
         if (away or is_one_late) and self._fits(free, copies, size):
             return NotEnoughDatanodes(f"{reason}, and others do not answer")
+        self._registry.out_of_space_s = self._monotonic()
         return NoSpace(reason)
 
     def _fits(self, free: Iterable[int], copies: int, size: int) -> bool:

@@ -38,6 +38,7 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import AskedPath, naming
 from dfslib.namenode.page.listing import answer_listing, wants_html
 from dfslib.namenode.params import Params
+from dfslib.namenode.traffic import SENT_BYTES
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -161,17 +162,17 @@ class FileRoutes:
         if elsewhere is not None:
             location = self._exported.archive(elsewhere, who_asks(request))
             return answer_json(_located(request, location), 307, {"Location": _relative(request, location)})
-        return self._redirect_to_any(self._trust.tree(target.raw, who_asks(request).bounds))
+        return self._redirect_to_any(request, self._trust.tree(target.raw, who_asks(request).bounds))
 
     async def batch(self, request: web.Request) -> web.Response:
         """A datanode reads what is asked for."""
-        return self._redirect_to_any(self._trust.batch(who_asks(request).bounds))
+        return self._redirect_to_any(request, self._trust.batch(who_asks(request).bounds))
 
-    def _redirect_to_any(self, address: str) -> web.Response:
+    def _redirect_to_any(self, request: web.Request, address: str) -> web.Response:
         alive = self._registry.prompt(self._monotonic())
         if not alive:
             raise NotEnoughDatanodes("no datanode is alive")
-        location = self._chance.choice(alive).public_url.rstrip("/") + address
+        location = self._chance.choice(alive).public_url.rstrip("/") + address + _client(request)
         return answer_json(LocationBody(location), 307, {"Location": location})
 
     async def _redirect(
@@ -185,6 +186,7 @@ class FileRoutes:
             with naming(target.text):
                 kept = await self._kept.answer(request, attr.ino, seen, _name(target), to_be_saved=to_be_saved)
             if kept is not None:
+                request[SENT_BYTES] = kept.content_length or 0
                 return kept
         with naming(target.text):
             if elsewhere is None:
@@ -206,7 +208,7 @@ class FileRoutes:
             lambda txn: choose_source(txn, attr, alive, request.remote or "", popular, self._chance)
         )
         self._readers.sent(attr.ino)
-        return source.public_url.rstrip("/") + self._trust.file(attr, _name(target), target.raw)
+        return source.public_url.rstrip("/") + self._trust.file(attr, _name(target), target.raw) + _client(request)
 
     async def _get_xattrs(
         self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
@@ -245,6 +247,12 @@ class FileRoutes:
             if limit is not None:
                 return await answer_page(request, self._pages(request, attr, elsewhere, after, limit + 1), limit)
             return await answer_entries(request, self._pages(request, attr, elsewhere, after))
+
+
+def _client(request: web.Request) -> str:
+    """Return the parameter by which a datanode counts a download for this client."""
+    label = who_asks(request).label
+    return f"&{routes.CLIENT}={label}" if label else ""
 
 
 def _name(target: AskedPath) -> bytes:

@@ -46,7 +46,9 @@ class Readers:
     would be told that there is none, under a name that has always had one.
     """
 
-    def __init__(self, is_open: Container[InodeId], keep_s: float, monotonic: Callable[[], float]) -> None:
+    def __init__(
+        self, is_open: Container[InodeId], keep_s: Callable[[], float], monotonic: Callable[[], float]
+    ) -> None:
         """`is_open`: the files that programs have open. `keep_s`: how long a reader may take to come."""
         self._is_open = is_open
         self._keep_s = keep_s
@@ -63,7 +65,7 @@ class Readers:
     def __contains__(self, ino: object) -> bool:
         """For any thread."""
         sent_s = self._sent.get(ino)  # type: ignore[call-overload]
-        return (sent_s is not None and self._monotonic() - sent_s < self._keep_s) or ino in self._is_open
+        return (sent_s is not None and self._monotonic() - sent_s < self._keep_s()) or ino in self._is_open
 
 
 def choose_source(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 import msgspec
@@ -62,6 +62,7 @@ class ClusterRoutes:
         on_alive: Callable[[], None],
         on_drain: Callable[[], object],
         on_lost: Callable[[NodeId, Sequence[int]], None],
+        on_downloads: Callable[[Mapping[str, int]], None],
     ) -> None:
         """`on_joined` is told of datanodes that come anew: what was known of their state may not hold. `on_drain` is
         called when a drain has begun or was taken back, before that is answered. `on_alive`, `on_lost`: as
@@ -82,7 +83,7 @@ class ClusterRoutes:
         )
         self._reporting = Reporting(
             engine, trust, acceptance, keeper, finder, registry, orders, in_flight, repair, survey, monotonic, now_ns,
-            on_alive, on_lost,
+            on_alive, on_lost, on_downloads,
         )  # fmt: skip
 
     def routes(self) -> list[web.RouteDef]:

@@ -1,9 +1,10 @@
 """Which process is the datanode, where several come with one id: a volume was copied, restored or moved. Pure.
 
-A process that joins tells its incarnation, and those of the processes before it on its volume. Who descends from the
-one that was admitted last has its volume, and takes its place at once. Who does not has another volume of the same
-origin: an older copy, or one that has gone another way. Two of them under one id would each lack what the other
-one acknowledged, so one alone is admitted, and not one after the other as it comes.
+A process that joins reports its incarnation, and those of the processes before it on its volume. A process that
+descends from the one that was admitted last has its volume, or a copy made while it ran, and takes its place unless it
+is still alive. Any other process has another volume of the same origin: an older copy, or one that has diverged. Two of
+them under one id would each lack what the other one acknowledged, so one alone is admitted, and not one after the other
+as it comes.
 """
 
 from __future__ import annotations
@@ -79,10 +80,19 @@ def decide(request: JoinRequest, known: Admitted) -> Decision:
             return Decision(Verdict.LATER, record, f"datanode {record.node_id} runs at {known.url}")
         return Decision(Verdict.ADMITTED, record)  # its volume takes no writes
     own = {request.incarnation, *request.ancestors}
-    if not record.incarnation or record.incarnation in own:
+    ended = request.ancestors[-request.ended :] if request.ended else []
+    if not record.incarnation or record.incarnation in (request.incarnation, *ended):
+        return Decision(Verdict.ADMITTED, _admit(record, request))
+    was_refused = not own.isdisjoint(record.refused)
+    if record.incarnation in own and not was_refused and known.presence is not Presence.HERE:
+        if known.presence is Presence.LATELY:
+            reason = (
+                f"datanode {record.node_id} was at {known.url} a moment ago: this one is admitted if that has ended"
+            )
+            return Decision(Verdict.LATER, record, reason)
         return Decision(Verdict.ADMITTED, _admit(record, request))
     remedy = f"`dfs forget {record.node_id[:8]}`, and start this one again"
-    may_follow = request.starts < record.starts and set(record.refused).isdisjoint(own)
+    may_follow = request.starts < record.starts and not was_refused
     if known.presence is Presence.HERE or (here and not may_follow):
         return Decision(
             Verdict.REFUSED,

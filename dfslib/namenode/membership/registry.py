@@ -4,7 +4,7 @@ time on a monotonic clock in seconds; states are a function of that."""
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from operator import attrgetter
@@ -112,6 +112,13 @@ class Datanode:
     """The failure domain that it reported, if any."""
     filesystem: str = ""
     """Equal for datanodes that share free space; empty if unknown."""
+    downloading: Sequence[int] | None = ()
+    """The blocks that its downloads needed at its last heartbeat; None if they may need any."""
+
+    @property
+    def pool(self) -> tuple[str, int]:
+        """Equal for datanodes that share free space. Folders with quotas share a file system, but not its size."""
+        return self.filesystem or self.id, self.capacity
 
     @property
     def domain(self) -> str:
@@ -175,6 +182,8 @@ class Registry:
         self._admitted: dict[NodeId, AdmittedRecord] = {}
         self._avoided: set[NodeId] = set()
         self.standings: Final = Standings()
+        self.out_of_space_s = float("-inf")
+        """When a write was last refused for lack of space."""
 
     def restore(self, records: Iterable[NodeRecord], now_s: float, admitted: Iterable[AdmittedRecord] = ()) -> None:
         """The datanodes known from before a restart: suspect, so that they have time to come back."""
@@ -262,7 +271,11 @@ class Registry:
     def asked_for(self, request: JoinRequest, now_s: float) -> Admitted | None:
         """The same, for a process that wants to be this datanode."""
         known, node = self.admitted(request.node_id, now_s), self._nodes.get(NodeId(request.node_id))
-        if known is None or node is None or known.presence is not Presence.HERE:
+        if known is None or node is None:
+            return known
+        if not node.present and now_s - node.heard_s < _COME_BACK_S and request.url not in ("", node.url):
+            return known._replace(presence=Presence.LATELY)  # this namenode has just started: the original may run
+        if known.presence is not Presence.HERE:
             return known
         if request.incarnation not in node.rivals:
             for oldest in list(node.rivals)[: 1 - _RIVALS_MAX]:
@@ -299,6 +312,7 @@ class Registry:
             request.blocks,
         )
         node.stored_bytes, node.sent_bytes = request.stored_bytes, request.sent_bytes
+        node.downloading = request.downloading
         node.leaving, node.ready = request.leaving, request.ready
         node.full, node.taken = False, 0
         if node.unsure:

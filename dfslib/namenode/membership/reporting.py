@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -53,11 +53,13 @@ class Reporting:
         now_ns: Callable[[], int],
         on_alive: Callable[[], None],
         on_lost: Callable[[NodeId, Sequence[int]], None],
+        on_downloads: Callable[[Mapping[str, int]], None],
     ) -> None:
         """`on_alive` is called when a datanode has reported all its blocks; `on_lost` is told of those that one has no
         more."""
         self._on_alive = on_alive
         self._on_lost = on_lost
+        self._on_downloads = on_downloads
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
@@ -100,6 +102,7 @@ class Reporting:
         self._speaker(said, message.node_id, message.incarnation)
         node = self._registry.heartbeat(message, self._monotonic(), self._now_ns())
         beat = node.beat  # of this one: another may come before it is answered
+        self._on_downloads(message.downloaded)
         self._heard_of_keys(node, message.readings)
         await self._acceptance.showed(said.by)
         if not self._keeper.agrees(message.position):

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from dfslib.model import Rights, User
+from dfslib.wire.routes import KEY_CLIENT
 
 
 class Principal(msgspec.Struct, frozen=True):
@@ -24,6 +25,11 @@ class Principal(msgspec.Struct, frozen=True):
     def is_bound(self) -> bool:
         """Whether there may be files that are none of his business."""
         return bool(self.path) or self.user is not None
+
+    @property
+    def label(self) -> str:
+        """The name under which its traffic is counted; empty for an anonymous client."""
+        return KEY_CLIENT if self.is_trusted else self.token
 
     @property
     def within(self) -> bytes:

@@ -9,6 +9,8 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.garbage import GarbageCollector
+from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, Reclaiming
+from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.exports.asking import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.app import FileRoutes
@@ -36,6 +38,7 @@ from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.namenode.steps import Steps
+from dfslib.namenode.traffic import Traffic
 from dfslib.runtime.clocks import Clocks
 
 _COLLECT_EVERY_S: Final = 2
@@ -65,15 +68,20 @@ class Files:
             clients.heard_by,
             lambda: writer.room(2 * deferral.size_bytes),  # in blocks, and before that in copies of the metadata
         )
-        readers = Readers(self.sessions, settings["DFS_GARBAGE_DELAY"], monotonic_s)
+        self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
+        delay_s, reclaiming = settings["DFS_GARBAGE_DELAY"], Reclaiming(registry, lambda: cluster.copied, monotonic_s)
+        readers = Readers(
+            self.sessions, lambda: min(delay_s, ARRIVAL_S) if reclaiming.is_urgent else delay_s, monotonic_s
+        )
         collector = GarbageCollector(
             engine,
             blocks.orders,
             blocks.in_flight,
             Clocks(wall_ns, monotonic_s, given.stamps),
-            settings["DFS_GARBAGE_DELAY"],
+            delay_s,
             readers,
             lambda: copies.keeper.safe_mode.held,
+            reclaiming.assess,
         )
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
         service = Service(engine, wall_ns, stamp, clients, self.sessions.leaves, self.sessions.sharing, audit)
@@ -98,6 +106,7 @@ class Files:
             cluster,
             given.tasks,
             limits,
+            self.traffic,
             given.may_answer,
         )
         receiver = Receiver(writer, packer)
@@ -134,6 +143,7 @@ class Files:
             *TreeRoutes(service, writer, packer, limits, settings["DFS_BODY_TIMEOUT"]).routes(),
             *session_routes.routes(),
             *whereabouts.routes(),
+            *self.traffic.routes(),
             *RelayRoutes(exported, trust).routes(),
         ]
         self.chores: Final = (

@@ -102,6 +102,7 @@ class Running:
             copies.second_log.await_first_follower,
             files.sessions.tell_nodes,
             blocks.writer.lost_at,
+            files.traffic.count_downloads,
         )
         self.exporters: Final = ExporterRoutes(
             engine,
@@ -117,7 +118,7 @@ class Running:
             files.sessions.delegations,
         )
         self.metrics: Final = Metrics(
-            monitor.facts, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions
+            monitor.facts, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions, files.traffic
         )
         activity = Activity(registry, lambda: self.metrics.requests)
         backups = BackupRoutes(copies.backups, keeper, monitor.cluster, given.tasks, settings["DFS_BODY_TIMEOUT"])

@@ -33,6 +33,7 @@ from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import LEAVE_S, Session
 from dfslib.namenode.sessions.table import Sessions, seen_by
+from dfslib.namenode.traffic import Traffic
 from dfslib.runtime.audit import NOBODY_KNOWN, audit
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -55,6 +56,7 @@ from dfslib.wire.session import (
     Open,
     Request,
     SetLock,
+    Transferred,
     Welcome,
     decode_greeting,
     decode_hello,
@@ -83,6 +85,7 @@ class SessionRoutes:
         cluster: Cluster,
         tasks: Tasks,
         limits: Limits,
+        traffic: Traffic,
         may_answer: Callable[[], bool] = lambda: True,
         clock: Clock | None = None,
     ) -> None:
@@ -94,6 +97,7 @@ class SessionRoutes:
         self._cluster = cluster
         self._tasks = tasks
         self._limits = limits
+        self._traffic = traffic
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -203,7 +207,11 @@ class SessionRoutes:
                 await self._sessions.end(session)
                 connection.send(Answer(request.seq, self._requests.done))
                 return
-            self._take(session, request)
+            if isinstance(report := request.operation, Transferred):
+                self._traffic.count_mount(session, 0, report.read_bytes, report.written_bytes)
+            else:
+                self._traffic.count_mount(session, 1)
+                self._take(session, request)
             await connection.until_read()
             session.rest(self._limits.slow(session.payer))
             while not await session.has_room(_SIGN_OF_LIFE_S):

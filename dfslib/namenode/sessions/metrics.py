@@ -63,7 +63,7 @@ class MountsCollector(Collector):
         mounts, directories = in_order(self._sessions), self._sessions.delegations.counts()
         fences = {name: one.directories for name, one in self._sessions.evictions.recent().items()}
         for one in mounts[:MOUNTS_MAX]:
-            labels = _labels(one)
+            labels = mount_labels(one)
             is_connected = one.connection is not None
             values = is_connected, directories[one.id], one.recalls, fences.get(one.name, 0), one.untold, one.lost
             for family, value in zip(families, values, strict=True):
@@ -71,8 +71,12 @@ class MountsCollector(Collector):
         return [GaugeMetricFamily("dfs_mounts", "Mounts that have a session", value=len(mounts)), *families]
 
 
-def _labels(session: Session) -> tuple[str, str]:
+def mount_labels(session: Session) -> tuple[str, str]:
     """A mount names itself, so two may have one name. The session's id would tell them apart, but it is what a mount
-    resumes its session with: a hash stands for it. The format escapes no control character but the newline."""
-    name = "".join(letter if letter.isprintable() else "?" for letter in session.name)
-    return name, blake2b(session.id.encode(), digest_size=8).hexdigest()
+    resumes its session with: a hash stands for it."""
+    return printable(session.name), blake2b(session.id.encode(), digest_size=8).hexdigest()
+
+
+def printable(name: str) -> str:
+    """Replace control characters, of which the format escapes only the newline."""
+    return "".join(letter if letter.isprintable() else "?" for letter in name)

@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter, OrderedDict, deque
 from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -43,6 +44,15 @@ _ASKED_MAX: Final = 1 << 16
 
 HeardBy = Callable[[Principal, Sequence[Name], Container[Name]], Sequence[Name]]
 """Those of the names that others have changed of which he may be told, who has asked for some."""
+
+
+@dataclass(slots=True)
+class Tally:
+    """The traffic of one client (traffic.py)."""
+
+    requests: int = 0
+    read_bytes: int = 0
+    written_bytes: int = 0
 
 
 class Session:
@@ -94,6 +104,7 @@ class Session:
         """Directories of which it was told names one behind the other, and so also which are not there."""
         self.reserved: Final[deque[range]] = deque(maxlen=_RESERVED_MAX)
         """Numbers for what it makes itself, the last ones."""
+        self.tally: Final = Tally()
         self.recalls = 0
         """Exclusive leases that others had it return."""
         self.is_evicted = False

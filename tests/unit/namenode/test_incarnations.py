@@ -14,6 +14,7 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+from msgspec.structs import replace
 
 from dfslib.errors import Fenced, InvalidArgument, UnknownNode
 from dfslib.model import NodeId
@@ -34,6 +35,8 @@ class Volume:
     starts: int = 0
     names: list[str] = field(default_factory=list)
     process: Process | None = None
+    local: int = 0
+    """Starts since it was copied."""
 
     def copy(self) -> Volume:
         return Volume(self.starts, list(self.names))
@@ -103,9 +106,26 @@ def started(volume: Volume, *, with_incarnation: bool = True) -> Process:
         return Process(JoinRequest(NODE, "c", 1, 1, "", "", 1, 0, 1, 0))
     name = f"n{next(_numbers)}"
     volume.starts += 1
+    volume.local += 1
     ancestors, volume.names = list(volume.names), [*volume.names, name]
     return Process(
-        JoinRequest(NODE, "c", 1, 1, "", "", 1, 0, 1, 0, 0, incarnation=name, starts=volume.starts, ancestors=ancestors)
+        JoinRequest(
+            NODE,
+            "c",
+            1,
+            1,
+            "",
+            "",
+            1,
+            0,
+            1,
+            0,
+            0,
+            incarnation=name,
+            starts=volume.starts,
+            ancestors=ancestors,
+            ended=volume.local - 1,
+        )
     )
 
 
@@ -168,8 +188,8 @@ class Histories(RuleBasedStateMachine):
         assert process is not None
         before, was_here = self.member, self.is_here(self.member)
         verdict = self.namenode.join(process.request)
-        descends = before is None or process is before or before.is_ancestor_of(process)
-        if descends:
+        request = process.request
+        if before is None or process is before or before.name in request.ancestors[::-1][: request.ended]:
             assert verdict is Verdict.ADMITTED  # at once, whatever has become of the one before
         else:
             assert not (was_here and verdict is Verdict.ADMITTED)
@@ -180,8 +200,9 @@ class Histories(RuleBasedStateMachine):
                 volume.process = None
             elif verdict is Verdict.ADMITTED:
                 assert before is not None
-                assert process.request.starts < before.request.starts
-                self.outcasts.append(before)
+                if not before.is_ancestor_of(process):
+                    assert process.request.starts < before.request.starts
+                    self.outcasts.append(before)
         if verdict is Verdict.ADMITTED:
             self.member = process
 
@@ -259,6 +280,37 @@ def test_who_joins_anew_takes_the_place_of_who_still_seems_to_be_there() -> None
     third = started(volume)  # which ended before it was heard of
     assert third.request.ancestors == [first.name, second.name]
     assert namenode.join(started(volume).request) is Verdict.ADMITTED
+
+
+def test_a_copy_of_a_running_volume_is_refused_from_then_on() -> None:
+    namenode, volume = Namenode(), Volume()
+    original = started(volume)
+    namenode.join(original.request)
+    copy = volume.copy()
+    assert joined_beside(original, namenode, started(copy)) is Verdict.REFUSED
+    namenode.beat(original.request, leaving=True)
+    assert namenode.join(started(copy).request) is Verdict.REFUSED
+    assert namenode.join(started(volume).request) is Verdict.ADMITTED
+
+
+def test_a_moved_volume_is_admitted_once_the_original_is_silent() -> None:
+    namenode, volume = Namenode(), Volume()
+    namenode.join(started(volume).request)
+    moved = started(volume.copy())
+    assert namenode.join(moved.request) is Verdict.LATER
+    namenode.now_s += SUSPECT_S
+    assert namenode.join(moved.request) is Verdict.ADMITTED
+
+
+def test_a_copy_waits_for_the_original_after_a_restart_of_the_namenode() -> None:
+    namenode, volume = Namenode(), Volume()
+    original = started(volume)
+    namenode.join(original.request)
+    copy = Process(replace(started(volume.copy()).request, url="http://elsewhere:1"))
+    namenode.restart()
+    assert namenode.join(copy.request) is Verdict.LATER
+    assert namenode.join(original.request) is Verdict.ADMITTED
+    assert joined_beside(original, namenode, copy) is Verdict.REFUSED
 
 
 def test_the_second_of_two_copies_is_refused_also_when_the_first_has_ended() -> None:

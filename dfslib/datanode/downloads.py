@@ -1,0 +1,66 @@
+"""What clients download here, for the heartbeat: which blocks they still need, and how many bytes each has received."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Final
+
+from dfslib.datanode.layouts import VersionLayout
+from dfslib.wire import routes
+from dfslib.wire.messages import DOWNLOADERS_MAX, DOWNLOADING_MAX
+
+_LINGER_S: Final = 3.0
+"""A client that reads a file in several requests sends the next one within this time."""
+_CLIENT: Final = re.compile(rf"(?:^|&){routes.CLIENT}=([0-9A-Za-z]{{1,32}})(?:&|$)")
+
+
+class Downloads:
+    """Used on the event loop only. A layout of None stands for an archive, whose blocks are not known in advance."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._running: Counter[VersionLayout | None] = Counter()
+        self._ended_s: dict[VersionLayout | None, float] = {}
+        self._sent: dict[str, int] = {}
+
+    @contextmanager
+    def running(self, layout: VersionLayout | None) -> Iterator[None]:
+        """List the blocks of `layout` as needed inside the block, and for a moment after it."""
+        self._running[layout] += 1
+        try:
+            yield
+        finally:
+            self._running[layout] -= 1
+            if not self._running[layout]:
+                del self._running[layout]
+            self._ended_s[layout if len(self._ended_s) < DOWNLOADING_MAX else None] = self._monotonic()
+
+    def needed_blocks(self) -> list[int] | None:
+        """Return the blocks that downloads need, or None if they may need any."""
+        since_s = self._monotonic() - _LINGER_S
+        self._ended_s = {layout: end_s for layout, end_s in self._ended_s.items() if end_s > since_s}
+        blocks: list[int] = []
+        for layout in self._running.keys() | self._ended_s.keys():
+            if layout is None or len(blocks) + len(layout.body.extents) > DOWNLOADING_MAX:
+                return None
+            blocks += (extent.block for extent in layout.body.extents)
+        return sorted(set(blocks))
+
+    def meter(self, query: str) -> Callable[[int], None]:
+        """Return a function that counts bytes for the client that the namenode has named in this query string."""
+        found = _CLIENT.search(query)
+        return partial(self._count, found[1] if found else "")
+
+    def _count(self, client: str, size_bytes: int) -> None:
+        if client not in self._sent and len(self._sent) >= DOWNLOADERS_MAX - 1:
+            client = routes.OTHER_CLIENTS
+        self._sent[client] = self._sent.get(client, 0) + size_bytes
+
+    def take_counts(self) -> dict[str, int]:
+        """Return the bytes sent to each client since the last call."""
+        sent, self._sent = self._sent, {}
+        return sent

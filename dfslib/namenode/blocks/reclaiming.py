@@ -1,0 +1,52 @@
+"""When an unused block may be deleted before `DFS_GARBAGE_DELAY` has passed.
+
+The delay protects two things by waiting: downloads that began before the block became unused, and a restore from a
+metadata archive that still refers to it. While space is short, both are checked instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from dfslib.namenode.membership.registry import Registry
+
+ARRIVAL_S: Final = 2.0
+"""While space is short, a client that was redirected has this long to reach the datanode."""
+_REPORTED_S: Final = 0.5
+"""A heartbeat that arrives this long after a block became unused lists every download that began before."""
+_SHORT_FOR_S: Final = 300.0
+"""Space counts as short for this long after a write was refused: a person needs time to choose what to delete."""
+
+
+class Reclaimable(NamedTuple):
+    """Downloads need the blocks in `needed`. If `is_urgent`, other blocks may go at once that were unused by
+    `unused_by_s` on the monotonic clock, and by the commit `archived`."""
+
+    needed: frozenset[int] = frozenset()
+    is_urgent: bool = False
+    unused_by_s: float = float("-inf")
+    archived: int = 0
+
+
+class Reclaiming:
+    def __init__(self, registry: Registry, archived: Callable[[], int | None], monotonic: Callable[[], float]) -> None:
+        """`archived` returns the number of the last commit that is archived on a datanode."""
+        self._registry = registry
+        self._archived = archived
+        self._monotonic = monotonic
+        self.is_urgent = False
+        """The result of the last `assess`. For any thread."""
+
+    def assess(self) -> Reclaimable:
+        now_s = self._monotonic()
+        nodes = self._registry.readable(now_s)
+        serving = [*nodes, *(node for node in self._registry.awaited(now_s) if not node.has_ended)]
+        is_short = now_s - self._registry.out_of_space_s < _SHORT_FOR_S or any(node.is_full for node in nodes)
+        self.is_urgent = is_short and all(node.downloading is not None for node in serving)
+        return Reclaimable(
+            frozenset(block for node in serving for block in node.downloading or ()),
+            self.is_urgent,
+            min((node.beat_s for node in serving), default=float("-inf")) - _REPORTED_S,
+            self._archived() or 0,
+        )
