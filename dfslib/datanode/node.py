@@ -243,7 +243,7 @@ class DataNode:
             pace = Pace(settings.repair_bytes_per_s, clock.monotonic_s)
             replication = Replication(store, sync, pool, peers, pace)
             await stack.enter_async_context(replication.running())
-            namenode = NamenodeClient(peers, settings.namenode_urls, trust, settings.token)
+            namenode = NamenodeClient(peers, settings.namenode_urls, trust, settings.token, clock.wall_ns)
             metadata = await asyncio.to_thread(
                 MetadataFiles,
                 volume.pinned,

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from asyncio import sleep
 
+from dfslib.security.keys import ROOT_FILE, root_of
+from dfslib.security.tokens import operator_token
+from tests.simulation.cluster import Mount
 from tests.simulation.own_directories import Program
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import blocks
@@ -102,6 +106,39 @@ async def test_a_group_without_a_majority_is_critical(scene):
     assert await metric(scene, "dfs_health") == 2
 
 
+@scenario(2)
+async def test_a_datanode_s_clock_skew_is_reported_until_it_is_corrected(scene):
+    scene.datanodes[0].process.wall_offset_ns = -120 * 10**9
+    await until(scene, "clock_skew")
+    assert "is 2 minutes behind" in (await scene.status()).health.findings[0].summary
+    scene.datanodes[0].process.wall_offset_ns = 0
+    await until(scene)
+
+
+@scenario(1)
+async def test_a_mount_s_clock_skew_is_hidden_from_a_scoped_token(scene):
+    mount = Mount(scene.world, 4, completes=False)
+    await mount.start()
+    mount.process.wall_offset_ns = -120 * 10**9
+    for number in range(5):
+        await sleep(2)
+        await Program(scene.world, mount, 1).make(b"%d" % number, 1)
+    assert f"mount {mount.name} is 2 minutes behind" in (await scene.status()).health.findings[0].summary
+    await scene.write("/home/a", b"")
+    root = root_of((scene.namenode.folder / "db" / ROOT_FILE).read_bytes().strip())
+    admin = await token(scene, "rights=admin", Authorization=f"Bearer {operator_token(root, time.time())}")
+    scoped = await token(scene, "rights=rw&path=/home", **admin)
+    assert (await scene.call("GET", "/cluster", **admin)).json()["health"]["state"] == "degraded"
+    answer = await scene.call("GET", "/cluster", **scoped)
+    assert (answer.json()["health"]["state"], mount.name.encode() in answer.body) == ("ok", False)
+
+
+async def token(scene, query, **headers):
+    answer = await scene.call("POST", f"/cluster/tokens?{query}", **headers)
+    assert answer.status in (200, 201), answer
+    return {"Authorization": f"Bearer {answer.json()['token']}"}
+
+
 @scenario(1)
 async def test_a_mount_that_blocks_others_is_reported(scene):
     own, _, directory = await own_directory(scene)
@@ -113,3 +150,35 @@ async def test_a_mount_that_blocks_others_is_reported(scene):
     await reading
     await until(scene)
     assert "mount_evicted" in {one.code for one in (await scene.status()).health.findings}
+
+
+@scenario(1)
+async def test_a_server_that_waits_for_approval_is_reported(scene):
+    scene.namenode.set("DFS_JOIN", "approve")
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    scene.cluster.new_datanode("new", "10.0.2.9").start()
+    await sleep(10)
+    await until(scene, "approval_pending")
+    await scene.call("POST", "/cluster/approve?node=10.0.2.9")
+    await until(scene)
+
+
+@scenario(3, DFS_REPLICATION="2")
+async def test_fsck_and_health_agree_on_failure_domains(scene):
+    await fill(scene)
+    await scene.stop(scene.datanodes[2])
+    scene.datanodes[2].disk.is_full = True
+    for datanode in scene.datanodes[:2]:
+        await scene.stop(datanode)
+        datanode.set("DFS_FAILURE_DOMAIN", "rack")
+        datanode.start()
+    scene.datanodes[2].start()
+    await sleep(30)
+    together = blocks(scene.datanodes[0]).keys() & blocks(scene.datanodes[1]).keys()
+    assert [one.kind for one in (await scene.check()).problems] == ["misplaced"] * len(together)
+    assert await metric(scene, "dfs_blocks_misplaced") == len(together)
+    assert ("blocks_misplaced" in await codes(scene)) == bool(together)
+    scene.datanodes[2].disk.is_full = False
+    await until(scene, within_s=120)
+    assert await scene.is_healthy()

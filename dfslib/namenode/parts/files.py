@@ -108,6 +108,7 @@ class Files:
             limits,
             self.traffic,
             given.may_answer,
+            given.ports.clock,
         )
         receiver = Receiver(writer, packer)
         uploads = Uploads(engine, monotonic_s, lambda: chance.randbytes(16).hex())
