@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 from unittest.mock import patch
 
-from dfslib.model import BlockId, format_block
+from dfslib.model import BlockId, NodeId, format_block
 from dfslib.namenode.membership.orders import Orders
+from dfslib.namenode.metadata.engine import Txn
+from dfslib.namenode.namespace import records
+from dfslib.namenode.repair import surplus
+from dfslib.namenode.repair.looking import Finding, settle
+from dfslib.namenode.repair.planner import Drop
 from dfslib.wire.balance import BalanceBody
 from dfslib.wire.messages import CopyOrder, decode
 from tests.simulation.clients import Broken, HttpFiles, MountFiles, Unknown
@@ -25,6 +30,8 @@ _DISK_FILES: Final = (30, 40, 60)
 _SETTINGS: Final = {"DFS_SUSPECT_AFTER": "2", "DFS_DEAD_AFTER": "6", "DFS_GARBAGE_DELAY": "4"}
 _EVENTS: Final = 4
 _SETTLE_S: Final = 150.0
+_NOTICE_S: Final = 3.0
+"""The namenode cannot know of a loss or a rename at once."""
 _QUIET_S: Final = 8.0
 
 
@@ -39,6 +46,8 @@ class Capacity:
         self._files: dict[str, bytes] = {}
         self._written = 0
         self._copies = 0
+        self._changed_s = 0.0
+        """When a disk was last lost or renamed."""
         self._on_copy: Callable[[str], None] | None = None
 
     def add(self) -> None:
@@ -72,7 +81,7 @@ class Capacity:
         await mount.start()
         mounted = MountFiles(self._world, mount)
         await self._read(mounted, list(self._files)[::2])  # the mount caches where blocks are
-        with patch.object(Orders, "copy", order):
+        with patch.object(Orders, "copy", order), patch.object(surplus, "settle", self._settle_checked):
             self.add()
             for _ in range(_EVENTS):
                 self._on_copy = self._kill_soon if self._chance.random() < 0.6 else None
@@ -82,6 +91,21 @@ class Capacity:
             await self._settle()
         await self._read(self._client, list(self._files))
         await self._read(mounted, list(self._files))
+
+    def _settle_checked(self, findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> list[Drop]:
+        """Check each drop against the disks: enough replicas and domains must remain."""
+        drops = settle(findings, alive, txn)
+        urls = {node.node_id: node.url for node in records.scan_nodes(txn)}
+        holders = self._holders()
+        for block in {drop.block for drop in drops}:
+            before = holders.get(format_block(block), [])
+            going = " ".join(urls[drop.node] for drop in drops if drop.block == block)
+            after = [node for node in before if f"//{node.process.ip}:" not in going]
+            spread = [min(self._replication, len({self._domains[one] for one in nodes})) for nodes in (before, after)]
+            is_recent = self._world.loop.time() < self._changed_s + _NOTICE_S
+            if not is_recent and (len(after) < self._replication or spread[1] < spread[0]):
+                self._world.fail(f"block {format_block(block)} is left on {[node.name for node in after]}")
+        return drops
 
     def _kill_soon(self, _: str) -> None:
         """Kill any server in the middle of a copy, of its verification or of the drop."""
@@ -108,6 +132,7 @@ class Capacity:
         lost = self._chance.choice(self._scene.datanodes)
         self._scene.kill(lost, silently=True)
         self._scene.datanodes.remove(lost)
+        self._changed_s = self._world.loop.time()
         self.add()
         await asyncio.sleep(8)
         await self._scene.until(self._is_replicated, "the lost replicas are restored", _SETTLE_S, 1)
@@ -124,6 +149,7 @@ class Capacity:
         if datanode.process.is_alive:
             self._name_domain(datanode)
             datanode.kill()
+            self._changed_s = self._world.loop.time()
 
     async def _change(self) -> None:
         for name in self._chance.sample(sorted(self._files), 3):

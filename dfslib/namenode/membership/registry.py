@@ -110,6 +110,8 @@ class Datanode:
     """Other incarnations that asked for its place, and its `beat` when they came."""
     named_domain: str = ""
     """The failure domain that it reported, if any."""
+    assumed_domain: str = ""
+    """Until its next heartbeat: the domain to which another datanode of its domain has moved."""
     filesystem: str = ""
     """Equal for datanodes that share free space; empty if unknown."""
     downloading: Sequence[int] | None = ()
@@ -122,7 +124,12 @@ class Datanode:
 
     @property
     def domain(self) -> str:
-        """Its failure domain. The host of its URL stands in if it has never reported one."""
+        """Its failure domain."""
+        return self.assumed_domain or self.own_domain
+
+    @property
+    def own_domain(self) -> str:
+        """The domain that it reported last, or the host of its URL if it has never reported one."""
         return self.named_domain or self.host
 
     @property
@@ -236,12 +243,12 @@ class Registry:
             named_domain=request.domain,
             filesystem=request.filesystem,
         )
-        if before is not None and before.domain != node.domain:
+        if before is not None and before.own_domain != node.domain:
             # After a reboot or a rename, the absent datanodes of the old domain are probably about to follow. Until
             # they join, one machine must not count as two.
             for other in self._nodes.values():
-                if other is not before and other.domain == before.domain and not self._is_there(other, now_s):
-                    other.named_domain = node.domain
+                if other.own_domain == before.own_domain and not self._is_there(other, now_s):
+                    other.assumed_domain = node.domain
         self._nodes[node.id] = node
         return node
 
@@ -320,7 +327,7 @@ class Registry:
         node.beat_s = now_s
         node.clock.add(request.time_ms, now_ns, now_s)
         node.last_seen_ns, node.heard_s = now_ns, now_s
-        node.lost = False
+        node.lost, node.assumed_domain = False, ""
         node.beat += 1
         return node
 

@@ -88,17 +88,21 @@ class Surplus:
         self._on_bad = on_bad
         self._waiting: dict[BlockId, Finding] = {}
         self._is_deciding = False
+        self._overflow_s = float("-inf")
+        """When a finding was last turned away. A later round finds it again."""
         self._silent_until_s: dict[NodeId, float] = {}
         self._rests_until_s: dict[BlockId, float] = {}
 
     @property
     def is_busy(self) -> bool:
         """Whether surplus replicas are waiting to be verified or dropped."""
-        return self._is_deciding or bool(self._waiting)
+        return self._is_deciding or bool(self._waiting) or self._monotonic() - self._overflow_s < 2 * _AGAIN_S
 
     def take(self, finding: Finding) -> None:
         """Have it proved that a block has copies to spare."""
-        if finding.block not in self._rests_until_s and len(self._waiting) < _WAITING_MAX:
+        if len(self._waiting) >= _WAITING_MAX:
+            self._overflow_s = self._monotonic()
+        elif finding.block not in self._rests_until_s:
             self._waiting[finding.block] = finding
 
     async def run_once(self) -> None:

@@ -184,3 +184,20 @@ def test_a_datanode_that_is_refused_for_its_version_is_not_dead_while_it_asks():
     assert not registry.refused(NODE, "0.2.0", "update it", 1000.0)
     assert (registry.state(node, 1001.0), node.refusal_at(1001.0)) == (NodeState.SUSPECT, "update it")
     assert (registry.state(node, 1000.0 + DEAD_S), node.refusal_at(1000.0 + DEAD_S)) == (NodeState.DEAD, "")
+
+
+def test_a_rebooted_machine_does_not_count_twice_while_its_datanodes_return() -> None:
+    registry = Registry(5, 60)
+    before = {"a": "old", "b": "old", "c": "other"}
+    registry.restore([NodeRecord(name, f"http://{name}", "", 1, 0, 0, 0, domain=d) for name, d in before.items()], 0.0)
+    registry.join(JoinRequest("a", "", 1, 8181, "", "", 100, 10, 90, 1, domain="new"), "http://a", 1.0, 0)
+    assert [node.domain for node in registry.all()] == ["new", "new", "other"]
+
+
+def test_a_datanode_that_is_heard_again_is_in_the_domain_that_it_reported() -> None:
+    registry = Registry(5, 60)
+    for name, domain in (("a", "x"), ("b", "x"), ("b", "y")):
+        registry.join(JoinRequest(name, "", 1, 8181, "", "", 100, 10, 90, 1, domain=domain), f"http://{name}", 0.0, 0)
+    registry.report(registry.get("a"), 1.0, first=True, last=True)
+    registry.heartbeat(HeartbeatRequest("a", 100, 10, 90, 1), 1.0, 0)
+    assert [node.domain for node in registry.all()] == ["x", "y"]
