@@ -10,12 +10,14 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 from prometheus_client import CONTENT_TYPE_LATEST
 
+from dfslib.namenode.access.cookies import redirect_to_cookie
 from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.metrics import Metrics
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
+from dfslib.transfer.error_pages import is_navigation
 from dfslib.transfer.http_errors import Handler, Listener, answering, in_doubt
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import messages, routes
@@ -35,6 +37,9 @@ _ALWAYS: Final = frozenset(
         routes.CLUSTER_BACKUP_CHECK,
         routes.CLUSTER_OPEN,
         routes.METRICS,
+        routes.LOGIN,
+        routes.LOGOUT,
+        routes.BROWSER_ALIASES[routes.METRICS],
     }
 )
 """What a namenode that waits for its metadata answers as well."""
@@ -79,11 +84,23 @@ def make_app(
     async def scrape(_: web.Request) -> web.Response:
         return web.Response(body=metrics.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    app = web.Application(middlewares=[answering(refusals, count), guard(names, origins), gated, admission])
+    app = web.Application(
+        middlewares=[answering(refusals, count), guard(names, origins), redirect_to_cookie, gated, admission]
+    )
     app.on_response_prepare.append(origins.tell)
-    add_routes(app, [*chain(*route_tables), web.get(routes.HEALTHZ, healthz), web.get(routes.METRICS, scrape)])
+    app.on_response_prepare.append(_keep_out_of_history)
+    served = [*chain(*route_tables), web.get(routes.HEALTHZ, healthz), web.get(routes.METRICS, scrape)]
+    aliases = routes.BROWSER_ALIASES
+    served += [web.route(one.method, aliases[one.path], one.handler) for one in served if one.path in aliases]
+    add_routes(app, served)
     app.cleanup_ctx.append(life)
     return app
+
+
+async def _keep_out_of_history(request: web.Request, response: web.StreamResponse) -> None:
+    """After a logout, the Back button would show a cached listing or file without asking the namenode."""
+    if is_navigation(request):
+        response.headers["Cache-Control"] = "no-store"
 
 
 def _is_always_there(request: web.Request) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from typing import Final
-from urllib.parse import urlsplit
 
 from aiohttp import web
 
@@ -13,6 +12,7 @@ from dfslib.wire import routes
 _METHODS: Final = "GET, HEAD, PUT, POST, DELETE"
 _KEPT_S: Final = 600
 """For how long a browser may remember a permission."""
+_SIGNED: Final = (f"{routes.FILES}/", f"{routes.TREES}/", f"{routes.EXPORTS}/")
 _SHOWN: Final = ", ".join(
     (
         "Accept-Ranges", "Content-Disposition", "Content-Range", "ETag", "Location", "Retry-After",
@@ -21,36 +21,35 @@ _SHOWN: Final = ", ".join(
 )  # fmt: skip
 
 
-class Origins:
-    """`given`: origins such as `https://app.example.org`, or `*` for all. `namenode_urls`: of a datanode's, with
-    commas between them; the page there follows a redirect to here, by whatever name the user has for that machine."""
+def _is_signed_read(request: web.Request) -> bool:
+    """Whether the request reads, or asks whether it may read, a URL that the namenode has redirected to.
 
-    def __init__(self, given: Collection[str], namenode_urls: str = "") -> None:
+    A datanode cannot know under which names and proxies the web page runs, and need not: these routes serve nothing
+    without a valid signature, and a page of another site gets none, because it may not follow the namenode's redirect.
+    """
+    method = request.method
+    if method == "OPTIONS":
+        method = request.headers.get("Access-Control-Request-Method", "")
+    is_read = method in ("GET", "HEAD") and request.path.startswith(_SIGNED)
+    return (is_read or (method, request.path) == ("POST", routes.BATCH)) and routes.PASS in request.query
+
+
+class Origins:
+    """`given`: origins such as `https://app.example.org`, or `*` for all. `honours_passes`: for datanodes and
+    exporters, which let any page read a signed URL."""
+
+    def __init__(self, given: Collection[str], *, honours_passes: bool = False) -> None:
         self._given = given
-        self._namenodes = [urlsplit(url) for url in namenode_urls.split(",") if url]
+        self._honours_passes = honours_passes
 
     def allow(self, request: web.Request) -> bool:
         """Whether the page behind a request may see what is answered, and change something."""
         origin = request.headers.get("Origin", "")
         if not origin:
             return False
-        return "*" in self._given or origin.lower() in self._given or self._is_of_namenode(request, origin)
-
-    def _is_of_namenode(self, request: web.Request, origin: str) -> bool:
-        """It may read: what a redirect leads to, also where the browser first asks whether it may follow it."""
-        method = request.method
-        if method == "OPTIONS":
-            method = request.headers.get("Access-Control-Request-Method", "")
-        if method not in ("GET", "HEAD") and (method, request.path) != ("POST", routes.BATCH):
-            return False
-        try:
-            asking, here = urlsplit(origin), urlsplit(f"//{request.headers.get('Host', '')}")
-            return any(
-                asking.port == namenode.port and asking.hostname in (here.hostname, namenode.hostname)
-                for namenode in self._namenodes
-            )
-        except ValueError:  # a port that is none
-            return False
+        return (
+            "*" in self._given or origin.lower() in self._given or (self._honours_passes and _is_signed_read(request))
+        )
 
     async def tell(self, request: web.Request, response: web.StreamResponse) -> None:
         """For `on_response_prepare`."""

@@ -12,11 +12,13 @@ from aiohttp.typedefs import Middleware
 
 from dfslib.errors import DfsError, InputOutput, InvalidArgument, LimitReached, NoSpace, NoSuchAddress, Unavailable
 from dfslib.runtime.logs import event, traceback_of
-from dfslib.wire import messages
+from dfslib.transfer.error_pages import is_navigation, show_as_page
+from dfslib.wire import messages, routes
 from dfslib.wire.error_headers import error_headers
 
 log = logging.getLogger("dfs.http")
 
+_JSON: Final = "application/json"
 _CLIENT_GONE: Final = 499
 """Never seen by anyone; what is counted for a request whose client did not wait for the end."""
 
@@ -36,7 +38,7 @@ def error_response(error: DfsError, headers: dict[str, str] | None = None, statu
     return web.Response(
         status=status or error.http_status,
         body=messages.encode_error(error),
-        content_type="application/json",
+        content_type=_JSON,
         headers={**error_headers(error), **challenge, **later, **(headers or {})},
     )
 
@@ -65,12 +67,20 @@ def answering(*listeners: Listener) -> Middleware:
             response.force_close()
         for listener in listeners:
             listener(request, response)
+        if routes.HEADER_ERROR in response.headers and is_navigation(request):
+            _show_to_person(request, response)
         return response
 
     return answered
 
 
 errors_as_json: Final = answering()
+
+
+def _show_to_person(request: web.Request, response: web.StreamResponse) -> None:
+    if isinstance(response, web.Response) and isinstance(response.body, bytes) and response.content_type == _JSON:
+        error = messages.decode(response.body, messages.ErrorBody)
+        show_as_page(request, response, error.error, error.message)
 
 
 def _is_long(request: web.Request) -> bool:

@@ -19,7 +19,7 @@ from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
 from dfslib.wire.members import MembersBody
 from dfslib.wire.mounts import MountsBody
-from dfslib.wire.tokens import NewTokenBody, TokensBody
+from dfslib.wire.tokens import LoginBody, NewTokenBody, TokensBody
 from dfslib.wire.traffic import TrafficBody
 from dfslib.wire.versions import Role
 
@@ -343,6 +343,7 @@ ENDPOINTS: Final = (
         TokensBody,
         ("id", "path"),
     ),
+    Endpoint(Who.OPEN, "GET", routes.LOGIN, "Describe the caller's token, or why it is not valid", LoginBody),
     Endpoint(
         Who.OPEN,
         "POST",
@@ -353,7 +354,7 @@ ENDPOINTS: Final = (
         body="a token",
         statuses=(201, 204),
     ),
-    Endpoint(Who.OPEN, "POST", routes.LOGOUT, "Have it forget that", None, ("page",), statuses=(204,)),
+    Endpoint(Who.OPEN, "POST", routes.LOGOUT, "Clear the login cookie", None, ("page",), statuses=(204,)),
     Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Whether it is able to serve", messages.HealthBody),
     Endpoint(Who.WHOLE, "GET", routes.METRICS, "Counters for Prometheus", "text/plain"),
     Endpoint(Who.OPEN, "GET", routes.DOCS, "This interface, where each call can be tried", "text/html"),
@@ -364,6 +365,8 @@ ENDPOINTS: Final = (
 PAGE_ALONE: Final = (
     Endpoint(Who.OPEN, "GET", f"{routes.PAGE}/{{name}}", "The parts of the page at `/`"),
     Endpoint(Who.OPEN, "GET", f"{routes.DOCS}/", "A redirect to this interface", statuses=(308,)),
+    Endpoint(Who.CLIENT, "POST", routes.BROWSER_ALIASES[routes.BATCH], "`/batch` with a browser's cookie"),
+    Endpoint(Who.WHOLE, "GET", routes.BROWSER_ALIASES[routes.METRICS], "`/metrics` with a browser's cookie"),
 )
 _EXPORT: Final = f"{routes.EXPORTS}/{{ino}}"
 PEERS_ALONE: Final = (

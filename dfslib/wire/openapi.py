@@ -10,7 +10,7 @@ import msgspec
 
 from dfslib.errors import error_classes
 from dfslib.version import VERSION
-from dfslib.wire.api import ENDPOINTS, PARAMETERS, Endpoint, Kind
+from dfslib.wire.api import ENDPOINTS, PARAMETERS, Endpoint, Kind, Who
 from dfslib.wire.messages import ErrorBody, LocationBody
 
 _SCHEMAS: Final[dict[Kind, dict[str, Any]]] = {
@@ -21,6 +21,7 @@ _SCHEMAS: Final[dict[Kind, dict[str, Any]]] = {
     "seconds": {"type": "string", "examples": ["1700000000.5"]},
     "mode": {"type": "string", "pattern": "^[0-7]{1,5}$", "examples": ["644"]},
 }
+_TOKEN: Final = {"type": "http", "scheme": "bearer", "description": "A token from `dfs token create`."}
 _REFERENCE: Final = "#/components/schemas/{name}"
 
 
@@ -43,7 +44,7 @@ def document() -> dict[str, Any]:
         },
         "servers": [{"url": "./"}],
         "paths": paths,
-        "components": {"schemas": schemas},
+        "components": {"schemas": schemas, "securitySchemes": {"token": _TOKEN}},
     }
 
 
@@ -56,7 +57,7 @@ def _operation(same: Sequence[Endpoint]) -> dict[str, Any]:
         schema = {"type": "string", "enum": [endpoint.op for endpoint in same]}
         parameters.insert(0, {"name": "op", "in": "query", "required": True, "schema": schema})
     if "{path}" in first.path:
-        about = "a path of the tree, each name percent-encoded"
+        about = "the path from the root, such as `folder/my file.txt`; in a URL, each name is percent-encoded"
         schema = {"type": "string", "examples": ["folder/file.txt"]}
         parameters.insert(0, {"name": "path", "in": "path", "required": True, "description": about, "schema": schema})
     told = {
@@ -66,10 +67,12 @@ def _operation(same: Sequence[Endpoint]) -> dict[str, Any]:
         "parameters": parameters,
         "responses": _answers(same),
     }
+    if first.who is not Who.OPEN:
+        told["security"] = [{"token": []}, {}]  # {}: an open cluster needs none
     if first.op:
         told["description"] = "\n".join(f"- `{endpoint.op}`: {endpoint.about}" for endpoint in same)
     if (body := next((endpoint.body for endpoint in same if endpoint.body), None)) is not None:
-        told["requestBody"] = {"content": _sent(body)}
+        told["requestBody"] = {"content": _sent(body), "required": all(endpoint.body for endpoint in same)}
     return told
 
 

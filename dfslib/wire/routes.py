@@ -123,6 +123,8 @@ ROOM: Final = "room"
 READY: Final = "ready"
 """Parameter of HEALTHZ: whether an orchestrator may send others here and go on with the next process."""
 METRICS: Final = "/metrics"
+BROWSER_ALIASES: Final = {path: f"{LOGIN}{path}" for path in (BATCH, METRICS)}
+"""Second addresses on the namenode for routes that datanodes have too, and that therefore get no login cookie."""
 
 HEADER_TYPE: Final = "X-DFS-Type"
 HEADER_MODE: Final = "X-DFS-Mode"

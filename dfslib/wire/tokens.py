@@ -33,5 +33,15 @@ class LoginRequest(msgspec.Struct, frozen=True):
     name: str = ""
 
 
+class LoginBody(msgspec.Struct, frozen=True):
+    """The caller's login. `status`: `valid`; `open` if no token is needed; `missing`, `expired` or `unknown` (revoked,
+    or never issued) if one is; `unchecked` while the namenode cannot read its tokens. `namenode`: the state of the
+    metadata, or `leaderless`. `token`: None unless a valid one was sent; the cluster's key is none."""
+
+    status: str
+    namenode: str
+    token: TokenBody | None = None
+
+
 class TokensBody(msgspec.Struct, frozen=True):
     tokens: list[TokenBody]

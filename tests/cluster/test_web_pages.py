@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.cluster.leave import leave
-from tests.cluster.plain_http import Answer, call, read_file
+from tests.cluster.plain_http import Answer, address_of, call, read_file
 from tests.cluster.real_cluster import Cluster
 
 FIREFOX = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0"
@@ -133,3 +133,28 @@ def test_what_users_stored_runs_no_script_on_our_address(cluster: Cluster) -> No
         assert headers["x-content-type-options"] == "nosniff"
         assert headers["referrer-policy"] == "no-referrer"
         assert ("sandbox" in headers.get("content-security-policy", "")) is sandboxed, name
+
+
+def test_other_origins_read_signed_urls_only(cluster: Cluster) -> None:
+    call(cluster.url, "PUT", "/fs/pages/signed?parents=true", b"words")
+    datanode, _, signed = address_of(cluster.url, "/fs/pages/signed").partition("/files/")
+    answer = ask(datanode, "GET", f"/files/{signed}", Origin=EVIL)
+    assert (answer.body, answer.headers["access-control-allow-origin"]) == (b"words", EVIL)
+    unsigned = f"/files/{signed.partition('pass=')[0]}"
+    assert ask(datanode, "GET", f"{unsigned}pass=wrong", Origin=EVIL).status == 403
+    for url, path in (
+        (cluster.url, "/fs/pages/signed"),
+        (cluster.url, "/login"),
+        (datanode, unsigned),
+        (datanode, "/metrics?pass=x"),
+    ):
+        assert "access-control-allow-origin" not in ask(url, "GET", path, Origin=EVIL).headers, path
+
+
+def test_errors_are_pages_for_people_and_json_for_programs(cluster: Cluster) -> None:
+    for url, path, status in ((cluster.url, "/fs/%3Cb%3E", 404), (cluster.datanode_urls[0], "/files/1/1/x", 403)):
+        page = ask(url, "GET", path, User_Agent=FIREFOX, Accept="text/html,*/*")
+        assert (page.status, page.headers["content-type"]) == (status, "text/html; charset=utf-8")
+        assert b"<b>" not in page.body
+        for agent, accept in ((FIREFOX, "*/*"), ("Java/17", "text/html, */*")):
+            assert ask(url, "GET", path, User_Agent=agent, Accept=accept).error == page.headers["x-dfs-error"]

@@ -14,6 +14,7 @@ from aiohttp.typedefs import Middleware
 from dfslib.errors import AccessDenied, DfsError, NoToken, Unavailable
 from dfslib.model import Rights
 from dfslib.namenode.access.clients import Clients, require_writing
+from dfslib.namenode.access.cookies import token_in_cookie
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
@@ -29,7 +30,6 @@ from dfslib.wire import routes
 from dfslib.wire.api import Who, asked_of_namenode
 
 _WHO: Final = web.RequestKey("who", Principal)
-COOKIE: Final = "dfs_token"
 _RUNNING_IT: Final = (Who.ADMIN, Who.KEEPER)
 _READING: Final = frozenset({"GET", "HEAD"})
 
@@ -39,7 +39,7 @@ class Authenticator:
 
     def __init__(self, policy: Policy, clients: Clients, cluster: Cluster, setup: SetupCode | None) -> None:
         self._policy = policy
-        self._clients = clients
+        self.clients: Final = clients
         self._cluster = cluster
         self._setup = setup
 
@@ -48,7 +48,7 @@ class Authenticator:
 
         Raises NoToken, AccessDenied, LimitReached, and Unavailable while tokens cannot be checked.
         """
-        clients, cluster = self._clients, self._cluster
+        clients, cluster = self.clients, self._cluster
         if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
             request[_WHO] = THE_CLUSTER if clients.has_root(shown_token(request)) else ANYBODY
             if (what in _RUNNING_IT or self._policy.needs_token) and not who_asks(request).is_trusted:
@@ -79,15 +79,13 @@ class Authenticator:
         if self._cluster.state is State.OPEN or self._may_read_status(request):
             self._cluster.require_open()
         else:
-            raise Unavailable(
-                f"the namenode is {self._cluster.state}: see its log, or run `dfs status` with a token or `--code CODE`"
-            )
+            raise not_open(self._cluster.state)
 
     def _may_read_status(self, request: web.Request) -> bool:
         if self._cluster.state is State.CHECKING:
-            return not self._policy.needs_token or self._clients.has_root(shown_token(request))
+            return not self._policy.needs_token or self.clients.has_root(shown_token(request))
         try:
-            return self._clients.is_good(self._identify(request))
+            return self.clients.is_good(self._identify(request))
         except DfsError:  # a wrong token or code, or an unreadable store
             return False
 
@@ -106,10 +104,10 @@ class Authenticator:
         if self._cluster.state is not State.OPEN and self._setup is not None and read_setup_code(shown):
             self._setup.require(shown, request.remote or "")
             return THE_CLUSTER
-        return self._clients.who(shown)
+        return self.clients.who(shown)
 
     def _require_keeper(self, request: web.Request, who: Principal) -> None:
-        if _is_admin(who) or (self._policy.is_local(request) and not self._clients.had_admin()):
+        if _is_admin(who) or (self._policy.is_local(request) and not self.clients.had_admin()):
             return
         if who.token:
             raise AccessDenied("managing tokens needs an admin token")
@@ -158,6 +156,11 @@ def admission(
     return admitted
 
 
+def not_open(state: State) -> Unavailable:
+    """Return the error for a client that may not know why the metadata is not open."""
+    return Unavailable(f"the namenode is {state}: see its log, or run `dfs status` with a token or `--code CODE`")
+
+
 def ask_again(clients: Clients, request: web.Request) -> Principal:
     """Who is answered for longer than he may have the right to. Raises NoToken."""
     who = clients.who(shown_token(request))
@@ -194,7 +197,7 @@ def _is_admin(who: Principal) -> bool:
 
 
 def _is_change(request: web.Request, path: str) -> bool:
-    return request.method not in _READING and path != routes.BATCH
+    return request.method not in _READING and path not in (routes.BATCH, routes.BROWSER_ALIASES[routes.BATCH])
 
 
 def shown_token(request: web.Request) -> str:
@@ -206,7 +209,7 @@ def shown_token(request: web.Request) -> str:
     if not kind and "Cookie" not in headers:
         return ""
     password = _password(value) if kind.lower() == "basic" else ""
-    return password if is_token(password) else request.cookies.get(COOKIE, password)  # it may be a proxy's
+    return password if is_token(password) else token_in_cookie(request) or password  # it may be a proxy's
 
 
 def _password(basic: str) -> str:

@@ -1,4 +1,4 @@
-"""`/cluster/tokens` creates, lists and revokes tokens. `/login` takes the setup code, or sets a browser's cookie."""
+"""`/cluster/tokens` creates, lists and revokes tokens. `/login` takes the setup code or a token."""
 
 from __future__ import annotations
 
@@ -13,16 +13,18 @@ from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotADirectory, NotFound, NoToken
 from dfslib.model import ID_MAX, Rights, User
-from dfslib.namenode.access.admission import COOKIE
+from dfslib.namenode.access.admission import not_open, shown_token
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_path
 from dfslib.namenode.access.setup import USED, SetupCode
+from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.lookup import TreePath, resolve
 from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
 from dfslib.namenode.params import Params
 from dfslib.runtime.logs import event
-from dfslib.security.tokens import TOKEN_BYTES, new_token, read_token
+from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
 from dfslib.wire import routes
@@ -30,10 +32,11 @@ from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
 from dfslib.wire.messages import decode
 from dfslib.wire.paths import encode_path, split_path
-from dfslib.wire.tokens import LoginRequest, NewTokenBody, TokenBody, TokensBody
+from dfslib.wire.tokens import LoginBody, LoginRequest, NewTokenBody, TokenBody, TokensBody
 
 log = logging.getLogger("dfs.access")
 
+LEADERLESS: Final = "leaderless"
 _TTL_MAX: Final = 100 * 366 * 86400
 _NAME_MAX: Final = 100
 _TOKENS_MAX: Final = 10_000
@@ -42,14 +45,19 @@ _SHOWN_S: Final = 7 * 86400
 _SHOWN_MAX: Final = 1000
 _GROUPS_MAX: Final = 64
 _GROUPS: Final = re.compile(rf"|\d{{1,10}}(,\d{{1,10}}){{0,{_GROUPS_MAX - 1}}}", re.ASCII)
-_PAGE: Final = re.compile(r"/([A-Za-z0-9._~%!$&'()*+=:@-]+/){0,20}", re.ASCII)
-_WITH_COOKIE: Final = (routes.FS, routes.BROWSE, routes.EVENTS, routes.CLUSTER, routes.METRICS)
 
 
 class TokenRoutes:
     def __init__(
-        self, engine: MetadataEngine, clients: Clients, setup: SetupCode, wall_ns: Callable[[], int], chance: Random
+        self,
+        engine: MetadataEngine,
+        clients: Clients,
+        cluster: Cluster,
+        setup: SetupCode,
+        wall_ns: Callable[[], int],
+        chance: Random,
     ) -> None:
+        self._cluster = cluster
         self._setup = setup
         self._engine = engine
         self._clients = clients
@@ -61,8 +69,9 @@ class TokenRoutes:
             web.get(routes.TOKENS, self.list),
             web.post(routes.TOKENS, self.create),
             web.delete(routes.TOKENS, self.revoke),
+            web.get(routes.LOGIN, self.current_login),
             web.post(routes.LOGIN, self.login),
-            web.post(routes.LOGOUT, self.logout),
+            web.post(routes.LOGOUT, log_out),
         ]
 
     async def list(self, request: web.Request) -> web.Response:
@@ -148,11 +157,17 @@ class TokenRoutes:
             log.info(event("token revoked", token=token_id))
         return self._left()
 
+    async def current_login(self, request: web.Request) -> web.Response:
+        return answer_login(request, self._clients, self._cluster.state)
+
     async def login(self, request: web.Request) -> web.Response:
-        """Raises NoToken, and LimitReached after too many wrong setup codes."""
-        page = _page(request)
+        """Raises NoToken, and LimitReached after too many wrong setup codes, and Unavailable."""
+        page_path(request)  # a bad parameter must not use up the setup code
         body = (await whole_body(request, _SHOWN_MAX)).strip()
-        if body.startswith(b"{"):  # whatever the Content-Type: `curl -d` calls it a form
+        state, is_code = self._cluster.state, body.startswith(b"{")  # any Content-Type: `curl -d` calls it a form
+        if state is not State.OPEN and (is_code or not self._can_check(body)):
+            raise not_open(state)
+        if is_code:
             asked = decode(body, LoginRequest)
             self._setup.require(asked.code, request.remote or "")
             return await self._issue(Rights.ADMIN, _name(asked.name), for_setup_code=True)
@@ -160,10 +175,12 @@ class TokenRoutes:
         who = self._clients.who(shown)
         if not (who.token or who.is_trusted):
             raise NoToken("this is not a token of this cluster: an administrator creates one with `dfs token create`")
-        return _with_cookies(request, page, shown)
+        return answer_with_cookies(request, shown)
 
-    async def logout(self, request: web.Request) -> web.Response:
-        return _with_cookies(request, _page(request), "")
+    def _can_check(self, shown: bytes) -> bool:
+        """Whether a namenode that is not open yet knows the token. It may be in metadata still to be restored."""
+        is_readable = self._cluster.state is State.WAITING
+        return is_readable and self._clients.record_of(shown.decode("ascii", "replace")) is not None
 
     def _left(self) -> web.Response:
         def read(txn: ReadTxn) -> list[TokenBody]:
@@ -177,25 +194,23 @@ def _is_for(token: TokenRecord, path: tuple[bytes, ...]) -> bool:
     return token.path == path and token.rights is not Rights.ADMIN
 
 
-def _page(request: web.Request) -> str:
-    """Where the browser has the page."""
-    params = Params(request.rel_url.raw_query_string, allowed("POST", routes.LOGIN))
-    page = (params.raw("page") or b"/").decode("ascii", "replace")
-    if not _PAGE.fullmatch(page):
-        raise InvalidArgument("parameter 'page' must be the path of the page, with a slash at its end")
-    return page
+def answer_login(request: web.Request, clients: Clients, namenode: str) -> web.Response:
+    """Answer `GET /login`. `namenode`: as in LoginBody."""
+    return answer_json(_describe(shown_token(request), clients, namenode), headers={"Cache-Control": "no-store"})
 
 
-def _with_cookies(request: web.Request, page: str, shown: str) -> web.Response:
-    """Have the browser show this; nothing, where it is empty. Each address has a cookie of its own: browsers send those
-    for all of a host also to other ports of it, where datanodes may be."""
-    answer = web.Response(status=204)
-    more = "; Secure" if request.secure or request.headers.get("X-Forwarded-Proto") == "https" else ""
-    more += "" if shown else "; Max-Age=0"
-    for address in _WITH_COOKIE:
-        cookie = f"{COOKIE}={shown}; Path={page}{address[1:]}; HttpOnly; SameSite=Strict{more}"
-        answer.headers.add("Set-Cookie", cookie)
-    return answer
+def _describe(shown: str, clients: Clients, namenode: str) -> LoginBody:
+    if namenode not in (State.OPEN, State.WAITING, LEADERLESS):
+        return LoginBody("unchecked", namenode)
+    known = clients.record_of(shown)
+    try:
+        who = clients.who(shown)
+        clients.check(who)
+    except NoToken:
+        return LoginBody("expired" if known else "unknown" if is_token(shown) else "missing", namenode)
+    if not (who.token or who.is_trusted):
+        return LoginBody("open", namenode)
+    return LoginBody("valid", namenode, None if known is None else _body(known))
 
 
 def _require_directory(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:

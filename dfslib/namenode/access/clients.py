@@ -79,6 +79,10 @@ class Clients:
         """Whether it shows the cluster's root key."""
         return is_of_operator(self._root, shown, self._wall_ns() / 1e9)
 
+    def record_of(self, shown: str) -> TokenRecord | None:
+        """Return the record of a token, even if it has expired. None if it was revoked or never issued."""
+        return self._engine.read(lambda txn: _record_of(txn, shown))
+
     def had_token(self) -> bool:
         """Whether a token was ever created."""
         return self._engine.read(are_demanded)
@@ -88,13 +92,9 @@ class Clients:
         return self._engine.read(had_admin)
 
     def _find(self, txn: ReadTxn, shown: str) -> Principal:
-        token = read_token(shown)
-        known = find_token(txn, token.id) if token is not None else None
-        if token is not None and known is not None and hmac.compare_digest(known.digest, token.digest):
-            if not self._has_expired(known):
-                return Principal(token.id, known.rights, known.path, known.user)
-        else:
-            known = None
+        known = _record_of(txn, shown)
+        if known is not None and not self._has_expired(known):
+            return Principal(known.id, known.rights, known.path, known.user)
         if shown and self._are_asked(txn):
             raise NoToken(f"this token {'has expired' if known else 'is not known, or was revoked'}; {HOW}")
         return ANYBODY
@@ -160,6 +160,12 @@ class Clients:
         """See Gate."""
         user = context.who.user
         return query.read(txn if user is None else ReadView(txn, user, by_number=context.learned is not None))
+
+
+def _record_of(txn: ReadTxn, shown: str) -> TokenRecord | None:
+    token = read_token(shown)
+    known = find_token(txn, token.id) if token is not None else None
+    return known if token and known and hmac.compare_digest(known.digest, token.digest) else None
 
 
 def _source(txn: ReadTxn, what: CopyRange | Copy) -> Attr:

@@ -24,6 +24,7 @@ from prometheus_client import CONTENT_TYPE_LATEST
 from dfslib.errors import NoSuchAddress, Unavailable
 from dfslib.namenode.access.admission import Authenticator, name_of, shown_token
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.cookies import log_out
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.credentials import Credentials
@@ -38,6 +39,7 @@ from dfslib.namenode.group.relay import Relay, known_again
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.group.unled import Unled, answer_waiting
 from dfslib.namenode.metadata.engine import DamagedMetadata
+from dfslib.namenode.page.app import static_handler
 from dfslib.namenode.root_key import open_root
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
@@ -119,6 +121,11 @@ class Group(Protocol):
     async def run(self) -> None:
         """What goes on beside the log. Raises DfsError, OSError."""
         ...
+
+
+def _handler_of_page(request: web.Request) -> Handler | None:
+    """Return the handler of a request that needs no leader, so that the web page can load and explain an outage."""
+    return log_out if (request.method, request.path) == ("POST", routes.LOGOUT) else static_handler(request)
 
 
 class GroupMember:
@@ -305,6 +312,8 @@ class GroupMember:
             if routes.ROOM in request.query:
                 answer.headers[routes.HEADER_ROOM] = str(await self._disk_watch.told_room())
             return answer
+        if (of_page := _handler_of_page(request)) is not None:
+            return await self._guarded(request, of_page)
         if request.path == routes.METRICS:
             return await self._guarded(request, self._metrics)
         asks_status = (request.method, request.path) == ("GET", routes.CLUSTER)
@@ -366,6 +375,8 @@ class GroupMember:
                 return await self._answer(request)
             if self._handover.is_leaving and request.path == routes.HEALTHZ and routes.READY in request.query:
                 return error_response(Unavailable("this namenode has another one lead, and begins anew"))
+            if _handler_of_page(request) is not None:
+                return await handler(request)
             await self._handover.admit(request)
             if (self._handover.is_leaving or not self._log.result().may_answer) and request.path != routes.HEALTHZ:
                 return await errors_as_json(request, self._relay.handle)

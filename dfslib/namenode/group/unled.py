@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.namenode.access.admission import Authenticator, name_of
+from dfslib.namenode.access.app import LEADERLESS, answer_login
 from dfslib.namenode.group.logged_store import LoggedStore
 from dfslib.namenode.group.port import Members
 from dfslib.namenode.health.facts import Facts
@@ -33,7 +34,7 @@ from dfslib.wire.group import GroupBody
 _ELECTION_S: Final = 3.0
 """So long a leader is waited for."""
 _LOOK_S: Final = 0.05
-_OWN: Final = frozenset({("GET", routes.CLUSTER), ("POST", routes.CLUSTER_OPEN)})
+_OWN: Final = frozenset({("GET", routes.CLUSTER), ("GET", routes.LOGIN), ("POST", routes.CLUSTER_OPEN)})
 
 
 class Unled:
@@ -76,6 +77,8 @@ class Unled:
 
     async def answer(self, request: web.Request) -> web.Response:
         """Raises DfsError."""
+        if request.path == routes.LOGIN:
+            return answer_login(request, self._authenticator.clients, LEADERLESS)
         self.admit(request)
         if request.path == routes.CLUSTER_OPEN:
             try:

@@ -1,4 +1,4 @@
-"""`GET /`: the page, as files that lie in `assets`. No other host is asked for anything."""
+"""The web page at `/` and the API reference at `/docs`, served from `assets`. They load nothing from other hosts."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from dfslib.errors import NoSuchAddress
 from dfslib.namenode.page.listing import wants_html
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.compressing import compressed
+from dfslib.transfer.http_errors import Handler
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.openapi import document
@@ -49,65 +50,79 @@ _LINKS: Final = {
 class PageRoutes:
     def __init__(self, activity: Callable[[], messages.ActivityBody]) -> None:
         self._activity = activity
-        self._assets = _assets()
-        self._document = _document()
+        _assets()  # read now: an upgrade may replace the files under a running process
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get(routes.DOCS, self.docs),
-            web.get(f"{routes.DOCS}/", self.to_docs),
-            web.get(routes.OPENAPI, self.openapi),
-            web.get("/", self.start),
-            web.get(f"{routes.PAGE}/{{name}}", self.asset),
+            web.get(routes.DOCS, _docs),
+            web.get(f"{routes.DOCS}/", _to_docs),
+            web.get(routes.OPENAPI, _openapi),
+            web.get("/", _start),
+            web.get(f"{routes.PAGE}/{{name}}", _asset),
             web.get(routes.CLUSTER_ACTIVITY, self.activity),
         ]
-
-    async def start(self, request: web.Request) -> web.Response:
-        """The page for browsers; for programs what this is, and where to go on."""
-        if wants_html(request):
-            return self._answer(request, "index.html", {"Content-Security-Policy": _POLICY, "Vary": "Accept"})
-        return answer_json(messages.WelcomeBody("DFS", VERSION, _LINKS), headers={"Vary": "Accept"})
-
-    async def docs(self, request: web.Request) -> web.Response:
-        """The interface, where each call can be tried."""
-        policy = _POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'")  # Swagger UI's own
-        return self._answer(request, "docs.html", {"Content-Security-Policy": policy})
-
-    async def to_docs(self, _: web.Request) -> web.Response:
-        """People type a slash behind it, where the page's links would lead elsewhere."""
-        return web.Response(status=308, headers={"Location": f"..{routes.DOCS}"})
-
-    async def openapi(self, request: web.Request) -> web.Response:
-        return compressed(request, web.Response(body=self._document, content_type="application/json"))
-
-    async def asset(self, request: web.Request) -> web.Response:
-        name = request.match_info["name"]
-        if name not in self._assets:
-            raise NoSuchAddress("there is no such address", request.path)
-        return self._answer(request, name, {})
 
     async def activity(self, _: web.Request) -> web.Response:
         return answer_json(self._activity())
 
-    def _answer(self, request: web.Request, name: str, headers: dict[str, str]) -> web.Response:
-        kind = mimetypes.guess_type(name)[0] or "application/octet-stream"
-        answer = web.Response(
-            body=self._assets[name],
-            content_type=kind,
-            charset="utf-8" if kind.startswith("text/") else None,
-            headers={
-                "Cache-Control": "no-cache",
-                "X-Content-Type-Options": "nosniff",
-                "Referrer-Policy": "no-referrer",
-                **headers,
-            },
-        )
-        return compressed(request, answer)
+
+def static_handler(request: web.Request) -> Handler | None:
+    """Return the handler of a request for the web page or one of its files; None for any other request."""
+    if request.method != "GET":
+        return None
+    if request.path == "/" and wants_html(request):
+        return _start
+    return _asset if request.path.startswith(f"{routes.PAGE}/") else None
+
+
+async def _start(request: web.Request) -> web.Response:
+    """The page for browsers; the version and links for programs."""
+    if wants_html(request):
+        headers = {"Content-Security-Policy": _POLICY, "Vary": "Accept", "Cache-Control": "no-store"}
+        return _answer(request, "index.html", headers)
+    return answer_json(messages.WelcomeBody("DFS", VERSION, _LINKS), headers={"Vary": "Accept"})
+
+
+async def _docs(request: web.Request) -> web.Response:
+    policy = _POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'")  # Swagger UI's own
+    return _answer(request, "docs.html", {"Content-Security-Policy": policy})
+
+
+async def _to_docs(_: web.Request) -> web.Response:
+    """A trailing slash would break the page's relative links."""
+    return web.Response(status=308, headers={"Location": f"..{routes.DOCS}"})
+
+
+async def _openapi(request: web.Request) -> web.Response:
+    return compressed(request, web.Response(body=_document(), content_type="application/json"))
+
+
+async def _asset(request: web.Request) -> web.Response:
+    name = request.path.removeprefix(f"{routes.PAGE}/")
+    if name not in _assets():
+        raise NoSuchAddress("there is no such address", request.path)
+    return _answer(request, name, {})
+
+
+def _answer(request: web.Request, name: str, headers: dict[str, str]) -> web.Response:
+    kind = mimetypes.guess_type(name)[0] or "application/octet-stream"
+    answer = web.Response(
+        body=_assets()[name],
+        content_type=kind,
+        charset="utf-8" if kind.startswith("text/") else None,
+        headers={
+            "Cache-Control": "no-cache",
+            "X-Content-Type-Options": "nosniff",
+            "Referrer-Policy": "no-referrer",
+            **headers,
+        },
+    )
+    return compressed(request, answer)
 
 
 @cache
 def _assets() -> dict[str, bytes]:
-    """By their names, as they were when the process began."""
+    """The page's files by name."""
     found = files("dfslib.namenode.page") / "assets"
     own = {asset.name: asset.read_bytes() for asset in found.iterdir() if asset.is_file()}
     return own | {name: (swagger_ui_path / name).read_bytes() for name in _SWAGGER}

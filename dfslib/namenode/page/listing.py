@@ -11,6 +11,7 @@ from aiohttp import web
 
 from dfslib.model import Entry, FileType
 from dfslib.transfer.compressing import compressed
+from dfslib.transfer.error_pages import POLICY
 from dfslib.wire.paths import encode_name
 
 _HEAD: Final = """<!doctype html>
@@ -21,7 +22,6 @@ _HEAD: Final = """<!doctype html>
 <h1>{title}</h1>
 <pre>
 """
-_POLICY: Final = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
 
 
 def wants_html(request: web.Request) -> bool:
@@ -38,7 +38,7 @@ async def answer_listing(
     """
     headers = {
         "Content-Type": "text/html; charset=utf-8",
-        "Content-Security-Policy": _POLICY,
+        "Content-Security-Policy": POLICY,
         "X-Content-Type-Options": "nosniff",
         "Vary": "Accept",
     }

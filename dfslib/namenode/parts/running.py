@@ -131,7 +131,7 @@ class Running:
             *self.exporters.routes(),
             *backups.routes(),
             *EventRoutes(copies.feed, engine, keeper.cluster, clients).routes(),
-            *TokenRoutes(engine, clients, self.setup, wall_ns, given.ports.chance).routes(),
+            *TokenRoutes(engine, clients, keeper.cluster, self.setup, wall_ns, given.ports.chance).routes(),
         ]
         self.chores: Final = (
             Chore(finder.run_once, _FIND_EVERY_S, "finding"),

@@ -1,0 +1,78 @@
+"""The login cookie: its name, the paths it is sent to, and how it is set and read.
+
+Browsers send a host's cookies to all of its ports. So a browser's cookie has the port in its name, which keeps the
+logins of two clusters apart, and is set only for paths that no datanode serves. `/batch` and `/metrics` exist on
+datanodes too, so browsers reach them below `/login`. Programs get the plain `dfs_token`.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from aiohttp import web
+
+from dfslib.errors import InvalidArgument, NoToken
+from dfslib.namenode.params import Params
+from dfslib.transfer.browsers import is_browser
+from dfslib.transfer.http_errors import Handler
+from dfslib.wire import routes
+from dfslib.wire.api import allowed
+
+_NAME: Final = "dfs_token"
+_PATHS: Final = (routes.FS, routes.BROWSE, routes.EVENTS, routes.CLUSTER)
+_PATHS_OF_BROWSERS: Final = (*_PATHS, routes.TREE, routes.RANGES, routes.LOGIN)
+_PATHS_OF_PROGRAMS: Final = (*_PATHS, routes.METRICS)
+_PAGE: Final = re.compile(r"/([A-Za-z0-9._~%!$&'()*+=:@-]+/){0,20}", re.ASCII)
+_PORT: Final = re.compile(r":(\d{1,5})$", re.ASCII)
+
+
+def token_in_cookie(request: web.Request) -> str:
+    """Return the token in the request's cookies, or ""."""
+    return request.cookies.get(_name_for_browsers(request)) or request.cookies.get(_NAME, "")
+
+
+def page_path(request: web.Request) -> str:
+    """Return the page's path in the browser, which has a prefix behind some proxies. Raises InvalidArgument."""
+    params = Params(request.rel_url.raw_query_string, allowed("POST", routes.LOGIN))
+    page = (params.raw("page") or b"/").decode("ascii", "replace")
+    if not _PAGE.fullmatch(page):
+        raise InvalidArgument("parameter 'page' must be the path of the page, with a slash at its end")
+    return page
+
+
+def answer_with_cookies(request: web.Request, token: str) -> web.Response:
+    """Return a response that stores the token in the client's cookies, or clears them if it is empty."""
+    page = page_path(request)
+    is_secure = request.secure or request.headers.get("X-Forwarded-Proto", "").lower().startswith("https")
+    cookies = [(_NAME, token, _PATHS_OF_PROGRAMS)]
+    if is_browser(request.headers):  # a leftover plain cookie would outlive the logout
+        cookies = [(_NAME, "", _PATHS_OF_PROGRAMS), (_name_for_browsers(request), token, _PATHS_OF_BROWSERS)]
+    answer = web.Response(status=204)
+    for name, value, paths in cookies:
+        flags = "HttpOnly; SameSite=Strict" + ("; Secure" if is_secure else "") + ("" if value else "; Max-Age=0")
+        for path in paths:
+            answer.headers.add("Set-Cookie", f"{name}={value}; Path={page}{path[1:]}; {flags}")
+    return answer
+
+
+async def log_out(request: web.Request) -> web.Response:
+    """`POST /logout`. It needs no metadata, so it works during an outage."""
+    return answer_with_cookies(request, "")
+
+
+@web.middleware
+async def redirect_to_cookie(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Redirect a browser from a route that needs a token but gets no cookie to its alias, which does."""
+    try:
+        return await handler(request)
+    except NoToken:
+        alias = routes.BROWSER_ALIASES.get(request.path)
+        if alias is None or not is_browser(request.headers):
+            raise
+        return web.Response(status=307, headers={"Location": f".{alias}"})
+
+
+def _name_for_browsers(request: web.Request) -> str:
+    port = _PORT.search(request.headers.get("Host", ""))
+    return f"{_NAME}_{port[1] if port else 'web'}"

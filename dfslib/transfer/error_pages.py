@@ -1,0 +1,70 @@
+"""Errors as HTML pages, for a person who has opened an address in a browser. Scripts and programs get JSON."""
+
+from __future__ import annotations
+
+from html import escape
+from typing import Final
+from urllib.parse import quote
+
+from aiohttp import web
+
+from dfslib.wire import routes
+
+_PAGE: Final = """<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width">
+<title>{title} - DFS</title>
+<style>
+:root {{ color-scheme: light dark; font: 15px/1.5 system-ui, sans-serif; }}
+body {{ max-width: 34rem; margin: 15vh auto 0; padding: 0 1rem; overflow-wrap: anywhere; }}
+h1 {{ font-size: 1.4rem; }}
+small {{ opacity: .7; }}
+</style>
+<h1>{title}</h1>
+<p>{advice}</p>
+{link}<p><small>{status} {code}: {message}</small></p>
+</html>
+"""
+POLICY: Final = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
+"""The Content-Security-Policy of HTML without scripts."""
+_TEXTS: Final = {
+    401: ("Log in to continue", "This address needs a login."),
+    403: ("Access denied", "Your login does not allow this, or the link has expired."),
+    404: ("Not found", "It may have been moved or deleted."),
+    429: ("Too many requests", "Wait a moment, then reload this page."),
+    503: ("The cluster cannot serve this now", "Reload this page in a moment. The Cluster view shows what is wrong."),
+}
+_OTHERWISE: Final = ("The request failed", "The reason is given below.")
+_OF_NAMENODE: Final = (routes.FS, routes.BROWSE, routes.CLUSTER, routes.EVENTS, routes.LOGIN)
+
+
+def is_navigation(request: web.Request) -> bool:
+    """Whether a browser will show the response in a tab or frame. Java, for one, also accepts HTML first."""
+    headers = request.headers
+    is_browser = headers.get("User-Agent", "").startswith("Mozilla")
+    return request.method == "GET" and is_browser and headers.get("Accept", "").startswith("text/html")
+
+
+def show_as_page(request: web.Request, response: web.Response, code: str, message: str) -> None:
+    """Replace the body of an error response with a page. Its status and its other headers stay."""
+    title, advice = _TEXTS.get(response.status, _OTHERWISE)
+    link = _link(request, response.status)
+    response.body = _PAGE.format(
+        title=title, advice=advice, link=link, status=response.status, code=escape(code), message=escape(message)
+    ).encode("utf-8", "replace")
+    response.headers.update(
+        {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": POLICY, "Cache-Control": "no-store"}
+    )
+
+
+def _link(request: web.Request, status: int) -> str:
+    """Return a link to the web page. It is relative, because a proxy may add a prefix."""
+    if not request.path.startswith(_OF_NAMENODE):
+        return ""
+    root = "./" + "../" * (request.rel_url.raw_path.count("/") - 1)
+    if status == 401:
+        wanted = quote(request.rel_url.raw_path_qs[1:], safe="", errors="surrogateescape")
+        return f'<p><a href="{root}?next={wanted}">Log in</a></p>\n'
+    view, text = ("#cluster", "Show the cluster") if status >= 500 else ("#/", "Show the files")
+    return f'<p><a href="{root}{view}">{text}</a></p>\n'
