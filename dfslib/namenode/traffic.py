@@ -60,7 +60,7 @@ class Traffic(Collector):
             if request.body_exists:
                 tally.written_bytes += request.content.total_bytes
 
-    def count_mount(self, session: Session, requests: int, read_bytes: int = 0, written_bytes: int = 0) -> None:
+    def count_mount(self, session: Session, requests: int, read_bytes: int, written_bytes: int) -> None:
         for tally in (session.tally, self._of(session.who.label)):
             tally.requests += requests
             tally.read_bytes += read_bytes

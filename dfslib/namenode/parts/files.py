@@ -106,9 +106,9 @@ class Files:
             cluster,
             given.tasks,
             limits,
-            self.traffic,
             given.may_answer,
             given.ports.clock,
+            count=self.traffic.count_mount,
         )
         receiver = Receiver(writer, packer)
         uploads = Uploads(engine, monotonic_s, lambda: chance.randbytes(16).hex())

@@ -33,7 +33,6 @@ from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import LEAVE_S, Session
 from dfslib.namenode.sessions.table import Sessions, seen_by
-from dfslib.namenode.traffic import Traffic
 from dfslib.runtime.audit import NOBODY_KNOWN, audit
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -85,9 +84,9 @@ class SessionRoutes:
         cluster: Cluster,
         tasks: Tasks,
         limits: Limits,
-        traffic: Traffic,
         may_answer: Callable[[], bool] = lambda: True,
         clock: Clock | None = None,
+        count: Callable[[Session, int, int, int], None] = lambda session, requests, read_bytes, written_bytes: None,
     ) -> None:
         """`may_answer`: no other namenode can lead the group at this moment. `clock`: to compare with mounts'."""
         self._clock = clock
@@ -97,7 +96,7 @@ class SessionRoutes:
         self._cluster = cluster
         self._tasks = tasks
         self._limits = limits
-        self._traffic = traffic
+        self._count = count
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -208,9 +207,9 @@ class SessionRoutes:
                 connection.send(Answer(request.seq, self._requests.done))
                 return
             if isinstance(report := request.operation, Transferred):
-                self._traffic.count_mount(session, 0, report.read_bytes, report.written_bytes)
+                self._count(session, 0, report.read_bytes, report.written_bytes)
             else:
-                self._traffic.count_mount(session, 1)
+                self._count(session, 1, 0, 0)
                 self._take(session, request)
             await connection.until_read()
             session.rest(self._limits.slow(session.payer))
