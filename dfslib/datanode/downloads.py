@@ -15,7 +15,7 @@ from dfslib.wire.messages import DOWNLOADERS_MAX, DOWNLOADING_MAX
 
 _LINGER_S: Final = 3.0
 """A client that reads a file in several requests sends the next one within this time."""
-_CLIENT: Final = re.compile(rf"(?:^|&){routes.CLIENT}=([0-9A-Za-z]{{1,32}})(?:&|$)")
+_CLIENT: Final = re.compile(rf"(?:^|&){routes.COUNTED_FOR}=([0-9A-Za-z]{{1,32}})(?:&|$)")
 
 
 class Downloads:

@@ -252,7 +252,7 @@ class FileRoutes:
 def _client(request: web.Request) -> str:
     """Return the parameter by which a datanode counts a download for this client."""
     label = who_asks(request).label
-    return f"&{routes.CLIENT}={label}" if label else ""
+    return f"&{routes.COUNTED_FOR}={label}" if label else ""
 
 
 def _name(target: AskedPath) -> bytes:
