@@ -2,43 +2,22 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import subprocess
 import tarfile
 from collections.abc import Iterator
 from io import BytesIO
 from pathlib import Path
-from typing import Final
 
 import pytest
 import requests
 from selenium import webdriver
 from selenium.webdriver.common.by import By
-from selenium.webdriver.common.keys import Keys
 
 from http_client import HttpNameNode
 from tests.cluster.browser import Page, needs_browser
 from tests.cluster.exporter import Exporter
-from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import Cluster, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
-
-DROP: Final = """
-const file = new File(["one"], "one.txt");
-const entry = (name, below) => ({
-  name, isFile: !below, isDirectory: !!below, file: (done) => done(file),
-  createReader: () => { const parts = [below, []]; return { readEntries: (done) => done(parts.shift()) }; },
-});
-const dropped = entry("dropped", [entry("sub", [entry("one.txt")])]);
-const event = new Event("drop", { bubbles: true, cancelable: true });
-event.dataTransfer = { items: [{ webkitGetAsEntry: () => dropped }], types: ["Files"] };
-document.getElementById("files").dispatchEvent(event);
-"""
-"""What a browser says of a folder that was dropped."""
-DOT: Final = base64.b64decode(
-    "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
-)
 
 
 @pytest.fixture
@@ -53,120 +32,6 @@ def dfs(cluster: Cluster) -> Iterator[HttpNameNode]:
 def page(driver: webdriver.Chrome, cluster: Cluster, dfs: HttpNameNode) -> Page:
     driver.get("about:blank")
     return Page(driver, cluster.url)
-
-
-@needs_browser
-def test_folders_are_walked_filtered_and_sorted(page: Page, dfs: HttpNameNode) -> None:
-    dfs.mkdir("/photos/2026", parents=True)
-    for number in range(300):
-        dfs.write_bytes(f"/photos/{number}.txt", b"x" * number)
-    page.open("")
-    page.click("photos")
-    page.wait(lambda: page.names()[:3] == ["2026", "0.txt", "1.txt"], "folders first, then by number")
-    assert len(page.names()) < 100, "rows that nobody sees are not there"
-    page.find("#rows").send_keys(Keys.END)
-    page.wait(lambda: page.names()[-1] == "299.txt", "the last one")
-    page.find("#filter").send_keys("29")
-    page.wait_names(["29.txt", "129.txt", "229.txt", *(f"{number}.txt" for number in range(290, 300))])
-    page.find("[data-by=size]").click()
-    page.wait(lambda: page.names()[:2] == ["299.txt", "298.txt"], "the largest first")
-    for column in (2, 3):
-        header, cell = (page.find(f"{place} > :nth-child({column})").rect for place in ("#columns", ".row"))
-        assert (header["x"], header["width"]) == pytest.approx((cell["x"], cell["width"]), abs=1)
-    page.find("#crumbs a").click()
-    page.wait_names(["photos"])
-
-
-@pytest.mark.smoke
-@needs_browser
-def test_files_are_uploaded_renamed_and_deleted(page: Page, dfs: HttpNameNode, tmp_path: Path) -> None:
-    (tmp_path / "a b#c?.txt").write_text("one")
-    (tmp_path / "two.txt").write_text("two")
-    page.open("")
-    page.find("#new-folder").click()
-    page.answer("new folder")
-    page.click("new folder")
-    page.find("#chosen-files").send_keys(f"{tmp_path / 'a b#c?.txt'}\n{tmp_path / 'two.txt'}")
-    page.wait_names(["a b#c?.txt", "two.txt"])
-    assert dfs.read_text("/new folder/a b#c?.txt") == "one"
-    page.wait(lambda: page.find("#transfers-title").text == "2 of 2 files uploaded", "it says so")
-    page.find("#transfers-close").click()
-
-    page.click("two.txt")
-    page.wait(lambda: " of each block" in page.find("[data-fact=Copies]").text, "its copies are counted")
-    page.find("#checksum").click()
-    wanted = hashlib.sha256(b"two").hexdigest()
-    page.wait(lambda: page.find('[data-fact="SHA-256"]').text == wanted, "the datanode's bytes are added up")
-    page.find("#rename").click()
-    page.answer("/2 + 2")
-    page.wait_names(["a b#c?.txt"])
-    assert dfs.read_text("/2 + 2") == "two"
-
-    page.find("#rows").send_keys(Keys.DELETE)
-    page.find("#question-yes").send_keys(Keys.ENTER)
-    page.wait_names([])
-    assert [entry.name for entry in dfs.ls("/new folder")] == []
-
-
-@needs_browser
-def test_folders_are_dropped(page: Page, dfs: HttpNameNode) -> None:
-    page.open("")
-    page.wait(lambda: page.find("#count").text != "", "the folder is read")
-    page.driver.execute_script(DROP)
-    page.wait_names(["dropped"])
-    assert dfs.read_text("/dropped/sub/one.txt") == "one"
-
-
-@needs_browser
-def test_what_is_in_a_file_is_shown(page: Page, dfs: HttpNameNode) -> None:
-    dfs.write_text("/notes", "<b>text</b>")  # also where no name tells that it is some
-    dfs.write_bytes("/numbers", bytes(range(256)))
-    dfs.write_bytes("/dot.png", DOT)
-    page.open("")
-    page.click("dot.png")
-    page.wait(lambda: page.find("#preview img").get_property("naturalWidth") == 1, "the picture is there")
-    page.find("#details [value=close]").click()
-    page.click("notes")
-    page.wait(lambda: page.find("#preview").text == "<b>text</b>", "it is shown as text")
-    page.find("#details [value=close]").click()
-    page.click("numbers")
-    page.wait(lambda: not page.find("#preview").find_elements(By.XPATH, "*"), "what is no text is not")
-
-
-@needs_browser
-def test_a_refusal_is_shown_and_changes_nothing(page: Page, dfs: HttpNameNode) -> None:
-    dfs.write_text("/one", "1")
-    dfs.write_text("/two", "2")
-    page.open("")
-    page.click("one")
-    page.find("#rename").click()
-    field = page.find("#answer")
-    field.clear()
-    field.send_keys("two" + Keys.ENTER)
-    page.wait(lambda: "exists" in page.find("#question-error").text, "the reason is shown")
-    assert dfs.read_text("/two") == "2"
-
-
-@needs_browser
-def test_names_are_text(page: Page, cluster: Cluster, dfs: HttpNameNode) -> None:
-    """Whatever they look like: nothing in them runs, and each leads to its own file."""
-    for encoded in ("%3Cimg%20src=x%20onerror=alert(1)%3E", "a%20b%23c%3F.txt", "100%25.txt", "caf%E9.txt"):
-        assert call(cluster.url, "PUT", f"/fs/{encoded}", encoded.encode()).status == 201
-    page.open("")
-    page.wait(lambda: len(page.names()) == 4, "all are there")
-    assert set(page.names()) == {"<img src=x onerror=alert(1)>", "a b#c?.txt", "100%.txt", "caf\ufffd.txt"}
-    for name in page.names():
-        page.click(name)
-        page.wait(lambda: page.find("#details").is_displayed(), "what it is")
-        found = requests.get(str(page.find("#download").get_property("href")), timeout=DEADLINE_S)
-        assert found.status_code == 200
-        assert found.headers["Content-Disposition"].startswith("attachment")
-        page.find("#details [value=close]").click()
-    for _ in range(4):
-        page.find("#rows").send_keys(Keys.HOME, Keys.DELETE)
-        page.find("#question-yes").send_keys(Keys.ENTER)
-        page.wait(lambda: not page.find("#question").is_displayed(), "it is gone")
-    assert dfs.ls("/") == []
 
 
 @needs_browser

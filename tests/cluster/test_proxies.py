@@ -20,6 +20,7 @@ import requests
 
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
+from tests.cluster.browser import Page, needs_browser
 from tests.cluster.real_cluster import DEADLINE_S, ROOT, free_ports, wait_until
 from tests.pipe import Pipe
 from tests.suites import require
@@ -155,3 +156,17 @@ def test_an_error_page_is_explained(start, cluster, settings, message):
         )
         with HttpNameNode(url, 1) as dfs, pytest.raises(ConnectionError, match=message):
             dfs.tee("/refused", CONTENT[:MIB])
+
+
+@needs_browser
+@pytest.mark.parametrize("limit", ["1m", "300k"])
+def test_the_page_uploads_past_the_body_limit_of_nginx(start, cluster, driver, tmp_path, limit):
+    page = Page(driver, start("nginx", plain_nginx(f"client_max_body_size {limit}; proxy_set_header Host $http_host;")))
+    files = {tmp_path / f"page-{limit}-{size}": CONTENT[:size] for size in (MIB, 5 * MIB + 1)}
+    for file, data in files.items():
+        file.write_bytes(data)
+    page.open("")
+    page.upload(*files)
+    page.wait_text("#transfers-title", "2 of 2 items uploaded")
+    with HttpNameNode(cluster.url) as dfs:
+        assert all(dfs.read_bytes(f"/{file.name}") == data for file, data in files.items())

@@ -1,155 +1,141 @@
-// One file or folder: what it is, what is in it, and what can be done to it.
+// The dialog for one entry: its preview, attributes and actions.
 
-import { question, say } from "./dialogs.js";
-import { address, size, typed, when } from "./names.js";
+import { openDialog, say, sentence } from "./dialogs.js";
+import { download } from "./downloads.js";
+import { button, element } from "./elements.js";
+import { lookUp } from "./folder.js";
+import { icon, kindOf } from "./icons.js";
+import { address, shown, size, viewOf, when } from "./names.js";
+import { move, remove, rename } from "./operations.js";
 import { ask, send } from "./requests.js";
 
-const $ = (id) => document.getElementById(id);
-const CHECKED_MAX = 256 << 20;
-const TEXT_MAX = 64 << 10;
-const ELEMENTS = [
-  [/\.(avif|bmp|gif|ico|jpe?g|png|svg|webp)$/i, "img"],
-  [/\.(m4v|mkv|mp4|ogv|webm)$/i, "video"],
-  [/\.(flac|m4a|mp3|og[ag]|opus|wav|weba)$/i, "audio"],
-  [/\.pdf$/i, "iframe"],
-];
-const NO_TEXT = /[\0-\x08\x0e-\x1a]/; // but escape sequences, which logs have
+const CHECKSUM_MAX_BYTES = 256 << 20; // browsers hash only what is in memory
+const CHECKSUM_TIMEOUT_MS = 600_000;
+const TEXT_MAX_CHARACTERS = 64 << 10;
+const MEDIA = { image: "img", video: "video", audio: "audio", pdf: "iframe" };
+const BINARY = /[\0-\x08\x0e-\x1a]/; // escape sequences count as text, because logs contain them
+const TYPES = { file: "File", directory: "Folder", symlink: "Symbolic link" };
 
-/** `changed` is called when it was renamed or removed. */
-export function showDetails(folder, entry, changed) {
-  const names = [...folder, entry.id];
-  const isFolder = entry.type === "directory";
-  $("details-name").textContent = entry.sort;
-  $("open").hidden = isFolder;
-  $("open").href = address(names);
-  $("download").href = address(names, isFolder ? "archive=tar" : "download=true");
-  $("copy-link").onclick = () => copyLink(names, isFolder);
-  // Browsers compute them on encrypted pages and on localhost only, and of what fits into memory.
-  $("checksum").hidden = entry.type !== "file" || !globalThis.crypto.subtle || entry.size > CHECKED_MAX;
-  $("checksum").onclick = () => showChecksum(address(names));
-  $("rename").onclick = () => rename(folder, entry, changed);
-  $("delete").onclick = () => remove(folder, entry, changed);
-  $("preview").replaceChildren(...preview(entry, address(names)));
-  const facts = {
-    Type: entry.type,
-    Size: isFolder ? "" : `${size(entry.size)} (${entry.size.toLocaleString()} bytes)`,
-    Modified: when(entry.mtime),
-    "Leads to": entry.target || "",
-    Owner: `${entry.uid}:${entry.gid}, mode ${entry.mode}`,
-    "Copies wanted": entry.replication === "default" ? "" : entry.replication,
-    Copies: entry.type === "file" && entry.size ? "…" : "",
-    "Entity tag": entry.etag || "",
-  };
-  $("attributes").replaceChildren();
-  for (const [name, value] of Object.entries(facts)) if (value) showFact(name, value);
-  if (facts.Copies) showCopies(entry);
-  const dialog = $("details");
-  dialog.onclose = () => $("preview").replaceChildren(); // what plays, stops
-  if (!dialog.open) dialog.showModal();
-}
+export function showDetails(view, entry) {
+  const path = [...view.path, entry.id];
+  const isFile = entry.type === "file";
+  const preview = element("div", { id: "preview" });
+  const facts = element("dl", { id: "attributes" });
 
-/** Shows it among the attributes, in the place of the one before. */
-function showFact(name, value) {
-  let detail = $("attributes").querySelector(`[data-fact="${name}"]`);
-  if (!detail) {
-    const term = document.createElement("dt");
-    term.textContent = name;
-    detail = document.createElement("dd");
-    detail.dataset.fact = name;
-    $("attributes").append(term, detail);
-  }
-  detail.textContent = value;
-}
-
-async function showChecksum(source) {
-  showFact("SHA-256", "…");
-  try {
-    const answer = await send("GET", source);
-    if (!answer.ok) throw new Error(`the server answered ${answer.status}`);
-    const digest = await crypto.subtle.digest("SHA-256", await answer.arrayBuffer());
-    showFact("SHA-256", [...new Uint8Array(digest)].map((byte) => byte.toString(16).padStart(2, "0")).join(""));
-  } catch (error) {
-    showFact("SHA-256", error.message);
-  }
-}
-
-function preview(entry, source) {
-  if (entry.type !== "file" || !entry.size) return [];
-  const kind = ELEMENTS.find(([ending]) => ending.test(entry.sort))?.[1];
-  const element = document.createElement(kind || "pre");
-  if (!kind) {
-    element.tabIndex = 0; // a keyboard scrolls it
-    showText(element, source);
-    return [element];
-  }
-  element.src = source;
-  if (kind === "img") element.alt = "";
-  else if (kind === "iframe") element.title = `What is in ${entry.sort}`;
-  else element.controls = true;
-  return [element];
-}
-
-/** The beginning of a file, whatever its name is. The element goes where that is no text. */
-async function showText(element, source) {
-  try {
-    const answer = await send("GET", source);
-    if (!answer.ok) throw new Error(`the server answered ${answer.status}`);
-    const reader = answer.body.getReader();
-    const decoder = new TextDecoder();
-    let text = "";
-    let isWhole = false;
-    while (!isWhole && text.length < TEXT_MAX) {
-      const { done, value } = await reader.read();
-      isWhole = done;
-      text += decoder.decode(value, { stream: !done });
+  function setFact(name, value) {
+    let detail = facts.querySelector(`[data-fact="${name}"]`);
+    if (!detail) {
+      detail = element("dd");
+      detail.dataset.fact = name;
+      facts.append(element("dt", {}, name), detail);
     }
-    reader.cancel();
-    if (NO_TEXT.test(text)) element.remove();
-    else element.textContent = isWhole ? text : `${text.slice(0, TEXT_MAX)}\n…`;
-  } catch (error) {
-    element.textContent = error.message;
+    detail.textContent = value;
   }
+
+  async function loadFact(name, load) {
+    setFact(name, "…");
+    setFact(name, await load().catch(sentence));
+  }
+
+  const action = (id, text, operation, className = "") => view.mayWrite && button({
+    id, className, onclick: async () => { if (await operation(view, [entry])) dialog.close(); },
+  }, text);
+  const { dialog, closed } = openDialog(
+    { id: "details", title: entry.label, signal: view.signal },
+    button({ className: "quiet close", value: "close", ariaLabel: "Close", onclick: () => dialog.close() }, icon("close")),
+    element("div", { className: "content" }, preview, facts),
+    element(
+      "menu",
+      {},
+      action("delete", "Delete", remove, "danger"),
+      action("rename", "Rename", rename),
+      action("move", "Move", move),
+      // crypto.subtle exists only on HTTPS and localhost.
+      isFile && crypto.subtle && entry.size <= CHECKSUM_MAX_BYTES
+        && button({ id: "checksum", onclick: () => loadFact("SHA-256", () => checksum(path, closed)) }, "Checksum") || null,
+      button({ id: "copy-link", onclick: () => copyLink(entry.type === "directory" ? viewOf(path) : address(path), setFact) }, "Copy link"),
+      entry.type !== "directory" && element("a", { id: "open", className: "button", href: address(path), target: "_blank", rel: "noreferrer" }, "Open"),
+      button({ id: "download", className: "primary", onclick: () => download(view.path, [entry]) }, icon("download"), "Download"),
+    ),
+  );
+
+  setFact("Type", TYPES[entry.type] ?? `Special file (${entry.type})`);
+  if (isFile) setFact("Size", `${size(entry.size)} (${entry.size.toLocaleString()} bytes)`);
+  setFact("Modified", when(entry.mtime));
+  if (entry.type !== "directory") showPreview(preview, entry, address(path), closed);
+  loadFact("Owner", async () => {
+    const found = await lookUp(path, { signal: closed });
+    if (!found) throw new Error("this item no longer exists");
+    const header = (name) => found.headers.get(`X-DFS-${name}`);
+    if (header("Target")) setFact("Target", shown(header("Target")));
+    if (header("Replication") !== "default") setFact("Replicas wanted", header("Replication"));
+    if (isFile && found.size) loadFact("Replicas", () => replicas(header("Inode"), closed));
+    if (isFile) setFact("ETag", found.headers.get("ETag"));
+    return `${header("Uid")}:${header("Gid")}, mode ${header("Mode")}`;
+  });
 }
 
-async function showCopies(entry) {
+async function read(url, options) {
+  const response = await send("GET", url, options);
+  if (response.ok) return response;
+  const body = await response.json().catch(() => ({}));
+  throw new Error(body.message ?? `the server answered with status ${response.status}`);
+}
+
+async function checksum(path, signal) {
+  const response = await read(address(path), { signal, timeoutMs: CHECKSUM_TIMEOUT_MS });
+  const digest = await crypto.subtle.digest("SHA-256", await response.arrayBuffer());
+  return [...new Uint8Array(digest)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+async function replicas(inode, signal) {
+  const { blocks } = await ask("GET", `cluster/copies/${inode}`, { signal });
+  if (!blocks.length) return "Stored with the metadata";
+  const fewest = blocks.reduce((least, { urls }) => Math.min(least, urls.length), Infinity);
+  const hosts = new Set(blocks.flatMap(({ urls }) => urls).map((url) => new URL(url).host));
+  return `${fewest} of each block${hosts.size ? `, on ${[...hosts].join(", ")}` : ""}`;
+}
+
+async function showPreview(place, entry, url, signal) {
+  const kind = kindOf(entry);
+  const explain = (text, symbol = kind) => place.replaceChildren(element("div", { className: "placeholder" }, icon(symbol), text));
+  if (entry.type !== "file") return explain("No preview: this is not a regular file.");
+  if (!entry.size) return explain("This file is empty.");
+  if (kind === "pdf" && !navigator.pdfViewerEnabled) return explain("No preview: this browser cannot show PDF files here.");
+  if (MEDIA[kind]) {
+    const onerror = () => explain("No preview: the file cannot be read, or the browser does not support its format.");
+    return place.replaceChildren(element(MEDIA[kind], { src: url, title: entry.label, controls: true, onerror }));
+  }
+  explain("Loading…", "spinner");
   try {
-    const found = (await ask("GET", `cluster/copies/${entry.ino}`)).blocks;
-    const counts = found.map((answer) => answer.urls.length);
-    const least = counts.length ? `${Math.min(...counts)} of each block` : "with the metadata";
-    const hosts = [...new Set(found.flatMap((answer) => answer.urls))].map((url) => new URL(url).host);
-    showFact("Copies", [least, hosts.join(", ")].filter(Boolean).join(", on "));
+    const text = await readText(url, signal);
+    if (BINARY.test(text)) explain("No preview for this type of file.");
+    else place.replaceChildren(element("pre", { tabIndex: 0 }, text));
   } catch (error) {
-    showFact("Copies", error.message);
+    explain(`No preview: ${error.message}.`, "warning");
   }
 }
 
-async function copyLink(names, isFolder) {
-  const link = new URL(isFolder ? `#/${names.join("/")}` : address(names), document.baseURI).href;
+/** Returns the beginning of a file as text. */
+async function readText(url, signal) {
+  const reader = (await read(url, { signal })).body.pipeThrough(new TextDecoderStream()).getReader();
+  let text = "";
+  while (text.length <= TEXT_MAX_CHARACTERS) {
+    const { done, value } = await reader.read();
+    if (done) return text;
+    text += value;
+  }
+  await reader.cancel();
+  return `${text.slice(0, TEXT_MAX_CHARACTERS)}\n\n[Download the file to see the rest.]`;
+}
+
+async function copyLink(url, setFact) {
+  const link = new URL(url, document.baseURI).href;
   try {
     await navigator.clipboard.writeText(link);
-    say("The link is copied.");
-  } catch { // pages that are not encrypted may not use the clipboard, but on localhost
-    question("The link", link, "Close", async () => {});
+    say("Link copied.");
+  } catch { // the clipboard exists only on HTTPS and localhost
+    setFact("Link", link);
+    say("The browser blocks the clipboard. Copy the link from the details.");
   }
-}
-
-export function rename(folder, entry, changed) {
-  question("New name, or a path from /", entry.sort, "Rename", async (name) => {
-    if (!name.trim()) throw new Error("A name is needed.");
-    const target = typed(name, folder);
-    if (target.join("/") !== [...folder, entry.id].join("/")) {
-      await ask("POST", address([...folder, entry.id], `op=rename&noreplace=true&to=/${target.join("/")}`));
-    }
-    $("details").close();
-    await changed();
-  });
-}
-
-export function remove(folder, entry, changed) {
-  const what = entry.type === "directory" ? `the folder ${entry.sort} and all that is in it` : entry.sort;
-  question(`Delete ${what}? This cannot be undone.`, null, "Delete", async () => {
-    await ask("DELETE", address([...folder, entry.id], entry.type === "directory" ? "recursive=true" : ""));
-    $("details").close();
-    await changed();
-  });
 }

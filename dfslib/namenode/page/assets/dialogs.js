@@ -1,43 +1,87 @@
-// Questions and short messages.
+// Modal dialogs and short messages. Each dialog has its own nodes, so a late answer cannot show up in the next one.
 
-const $ = (id) => document.getElementById(id);
+import { button, element } from "./elements.js";
 
-let timer = 0;
+const MESSAGE_MS = 6000;
 
-/** Shows a line for some seconds. */
+/** Shows a message for a few seconds, above any dialog. */
 export function say(text) {
-  $("message").textContent = text;
-  $("message").hidden = false;
-  clearTimeout(timer);
-  timer = setTimeout(() => { $("message").hidden = true; }, 6000);
+  document.getElementById("message")?.remove();
+  const message = element("div", { id: "message", role: "alert", popover: "manual" }, text);
+  document.body.append(message);
+  message.showPopover();
+  setTimeout(() => message.remove(), MESSAGE_MS);
+}
+
+/** Returns an error's message as a sentence. */
+export const sentence = ({ message }) => message.charAt(0).toUpperCase() + message.slice(1) + (/[.?]$/.test(message) ? "" : ".");
+
+/** Opens a dialog that closes when `signal` aborts. Returns it with `closed`, a signal that aborts when it closes. */
+export function openDialog({ id, title, signal }, ...content) {
+  const dialog = element("dialog", { id, ariaLabel: title }, element("h2", {}, title), ...content);
+  const lifetime = new AbortController();
+  dialog.addEventListener("close", () => {
+    lifetime.abort();
+    dialog.remove();
+  });
+  signal?.addEventListener("abort", () => dialog.close(), { signal: lifetime.signal });
+  document.body.append(dialog);
+  dialog.showModal();
+  return { dialog, closed: lifetime.signal };
 }
 
 /**
- * Asks for a text, or for yes or no where `answer` is null. `act` gets the answer; what it throws is shown, and the
- * question stays.
+ * Opens a form with Cancel and a confirming button labelled `verb`, which calls `act`. If that throws, the dialog shows
+ * the error and stays open. Resolves to whether `act` succeeded.
+ *
+ * A request that was sent cannot be taken back, so Cancel is disabled while `act` runs. `act` receives `{stopped,
+ * progress}`. Calling `progress(text, canStop)` shows the text and can offer Stop, which aborts the signal `stopped`.
  */
-export function question(text, answer, yes, act) {
-  const dialog = $("question");
-  $("question-text").textContent = text;
-  $("question-error").textContent = "";
-  $("question-yes").textContent = yes;
-  $("question-yes").className = answer === null ? "danger" : "";
-  $("answer").hidden = answer === null;
-  $("answer").value = answer ?? "";
-  $("question-no").onclick = () => dialog.close();
-  dialog.querySelector("form").onsubmit = async (event) => {
+export function question({ id = "question", title, verb, isDangerous = false, signal, act }, ...content) {
+  const status = element("p", { id: `${id}-status`, className: "faint", role: "status" });
+  const error = element("p", { id: `${id}-error`, className: "error", role: "alert" });
+  const no = button({ id: `${id}-no`, autofocus: isDangerous }, "Cancel");
+  const yes = element("button", { id: `${id}-yes`, className: isDangerous ? "primary danger" : "primary" }, verb);
+  const form = element("form", {}, ...content, status, error, element("menu", {}, no, yes));
+  const { dialog, closed } = openDialog({ id, title, signal }, form);
+  let running = null;
+  let succeeded = false;
+
+  function setRunning(controller) {
+    running = controller;
+    yes.disabled = no.disabled = running !== null;
+    dialog.setAttribute("closedby", running ? "none" : "closerequest");
+    no.textContent = "Cancel";
+    status.textContent = running ? "Working…" : "";
+  }
+
+  function progress(text, canStop) {
+    status.textContent = text;
+    no.disabled = !canStop;
+    if (canStop) no.textContent = "Stop";
+  }
+
+  no.onclick = () => {
+    if (!running) return dialog.close();
+    running.abort();
+    progress("Stopping after the current item…", false);
+  };
+  dialog.oncancel = (event) => { if (running) event.preventDefault(); };
+  form.onsubmit = async (event) => {
     event.preventDefault();
-    $("question-yes").disabled = true;
+    if (running) return;
+    error.textContent = "";
+    setRunning(new AbortController());
     try {
-      await act($("answer").value);
+      await act({ stopped: AbortSignal.any([running.signal, closed]), progress });
+      succeeded = true;
       dialog.close();
-    } catch (error) {
-      $("question-error").textContent = error.message;
-    } finally {
-      $("question-yes").disabled = false;
+    } catch (failure) {
+      if (closed.aborted) return say(sentence(failure));
+      error.textContent = sentence(failure);
+      setRunning(null);
+      (form.querySelector("input") ?? no).focus();
     }
   };
-  dialog.showModal();
-  if (answer === null) $("question-yes").focus();
-  else $("answer").select();
+  return new Promise((resolve) => closed.addEventListener("abort", () => resolve(succeeded)));
 }

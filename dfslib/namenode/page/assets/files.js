@@ -1,226 +1,222 @@
-// The list of a folder. However many entries it has, only the rows that are seen exist.
+// The files view. One FolderView holds all state of one visit to one folder, and its path never changes.
 
-import { question, say } from "./dialogs.js";
-import { remove, rename, showDetails } from "./details.js";
-import { address, nameOf, shown, size, split, typed, when } from "./names.js";
-import { ask } from "./requests.js";
-import { enterDropped, upload } from "./uploads.js";
+import { showDetails } from "./details.js";
+import { openDialog, say, sentence } from "./dialogs.js";
+import { download } from "./downloads.js";
+import { acceptDrops, chosenItems } from "./dropped.js";
+import { $, button, element } from "./elements.js";
+import { Folder } from "./folder.js";
+import { icon } from "./icons.js";
+import { List } from "./list.js";
+import { address, byName, counted, folded, isWithin, shown, shownPath, typed, viewOf } from "./names.js";
+import { move, newFolder, remove, rename } from "./operations.js";
+import * as session from "./session.js";
+import { upload } from "./uploads.js";
 
-const $ = (id) => document.getElementById(id);
-const ROW = 34;
-const PAGE = 5000;
-
-let folder = [];
-let entries = [];
-let rows = [];
-let selected = 0;
-let order = { by: "name", down: false };
-let reading = 0;
-
+const bytesOf = (entry) => (entry.type === "file" ? entry.size : 0);
 const COMPARE = {
-  name: (a, b) => a.sort.localeCompare(b.sort, undefined, { numeric: true, sensitivity: "base" }),
-  size: (a, b) => a.size - b.size,
-  time: (a, b) => Number(a.mtime) - Number(b.mtime),
+  name: byName,
+  size: (a, b) => bytesOf(a) - bytesOf(b),
+  time: (a, b) => a.mtime - b.mtime,
 };
+const LIST_KEYS = [
+  ["↑ ↓", "Move the cursor; with Shift, select a range"],
+  ["Space", "Select or deselect"],
+  ["Enter", "Open"],
+];
 
-/** Shows the folder with these names. */
-export async function showFolder(names) {
-  if (names.join("/") !== folder.join("/")) {
-    $("filter").value = "";
-    selected = 0;
+/** The order that a newly opened folder starts with. */
+let lastOrder = { by: "name", descending: false };
+
+for (const node of document.querySelectorAll("[data-icon]")) node.prepend(icon(node.dataset.icon));
+
+/** Shows the folder at `path` until `signal` aborts. `visit` keeps the order, filter and position for Back and reload. */
+export const showFolder = (path, visit, signal) => new FolderView(path, visit, signal);
+
+class FolderView {
+  #visit;
+  #folder;
+  #list;
+  #sorted = [];
+  #positionToRestore;
+
+  constructor(path, visit, signal) {
+    this.path = path;
+    this.signal = signal;
+    this.mayWrite = session.mayWrite && isWithin(path, typed(session.path));
+    this.#visit = visit;
+    lastOrder = visit.order ??= lastOrder;
+    $("filter").value = visit.filter ??= "";
+    this.#positionToRestore = visit.position;
+    this.#folder = new Folder(path, signal, () => this.#update());
+    this.#list = new List($("rows"), this, signal);
+    this.#showPath();
+    this.#listen();
+    this.#update();
+    if (!document.querySelector("dialog[open]")) $("rows").focus({ preventScroll: true });
   }
-  folder = names;
-  showCrumbs();
-  $("archive").href = address(folder, "archive=tar");
-  await read();
-}
 
-/** Reads the folder again; what others did shows, and the place stays. */
-export async function read() {
-  const turn = ++reading;
-  const found = [];
-  let after = "";
-  try {
-    for (let more = true; more; ) {
-      const answer = await ask("GET", `${address(folder)}/?limit=${PAGE}${after && `&after=${after}`}`);
-      if (turn !== reading) return;
-      for (const entry of answer.entries) {
-        entry.id = nameOf(entry);
-        entry.sort = shown(entry.id);
-        found.push(entry);
-      }
-      more = answer.more;
-      after = found.length ? found[found.length - 1].id : "";
-      if (more) show(found, `${found.length.toLocaleString()} and more …`);
+  linkTo({ id, type }) {
+    return (type === "directory" ? viewOf : address)([...this.path, id]);
+  }
+
+  open(entry) {
+    if (entry.type === "directory") location.hash = this.linkTo(entry);
+    else this.inspect(entry);
+  }
+
+  inspect(entry) {
+    showDetails(this, entry);
+  }
+
+  onDraw() {
+    const { rows, selected, position } = this.#list;
+    if (!this.#positionToRestore) this.#visit.position = position;
+    if (!selected.size && $("selection").contains(document.activeElement)) $("rows").focus();
+    $("selection").hidden = !selected.size;
+    $("tools").hidden = selected.size > 0;
+    $("selected").textContent = `${selected.size.toLocaleString()} selected`;
+    $("rename-selected").disabled = selected.size !== 1;
+    $("select-all").checked = selected.size > 0 && selected.size === rows.length;
+    $("select-all").indeterminate = selected.size > 0 && selected.size < rows.length;
+  }
+
+  #showPath() {
+    const { path } = this;
+    const crumbs = ["Files", ...path.map(shown)].map((text, depth) =>
+      element("a", { href: viewOf(path.slice(0, depth)), ariaCurrent: depth === path.length ? "location" : null }, text));
+    $("crumbs").replaceChildren(...crumbs);
+    document.title = `${crumbs.at(-1).textContent} – DFS`;
+  }
+
+  /** Sorts and shows the entries. It starts from the previous order, which takes linear time after a small change. */
+  #update() {
+    const { entries, isComplete } = this.#folder;
+    const { by, descending } = this.#visit.order;
+    const isFolder = (entry) => entry.type === "directory";
+    const kept = this.#sorted.filter((entry) => entries.get(entry.id) === entry);
+    this.#sorted = [...new Set([...kept, ...entries.values()])].sort((a, b) =>
+      isFolder(b) - isFolder(a) || (descending ? -1 : 1) * COMPARE[by](a, b) || byName(a, b));
+    for (const column of $("columns").querySelectorAll("button")) {
+      column.ariaSort = column.dataset.by !== by ? null : descending ? "descending" : "ascending";
     }
-    show(found);
-  } catch (error) {
-    if (turn !== reading) return;
-    show([], error.message);
+    const wanted = folded(this.#visit.filter.trim());
+    const isWaiting = !isComplete && this.#positionToRestore?.top > 0;
+    const isUntouched = !this.#list.position.cursor;
+    this.#list.show(isWaiting ? [] : this.#sorted.filter(({ search }) => search.includes(wanted)));
+    if (isUntouched && !this.#list.position.top) this.#list.moveTo(0);
+    if (isComplete && this.#positionToRestore) {
+      const position = this.#positionToRestore;
+      this.#positionToRestore = null;
+      if (position.top || position.cursor) this.#list.position = position;
+    }
+    this.#showState();
   }
-}
 
-function show(found, text = "") {
-  entries = found;
-  arrange();
-  if (text) $("count").textContent = text;
-}
-
-/** Filters and sorts; folders come first. */
-function arrange() {
-  const wanted = $("filter").value.toLowerCase();
-  const compare = COMPARE[order.by];
-  const direction = order.down ? -1 : 1;
-  rows = wanted ? entries.filter((entry) => entry.sort.toLowerCase().includes(wanted)) : [...entries];
-  rows.sort((a, b) => (b.type === "directory") - (a.type === "directory") || direction * compare(a, b));
-  for (const column of $("columns").children) {
-    if (column.dataset.by === order.by) column.setAttribute("aria-sort", order.down ? "descending" : "ascending");
-    else column.removeAttribute("aria-sort");
+  #rearrange(change) {
+    Object.assign(this.#visit, change);
+    lastOrder = this.#visit.order;
+    this.#positionToRestore = null;
+    this.#update();
+    this.#list.moveTo(0);
   }
-  const part = rows.length === entries.length ? "" : `${rows.length.toLocaleString()} of `;
-  $("count").textContent = entries.length ? `${part}${entries.length.toLocaleString()} entries` : "This folder is empty.";
-  $("space").style.height = `${rows.length * ROW}px`;
-  selected = Math.min(selected, Math.max(0, rows.length - 1));
-  draw();
-}
 
-function draw() {
-  const list = $("rows");
-  const first = Math.max(0, Math.floor(list.scrollTop / ROW) - 5);
-  const last = Math.min(rows.length, Math.ceil((list.scrollTop + list.clientHeight) / ROW) + 5);
-  const drawn = [];
-  for (let index = first; index < last; index++) drawn.push(drawRow(rows[index], index));
-  $("space").replaceChildren(...drawn);
-  list.setAttribute("aria-activedescendant", rows.length ? `row-${selected}` : "");
-}
+  #showState() {
+    const { entries, isComplete, error } = this.#folder;
+    const { rows } = this.#list;
+    const matches = rows.length === entries.size ? "" : `${rows.length.toLocaleString()} of `;
+    $("count").textContent = isComplete ? matches + counted(entries.size, "item") : error ? "" : "Loading…";
+    $("stale").hidden = !error || !rows.length;
+    if (error) $("stale").textContent = `This list may be out of date: ${error.message}. Retrying…`;
+    $("files").classList.toggle("read-only", !this.#acceptsChanges);
+    $("empty").hidden = rows.length > 0;
+    if (rows.length) return;
+    const [symbol, title, hint] = this.#whyEmpty();
+    $("empty").replaceChildren(icon(symbol), element("strong", {}, title), element("span", {}, hint));
+  }
 
-function drawRow(entry, index) {
-  const row = document.createElement("div");
-  row.className = "row";
-  row.id = `row-${index}`;
-  row.role = "option";
-  row.ariaSelected = String(index === selected);
-  row.ariaSetSize = String(rows.length);
-  row.ariaPosInSet = String(index + 1);
-  row.style.top = `${index * ROW}px`;
-  const isFolder = entry.type === "directory";
-  const link = document.createElement("a");
-  link.tabIndex = -1;
-  link.href = isFolder ? `#/${[...folder, entry.id].join("/")}` : address([...folder, entry.id]);
-  link.className = entry.type;
-  link.textContent = entry.sort;
-  link.title = entry.sort;
-  const cells = [isFolder ? "" : size(entry.size), when(entry.mtime)].map((text) => {
-    const cell = document.createElement("span");
-    cell.textContent = text;
-    return cell;
-  });
-  const more = document.createElement("button");
-  more.textContent = "⋯";
-  more.tabIndex = -1;
-  more.ariaLabel = `More about ${entry.sort}`;
-  row.append(link, ...cells, more);
-  row.onclick = (event) => {
-    if (event.ctrlKey || event.metaKey || event.shiftKey) return; // the browser's own: a new tab
-    selected = index;
-    draw();
-    if (event.target === more || !isFolder) {
+  get #acceptsChanges() {
+    return this.mayWrite && ![404, 409].includes(this.#folder.error?.status);
+  }
+
+  #whyEmpty() {
+    const { entries, isComplete, error } = this.#folder;
+    if (error?.code === "ENOENT") return ["warning", "This folder does not exist", "It may have been moved or deleted."];
+    if (error) return ["warning", "Cannot list this folder", sentence(error) + (error.status < 500 ? "" : " Retrying…")];
+    if (!isComplete) return ["spinner", "Loading…", ""];
+    if (entries.size) return ["search", "No matches", `No name in this folder contains “${this.#visit.filter}”.`];
+    return ["directory", "This folder is empty", this.mayWrite ? "Drop files or folders here, or choose Upload." : ""];
+  }
+
+  /** Returns the commands. `key` is a shortcut, `button` an element id, and `writes` needs write access. */
+  #commands() {
+    const list = this.#list;
+    const onTargets = (operation) => async () => {
+      if (!list.targets.length) return;
+      await operation(this, list.targets);
+      if (!this.signal.aborted) $("rows").focus({ preventScroll: true });
+    };
+    const downloadTargets = (view, entries) => download(view.path, entries.length > 1 && entries.length === this.#folder.entries.size ? null : entries);
+    return [
+      { key: "Backspace", text: "Go to the parent folder", run: () => { if (this.path.length) location.hash = viewOf(this.path.slice(0, -1)); } },
+      { key: "Ctrl+A", text: "Select all", run: () => list.selectAll(true) },
+      { key: "Escape", text: "Clear the selection", button: "select-none", run: () => list.selectAll(false) },
+      { key: "/", text: "Filter", run: () => { list.selectAll(false); $("filter").focus(); } },
+      { key: "I", text: "Show details", run: () => list.current && this.inspect(list.current) },
+      { key: "D", text: "Download", button: "download-selected", run: onTargets(downloadTargets) },
+      { key: "F2", text: "Rename", button: "rename-selected", writes: true, run: onTargets((view, entries) => entries.length === 1 && rename(view, entries)) },
+      { key: "M", text: "Move", button: "move-selected", writes: true, run: onTargets(move) },
+      { key: "Delete", text: "Delete", button: "delete-selected", writes: true, run: onTargets(remove) },
+      { key: "N", text: "New folder", button: "new-folder", writes: true, run: () => newFolder(this) },
+      { key: "U", text: "Upload files", button: "upload-files", writes: true, run: () => $("chosen-files").click() },
+      { key: "?", text: "Show these shortcuts", button: "show-keys", run: () => this.#showKeys() },
+      { button: "upload-folder", writes: true, run: () => $("chosen-folder").click() },
+      { button: "archive", run: () => download(this.path, null) },
+      { button: "select-all", run: () => list.selectAll($("select-all").checked) },
+    ].filter(({ writes }) => !writes || this.mayWrite);
+  }
+
+  #showKeys() {
+    const keys = [...LIST_KEYS, ...this.#commands().filter(({ key }) => key).map(({ key, text }) => [key, text])];
+    const lines = keys.flatMap(([key, text]) => [element("dt", {}, element("kbd", {}, key)), element("dd", {}, text)]);
+    const { dialog } = openDialog({ id: "keys", title: "Keyboard shortcuts", signal: this.signal },
+      element("dl", {}, ...lines), element("menu", {}, button({ onclick: () => dialog.close() }, "Close")));
+  }
+
+  #listen() {
+    const on = (node, type, listener) => node.addEventListener(type, listener, { signal: this.signal });
+    const commands = this.#commands();
+    for (const command of commands) if (command.button) on($(command.button), "click", command.run);
+    on(document, "keydown", (event) => {
+      if (event.altKey || document.querySelector("dialog[open]") || event.target.matches("input:not([type=checkbox])")) return;
+      const pressed = `${event.ctrlKey || event.metaKey ? "Ctrl+" : ""}${event.key}`.toLowerCase();
+      const command = commands.find(({ key }) => key?.toLowerCase() === pressed);
+      if (!command) return;
       event.preventDefault();
-      showDetails(folder, entry, read);
+      if (!event.repeat) command.run();
+    });
+    on($("filter"), "input", () => this.#rearrange({ filter: $("filter").value }));
+    on($("filter"), "keydown", (event) => {
+      if (event.isComposing || (event.key !== "Enter" && event.key !== "ArrowDown")) return;
+      event.preventDefault();
+      $("rows").focus();
+    });
+    for (const column of $("columns").querySelectorAll("button")) {
+      on(column, "click", () => {
+        const { by } = column.dataset;
+        const { order } = this.#visit;
+        this.#rearrange({ order: { by, descending: order.by === by ? !order.descending : by !== "name" } });
+      });
     }
-  };
-  return row;
-}
-
-function select(index) {
-  selected = Math.max(0, Math.min(rows.length - 1, index));
-  const list = $("rows");
-  const top = selected * ROW;
-  if (top < list.scrollTop) list.scrollTop = top;
-  if (top + ROW > list.scrollTop + list.clientHeight) list.scrollTop = top + ROW - list.clientHeight;
-  draw();
-}
-
-function onKey(event) {
-  const entry = rows[selected];
-  const page = Math.floor($("rows").clientHeight / ROW);
-  const keys = {
-    ArrowDown: () => select(selected + 1),
-    ArrowUp: () => select(selected - 1),
-    PageDown: () => select(selected + page),
-    PageUp: () => select(selected - page),
-    Home: () => select(0),
-    End: () => select(rows.length - 1),
-    Backspace: () => { location.hash = `#/${folder.slice(0, -1).join("/")}`; },
-    Enter: () => {
-      if (entry?.type === "directory") location.hash = `#/${[...folder, entry.id].join("/")}`;
-      else if (entry) showDetails(folder, entry, read);
-    },
-    " ": () => entry && showDetails(folder, entry, read),
-    F2: () => entry && rename(folder, entry, read),
-    Delete: () => entry && remove(folder, entry, read),
-  };
-  if (event.ctrlKey || event.metaKey || event.altKey || !Object.hasOwn(keys, event.key)) return;
-  event.preventDefault();
-  keys[event.key]();
-}
-
-function showCrumbs() {
-  const crumbs = [["Files", ""], ...folder.map((name, index) => [shown(name), folder.slice(0, index + 1).join("/")])];
-  $("crumbs").replaceChildren(...crumbs.flatMap(([text, path], index) => {
-    const link = document.createElement("a");
-    link.href = `#/${path}`;
-    link.textContent = text;
-    return index ? [" / ", link] : [link];
-  }));
-  document.title = `${folder.length ? shown(folder[folder.length - 1]) : "Files"} – DFS`;
-}
-
-function newFolder() {
-  question("Name of the new folder", "", "Make", async (name) => {
-    if (!name.trim()) throw new Error("A folder needs a name.");
-    await ask("POST", address(typed(name, folder), "op=mkdir&parents=true"));
-    await read();
-  });
-}
-
-/** Listens to what people do here. */
-export function begin() {
-  $("rows").onscroll = draw;
-  $("rows").onkeydown = onKey;
-  addEventListener("resize", draw);
-  $("filter").oninput = arrange;
-  for (const column of $("columns").querySelectorAll("button")) {
-    column.onclick = () => {
-      const by = column.dataset.by;
-      order = { by, down: order.by === by ? !order.down : by !== "name" };
-      arrange();
-    };
-  }
-  $("new-folder").onclick = newFolder;
-  for (const kind of ["files", "folder"]) {
-    const chosen = $(`chosen-${kind}`);
-    $(`upload-${kind}`).onclick = () => chosen.click();
-    chosen.onchange = () => {
-      upload(folder, [...chosen.files].map((file) => ({ file, path: file.webkitRelativePath || file.name })), read);
-      chosen.value = "";
-    };
-  }
-  const page = $("files");
-  page.ondragover = (event) => {
-    if (!event.dataTransfer.types.includes("Files")) return;
-    event.preventDefault();
-    $("drop").hidden = false;
-  };
-  page.ondragleave = (event) => { $("drop").hidden = page.contains(event.relatedTarget); };
-  page.ondrop = async (event) => {
-    event.preventDefault();
-    $("drop").hidden = true;
-    const into = folder;
-    try {
-      upload(into, await enterDropped(event.dataTransfer), read);
-    } catch (error) {
-      say(error.message);
+    if (!this.mayWrite) return;
+    for (const input of [$("chosen-files"), $("chosen-folder")]) {
+      on(input, "change", () => {
+        upload(this.path, chosenItems(input));
+        if (input.webkitdirectory) say("The browser’s folder chooser leaves out empty folders. Drag a folder here to include them.");
+        input.value = "";
+      });
     }
-  };
+    $("drop").textContent = `Drop to upload to ${shownPath(this.path)}`;
+    acceptDrops($("drop"), (items) => upload(this.path, items), this.signal);
+  }
 }

@@ -1,27 +1,59 @@
-// The part of the address behind # says what is shown: #/folder/folder, or #cluster.
+// Navigation. The URL's fragment selects the view: #/folder/subfolder or #cluster.
+//
+// Each navigation aborts the signal of the previous view. That ends its requests, listeners and dialogs, so a late
+// answer cannot reach the next view.
 
+import { beginVisits, currentVisit } from "./visits.js";
 import { beginCluster } from "./cluster.js";
-import { begin, showFolder } from "./files.js";
+import { $ } from "./elements.js";
+import { showFolder } from "./files.js";
 import { split } from "./names.js";
-import { beginUploads } from "./uploads.js";
+import * as session from "./session.js";
 
-const $ = (id) => document.getElementById(id);
+let view = new AbortController();
 
-function show() {
-  for (const dialog of document.querySelectorAll("dialog[open]:not(#login, #first-token)")) dialog.close();
+function navigate() {
+  view.abort();
+  view = new AbortController();
   const place = location.hash.slice(1);
-  const isCluster = place === "cluster";
-  $("files").hidden = isCluster;
-  $("cluster").hidden = !isCluster;
-  $(isCluster ? "to-cluster" : "to-files").setAttribute("aria-current", "page");
-  $(isCluster ? "to-files" : "to-cluster").removeAttribute("aria-current");
-  if (isCluster) document.title = "Cluster – DFS";
-  else showFolder(split(place));
+  const current = place === "cluster" ? "cluster" : "files";
+  for (const name of ["files", "cluster"]) {
+    $(name).hidden = name !== current;
+    $(`to-${name}`).ariaCurrent = name === current ? "page" : null;
+  }
+  if (current === "cluster") document.title = "Cluster – DFS";
+  else showFolder(split(place), currentVisit(), view.signal);
   beginCluster();
 }
 
-begin();
-beginUploads();
-addEventListener("hashchange", show);
+/** Keeps a held key or the second half of a double click from acting on whatever the first one opened. */
+function ignoreRepeats() {
+  const ignore = (event) => {
+    event.preventDefault();
+    event.stopPropagation();
+  };
+  addEventListener("keydown", (event) => {
+    if (event.repeat && event.key === "Enter") ignore(event);
+  }, { capture: true });
+  addEventListener("click", (event) => {
+    if (event.detail > 1 && event.target.closest(".row, #crumbs, dialog") && !event.target.closest(".check, input, label")) ignore(event);
+  }, { capture: true });
+}
+
+/** Keeps the browser from leaving the page to open a file that was dropped where no view accepts it. */
+function refuseStrayDrops() {
+  for (const type of ["dragover", "drop"]) {
+    addEventListener(type, (event) => {
+      if (event.defaultPrevented || !event.dataTransfer.types.includes("Files")) return;
+      event.preventDefault();
+      event.dataTransfer.dropEffect = "none";
+    });
+  }
+}
+
+beginVisits(JSON.stringify([session.rights, session.path]), () => $("files") !== null);
+ignoreRepeats();
+refuseStrayDrops();
+addEventListener("hashchange", navigate);
 document.addEventListener("visibilitychange", beginCluster);
-show();
+navigate();
