@@ -280,7 +280,8 @@ class Registry:
         known, node = self.admitted(request.node_id, now_s), self._nodes.get(NodeId(request.node_id))
         if known is None or node is None:
             return known
-        if not node.present and now_s - node.heard_s < _COME_BACK_S and request.url not in ("", node.url):
+        has_moved = known.record.incarnation in request.ancestors and request.url not in ("", node.url)
+        if has_moved and not node.present and now_s - node.heard_s < _COME_BACK_S:
             return known._replace(presence=Presence.LATELY)  # this namenode has just started: the original may run
         if known.presence is not Presence.HERE:
             return known
