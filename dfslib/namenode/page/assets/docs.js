@@ -1,17 +1,39 @@
-// The interface, shown by Swagger UI.
+// The API reference, rendered by Swagger UI. Calls use the page's login, or the token given under Authorize.
 
+import { checkLogin, login } from "./login-state.js";
 import { ask } from "./requests.js";
 
-const spec = await ask("GET", "openapi.json");
-spec.openapi = "3.0.3"; // this Swagger UI reads no later one, and the difference does not matter here
-spec.servers = [{ url: new URL("./", document.baseURI).href.replace(/\/$/, "") }];
-globalThis.SwaggerUIBundle({
-  spec,
-  domNode: document.getElementById("interface"),
-  deepLinking: true,
-  validatorUrl: null,
-  requestInterceptor: (request) => {
-    request.url = request.url.replace(/%2F/gi, "/"); // a path has several names
-    return request;
-  },
-});
+const ROOT = new URL("./", document.baseURI).href.replace(/\/$/, "");
+const CHECK_EVERY_MS = 5000;
+
+function prepare(request) {
+  const [address, ...query] = request.url.slice(ROOT.length).split("?");
+  const path = address.replace(/%2F/gi, "/").replace(/^(\/\w+)\/+/, "$1/"); // Swagger UI encodes a path as one name
+  request.url = [ROOT + path, ...query].join("?");
+  request.curlOptions = ["-L"]; // reads are redirected to datanodes
+  if (login.status !== "open" && !request.headers.Authorization) request.curlOptions.push('-H "Authorization: Bearer $DFS_TOKEN"');
+  if (request.method === "PUT" && !(request.body instanceof Blob)) {
+    throw new Error("Nothing was sent: choose a file first. A PUT without one would empty the file.");
+  }
+  return request;
+}
+
+function describeLogin() {
+  if (login.status === "valid") return `Calls run as ${login.token ? login.token.name || `token ${login.token.id}` : "the cluster key"}`;
+  return login.status === "open" ? "This cluster needs no token" : "To try calls, log in under Files or press Authorize";
+}
+
+document.getElementById("user").textContent = describeLogin();
+if (login.status === "valid") setInterval(checkLogin, CHECK_EVERY_MS); // answers must not outlive the login
+
+const place = document.getElementById("interface");
+try {
+  const spec = await ask("GET", "openapi.json");
+  spec.openapi = "3.0.3"; // this Swagger UI reads no later version, and the difference does not matter here
+  spec.servers = [{ url: ROOT }];
+  spec.paths["/fs/{path}"].put.requestBody.required = false; // Swagger UI would refuse silently; `prepare` says why
+  spec.info.description += "\n\n**Calls on this page are real.** Type paths and names as they are, such as `folder/my file.txt`: this page encodes them.";
+  globalThis.swaggerUi = globalThis.SwaggerUIBundle({ spec, domNode: place, deepLinking: true, validatorUrl: null, requestInterceptor: prepare });
+} catch (failure) {
+  place.textContent = `The API description could not be loaded: ${failure.message}.`;
+}

@@ -1,72 +1,103 @@
-// The token that a cluster may ask for. The browser keeps it in a cookie, which no script can read.
+// The login form. It takes a token or a new cluster's setup code, which can also approve the first datanodes.
 
-const $ = (id) => document.getElementById(id);
+import { waitingServers } from "./approvals.js";
+import { sentence } from "./dialogs.js";
+import { element } from "./elements.js";
+import { fetchLogin, logIn, login, logoutReason, withoutRestart } from "./login-state.js";
+import { ask } from "./requests.js";
+import { showNewToken, update, withCode } from "./widgets.js";
 
-let entering = null;
+const EVERY_MS = 2000;
+const ENDED = {
+  expired: "Your token has expired. An administrator can create a new one.",
+  unknown: "Your token was revoked, or this cluster does not know it.",
+};
+const OUTAGES = {
+  waiting: "The namenode is waiting for its datanodes. Start them. If they are new, they may need your approval: enter the setup code or an admin token to see them.",
+  leaderless: "The namenodes have no leader, so nobody can log in. Start the missing namenodes.",
+  unreachable: "The namenode does not answer.",
+};
 
-/** Asks for a token until one is accepted. Whoever needed it waits for that, and goes on. */
-export function login() {
-  entering ??= new Promise((resolve) => {
-    const dialog = $("login");
-    $("token").value = "";
-    $("login-error").textContent = "";
-    dialog.onclose = () => dialog.showModal(); // Escape: there is nothing to see without one
-    dialog.querySelector("form").onsubmit = async (event) => {
-      event.preventDefault();
-      $("login-yes").disabled = true;
-      $("login-error").textContent = await refusal($("token").value.trim());
-      $("login-yes").disabled = false;
-      if ($("login-error").textContent) return $("token").select();
-      dialog.onclose = null;
-      dialog.close();
-      $("token").value = "";
-      entering = null;
-      resolve();
-    };
-    dialog.showModal();
+const field = element("input", { id: "token", type: "password", autocomplete: "current-password", required: true });
+const submit = element("button", { className: "primary" }, "Log in");
+const error = element("p", { id: "login-error", className: "error", role: "alert" });
+const outage = element("div", { id: "login-outage", role: "status" });
+const approvals = element("div", { id: "approvals" });
+
+/** A setup code that was entered while the namenode was waiting. It is redeemed once the namenode is open. */
+let pendingCode = "";
+/** The token that the setup code was exchanged for, in case logging in with it has to be repeated. */
+let firstToken = "";
+
+const isSetupCode = (text) => !/^(dfs|root)_/.test(text) && text.replace(/[^a-z0-9]/gi, "").length === 16;
+
+function showOutage({ namenode }) {
+  const text = OUTAGES[namenode] ?? `The namenode is ${namenode} its metadata. You can log in when it has finished.`;
+  update(outage, namenode !== "open" && element("p", { className: "notice warn" }, text));
+}
+
+async function showApprovals(code) {
+  const options = { headers: { Authorization: `Bearer ${code.replace(/[^a-z0-9]/gi, "")}` }, checksLogin: false };
+  const servers = await waitingServers(options, () => {});
+  update(approvals, element("h2", {}, "Waiting for approval"),
+    servers ?? element("p", { className: "faint" }, "No datanode is waiting. You will be logged in when the namenode opens."));
+}
+
+async function useSetupCode(code) {
+  if (!firstToken && (await fetchLogin()).namenode === "waiting") {
+    await showApprovals(code).catch(async (failure) => {
+      if ((await fetchLogin()).namenode === "waiting") throw failure; // otherwise it has just opened
+    });
+    pendingCode = code;
+    return;
+  }
+  firstToken ||= await withoutRestart(async () => {
+    const { token } = await ask("POST", "login", { body: JSON.stringify({ code, name: "web page" }), checksLogin: false });
+    await showNewToken(token);
+    return token;
   });
-  return entering;
+  await logIn(firstToken);
 }
 
-/** Where the cookie is for: behind a proxy the namenode does not know it. */
-function place() {
-  return new URLSearchParams({ page: new URL(".", document.baseURI).pathname });
-}
-
-/** Logs in with a token or the setup code. Returns why that failed, or "" on success. */
-async function refusal(entered) {
+async function enter(text) {
+  const isCode = isSetupCode(text);
+  pendingCode = "";
+  error.replaceChildren();
+  submit.disabled = true;
   try {
-    let token = entered;
-    if (!/^(dfs|root)_/.test(entered) && entered.replace(/[^a-z0-9]/gi, "").length === 16) {
-      const answer = await fetch("login", { method: "POST", body: JSON.stringify({ code: entered, name: "web page" }) });
-      const body = await answer.json();
-      if (!answer.ok) return body.message;
-      token = body.token;
-      await showOnce(token);
-    }
-    const answer = await fetch(`login?${place()}`, { method: "POST", body: token });
-    if (answer.ok) return "";
-    if (answer.status === 401) return "This token is not valid here. It may have expired, or been revoked.";
-    return `The server answered ${answer.status}. Is this a whole token?`;
-  } catch {
-    return "The namenode does not answer. Try again in a moment.";
+    await (isCode ? useSetupCode(text) : logIn(text));
+  } catch (failure) {
+    const isWrongToken = failure.status === 401 && !isCode;
+    const message = isWrongToken ? "This token is not valid here. It may be incomplete, expired or revoked." : sentence(failure);
+    error.replaceChildren(...withCode(message));
+    approvals.replaceChildren();
+    field.select();
+  } finally {
+    submit.disabled = false;
   }
 }
 
-function showOnce(token) {
-  return new Promise((resolve) => {
-    $("first-token-text").value = token;
-    $("first-token").onclose = () => {
-      $("first-token-text").value = "";
-      resolve();
-    };
-    $("first-token").showModal();
-    $("first-token-text").select();
-  });
+async function watchNamenode() {
+  if (pendingCode) await enter(pendingCode);
+  if (!document.hidden) showOutage(await fetchLogin());
+  setTimeout(watchNamenode, EVERY_MS);
 }
 
-/** Has the browser forget the token, and the page what it has shown. */
-export async function logout() {
-  await fetch(`logout?${place()}`, { method: "POST" });
-  location.reload();
+/** Replaces the page with the form. */
+export function showLoginForm() {
+  const reason = ENDED[login.status] ?? logoutReason;
+  const form = element("form", {},
+    element("label", { htmlFor: field.id }, "Token or setup code"), field,
+    element("p", { className: "faint" }, "A new cluster prints its setup code in the namenode’s log."), error, submit);
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    enter(field.value.trim());
+  };
+  document.title = "Log in – DFS";
+  document.body.replaceChildren(element("main", { id: "login", className: "card" },
+    element("h1", {}, element("img", { src: "page/logo.svg", alt: "", width: 32, height: 32 }), "Log in to DFS"),
+    reason && element("p", { id: "login-reason", className: "notice" }, reason), outage, form, approvals));
+  field.focus();
+  showOutage(login);
+  setTimeout(watchNamenode, EVERY_MS);
 }

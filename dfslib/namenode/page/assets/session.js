@@ -1,21 +1,33 @@
 // The current login. It is constant for the life of the page: when it ends or changes, the page is cleared and
-// reloaded, so no view has to clean up.
+// reloaded, so no view has to clean up. If a login is needed, this module shows the form and never finishes loading.
 
-import { login } from "./login.js";
-import { onUnauthorized } from "./requests.js";
-
-/** "ro", "rw" or "admin". */
-export const rights = "admin";
-/** The directory that the token is limited to, as text: "/" or "/team/docs". */
-export const path = "/";
-export const mayWrite = rights !== "ro";
-export const isAdmin = rights === "admin";
+import { showLoginForm } from "./login.js";
+import { login } from "./login-state.js";
 
 /** Call after a 401 that did not come through requests.js. It never resolves if the login has ended. */
-export async function checkLogin() {
-  await login();
-  location.reload();
-  await new Promise(() => {});
+export { checkLogin } from "./login-state.js";
+
+/** "ro", "rw" or "admin". */
+export const rights = login.token?.rights ?? (login.status === "unchecked" ? "ro" : "admin");
+/** The directory that the token is limited to, as text: "/" or "/team/docs". */
+export const path = login.token?.path ?? "/";
+export const mayWrite = rights !== "ro";
+export const isAdmin = rights === "admin";
+/** Whether the login covers the whole tree as root, which activity and mounts require. */
+export const seesEverything = path === "/" && login.token?.uid == null;
+
+/** Continues to the address whose error page sent the user here to log in. */
+function followNext() {
+  const next = new URLSearchParams(location.search).get("next");
+  if (next === null) return;
+  history.replaceState(null, "", location.pathname + location.hash);
+  const root = new URL(".", document.baseURI).href;
+  const target = new URL(root + next).href;
+  if (target.startsWith(root)) location.assign(target);
 }
 
-onUnauthorized(checkLogin);
+if (["missing", "expired", "unknown"].includes(login.status)) {
+  showLoginForm();
+  await new Promise(() => {});
+}
+followNext();

@@ -1,0 +1,30 @@
+// The header's corner: who is logged in, and the button to log out.
+
+import { question } from "./dialogs.js";
+import { $, element } from "./elements.js";
+import { logOut, login } from "./login-state.js";
+import { when } from "./names.js";
+import { badge } from "./widgets.js";
+
+export const RIGHTS = { ro: "Read-only", rw: "Read and write", admin: "Admin" };
+
+async function logOutOrExplain() {
+  try {
+    await logOut();
+  } catch (failure) {
+    await question({ title: "You are still logged in", verb: "Try again", act: logOut },
+      element("p", {}, `Logging out failed: ${failure.message}. Try again, or delete this site’s cookies in your browser.`));
+  }
+}
+
+export function showAccount() {
+  if (login.status !== "valid") return;
+  const { token } = login;
+  const name = token ? token.name || `Token ${token.id}` : "Cluster key";
+  const scope = token && token.path !== "/" ? ` in ${token.path}` : "";
+  const expiry = token?.expires_s ? `, expires ${when(token.expires_s)}` : "";
+  const rights = RIGHTS[token?.rights ?? "admin"];
+  $("account").replaceChildren(
+    element("span", { id: "user", title: `${name}: ${rights}${scope}${expiry}` }, name + scope), badge(rights),
+    element("button", { id: "log-out", className: "quiet", onclick: logOutOrExplain }, "Log out"));
+}

@@ -1,0 +1,74 @@
+// Reads and changes the browser's login, and restarts the page when it ends or changes, here or in another tab.
+// The token is in a cookie that scripts cannot read.
+
+import { ask, onUnauthorized } from "./requests.js";
+
+const TIMEOUT_MS = 8000; // a namenode without a leader takes 3 s to say so
+const ROOT = new URL(".", document.baseURI);
+const PAGE = new URLSearchParams({ page: ROOT.pathname }); // the namenode does not know a proxy's prefix
+const otherTabs = new BroadcastChannel(`dfs-login ${ROOT.pathname}`);
+
+/** Restarts wait for this. */
+let changing = Promise.resolve();
+
+/** Returns the body of `GET /login`. If there is none, `status` is "unchecked". */
+export async function fetchLogin() {
+  try {
+    return await ask("GET", "login", { timeoutMs: TIMEOUT_MS, checksLogin: false });
+  } catch {
+    return { status: "unchecked", namenode: "unreachable", token: null }; // the health banner reports the failure
+  }
+}
+
+/** The login with which this page was loaded. */
+export const login = await fetchLogin();
+
+/** Why the user was logged out before the last restart, or "". */
+export const logoutReason = history.state?.logoutReason ?? "";
+if (logoutReason) history.replaceState(null, "");
+
+/** Removes everything that the page shows and loads it again. Never resolves. */
+function restart(reason = "", address = location.href) {
+  addEventListener("beforeunload", (event) => event.stopImmediatePropagation(), { capture: true });
+  document.title = "DFS";
+  document.body.replaceChildren();
+  history.replaceState({ logoutReason: reason }, "", address);
+  location.reload();
+  changing = new Promise(() => {}); // no second restart
+  return changing;
+}
+
+/** Restarts the page, and never resolves, if the login differs from the one that it was loaded with. */
+export async function checkLogin() {
+  const now = await fetchLogin();
+  await changing;
+  if (now.status !== "unchecked" && (now.status !== login.status || now.token?.id !== login.token?.id)) await restart();
+}
+
+/** Runs `work` and postpones restarts until it has ended, so that they cannot wipe a token that is shown only once. */
+export function withoutRestart(work) {
+  const running = work();
+  changing = Promise.allSettled([changing, running]);
+  return running;
+}
+
+/** Stores a token in the cookie and restarts the page in all tabs. Throws Refused or NoAnswer. */
+export async function logIn(token) {
+  await ask("POST", `login?${PAGE}`, { body: token, timeoutMs: 2 * TIMEOUT_MS, checksLogin: false });
+  otherTabs.postMessage("");
+  await restart();
+}
+
+/** Clears the cookie and restarts the page in all tabs. Throws Refused or NoAnswer, and the login then remains. */
+export async function logOut() {
+  await ask("POST", `logout?${PAGE}`, { timeoutMs: TIMEOUT_MS });
+  otherTabs.postMessage("You logged out in another tab.");
+  await restart("You have logged out.", ROOT);
+}
+
+onUnauthorized(checkLogin);
+otherTabs.onmessage = async ({ data }) => {
+  await changing;
+  await restart(data);
+};
+addEventListener("pageshow", (event) => event.persisted && restart()); // the login may have ended in the meantime

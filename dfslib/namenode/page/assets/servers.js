@@ -1,0 +1,79 @@
+// The cluster view's tables of datanodes, namenodes and mounts.
+
+import { question } from "./dialogs.js";
+import { button, element } from "./elements.js";
+import { size, when } from "./names.js";
+import { ask } from "./requests.js";
+import { isAdmin } from "./session.js";
+import { badge, table } from "./widgets.js";
+
+const isDown = (node) => node.state === "dead" || node.state === "suspect";
+
+function stateOf(node) {
+  if (isDown(node)) return [node.state === "dead" ? "Dead" : "Unreachable", "bad", `last seen ${when(node.last_seen)}`];
+  if (node.state === "draining") {
+    if (node.to_move === 0) return ["Drained", "", "can be stopped"];
+    return ["Draining", "warn", node.to_move === null ? "counting blocks" : `${node.to_move.toLocaleString()} blocks to move`];
+  }
+  if (node.full) return ["Full", "warn"];
+  if (!node.writable) return ["Not writable", "warn"];
+  return node.slow ? ["Slow", "warn"] : ["Alive", "good"];
+}
+
+function drainButton(node, changed) {
+  const isDraining = node.state === "draining";
+  const verb = isDraining ? "Stop draining" : "Drain";
+  const text = isDraining
+    ? "The datanode will take new data again."
+    : "The datanode will take no new data, and its blocks will be copied to the others. Keep it running until it shows as drained.";
+  const act = () => ask("POST", `cluster/drain?node=${encodeURIComponent(node.id)}&cancel=${isDraining}`).then(changed);
+  const onclick = () => question({ title: `${verb} ${node.url}?`, verb, act }, element("p", {}, text));
+  return button({ id: `drain-${node.id}`, onclick }, verb);
+}
+
+function usage(node) {
+  if (isDown(node)) return "–";
+  const meter = element("meter", { value: (node.used / (node.used + node.free || 1)).toFixed(3), high: 0.9, ariaLabel: "Space used" });
+  return element("span", {}, meter, ` ${size(node.used)} used, ${size(node.free)} free`);
+}
+
+/** Calls `changed` after the user has drained a datanode or cancelled that. */
+export function datanodes(nodes, changed) {
+  const row = (node) => {
+    const [label, tone, detail] = stateOf(node);
+    const cells = [
+      element("span", {}, node.url, element("small", {}, element("code", {}, node.id.slice(0, 8)))),
+      element("span", {}, badge(label, tone), detail && element("small", {}, detail)),
+      node.domain || "–", usage(node), node.blocks.toLocaleString(),
+    ];
+    return { tone: isDown(node) && "down", cells: isAdmin ? [...cells, !isDown(node) && drainButton(node, changed)] : cells };
+  };
+  const sorted = nodes.toSorted((one, other) => isDown(other) - isDown(one) || one.url.localeCompare(other.url));
+  const heads = ["Datanode", "State", "Failure domain", "Space", "Blocks", ...(isAdmin ? [""] : [])];
+  return table(heads, sorted.map(row), "No datanode has joined.");
+}
+
+/** Without a leader, the roles are only what one namenode last knew. */
+export function namenodes({ group, health }) {
+  const hasLeader = !health.findings.some(({ code }) => code === "no_majority");
+  const row = ({ url, role, term, lag }) => {
+    const known = lag === null && role !== "leader" ? badge("No contact", "bad") : badge(role[0].toUpperCase() + role.slice(1), role === "leader" ? "good" : "");
+    return { cells: [url, hasLeader ? known : badge("Unknown", "warn"), term.toLocaleString(), hasLeader && lag !== null ? lag.toLocaleString() : "–"] };
+  };
+  return table(["Namenode", "Role", "Term", "Changes behind"], group.namenodes.map(row));
+}
+
+function mountState(mount) {
+  if (mount.blocking_s) return badge("Blocking others", "warn");
+  if (mount.connected) return badge("Connected", "good");
+  return badge(mount.evicted ? "Evicted" : "Disconnected", "warn");
+}
+
+export function mounts({ mounts: listed, count }) {
+  const row = (mount) => ({
+    cells: [mount.name, mountState(mount), mount.version, ...[mount.locks, mount.directories, mount.untold, mount.lost].map((number) => number.toLocaleString())],
+  });
+  return element("div", {},
+    table(["Mount", "State", "Version", "Locks", "Leased directories", "Unflushed changes", "Failed changes"], listed.map(row), "Nothing is mounted."),
+    count > listed.length && element("p", { className: "faint" }, `${(count - listed.length).toLocaleString()} more are not shown.`));
+}

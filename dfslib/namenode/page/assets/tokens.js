@@ -1,0 +1,103 @@
+// Token administration. The list is loaded on demand and not polled, because each request is written to the audit log.
+
+import { RIGHTS } from "./account.js";
+import { question, sentence } from "./dialogs.js";
+import { button, element } from "./elements.js";
+import { logIn, login, withoutRestart } from "./login-state.js";
+import { when } from "./names.js";
+import { ask } from "./requests.js";
+import { badge, showNewToken, table, update, withCode } from "./widgets.js";
+
+const DAY_S = 86400;
+const LIFETIMES = { [DAY_S]: "1 day", [30 * DAY_S]: "30 days", [365 * DAY_S]: "1 year", "": "Never" };
+
+export const tokensCard = element("section", { id: "tokens", className: "card" });
+
+const labelled = (text, control) => element("label", { className: "field" }, text, control);
+const choice = (name, options, chosen) => element("select", { name },
+  ...Object.entries(options).map(([value, text]) => element("option", { value, selected: value === chosen }, text)));
+
+/** Asks for a token's settings, creates it, shows it, and passes it to `use`. */
+function createToken(title, content, use) {
+  const act = async () => {
+    const given = [...new FormData(content[0].closest("form"))].map(([name, value]) => [name, value.trim()]).filter(([, value]) => value);
+    const query = given.map(([name, value]) => `${name}=${encodeURIComponent(name === "path" ? value.replace(/^\/*/, "/") : value)}`);
+    const creating = ask("POST", `cluster/tokens?${query.join("&")}`, { checksLogin: false });
+    withoutRestart(() => creating.then(async ({ token }) => {
+      await showNewToken(token);
+      await use(token);
+    }, () => {})); // the form shows the failure
+    await creating;
+  };
+  question({ title, verb: "Create", act }, ...content);
+}
+
+function create() {
+  const path = element("input", { name: "path", placeholder: "/", autocomplete: "off", autocapitalize: "off" });
+  const rights = choice("rights", RIGHTS, "rw");
+  rights.onchange = () => { path.disabled = rights.value === "admin"; };
+  createToken("Create a token", [
+    labelled("Name", element("input", { name: "name", required: true, maxLength: 100, autocomplete: "off", placeholder: "Who or what will use it" })),
+    labelled("Rights", rights),
+    labelled("Limit to a folder (created if missing)", path),
+    labelled("Expires after", choice("ttl", LIFETIMES, "")),
+  ], () => { loadTokens(); });
+}
+
+/** The first token may close the cluster, so it has to be an admin token, and the page logs in with it. */
+function createFirst() {
+  createToken("Create an admin token", [
+    element("p", {}, ...withCode("Unless `DFS_AUTH=open` is set, every client and mount needs a token from then on.")),
+    labelled("Name", element("input", { name: "name", value: "admin", maxLength: 100 })),
+    element("input", { type: "hidden", name: "rights", value: "admin" }),
+  ], (token) => logIn(token).catch(showFailure));
+}
+
+async function revoke(token, isLastAdmin) {
+  const act = () => ask("DELETE", `cluster/tokens?id=${token.id}`);
+  await question({ title: `Revoke ${token.name || token.id}?`, verb: "Revoke", isDangerous: true, act },
+    element("p", {}, "Clients and mounts that use this token lose access. This cannot be undone."),
+    token.id === login.token?.id && element("p", { className: "error" }, "You are logged in with this token and will be logged out."),
+    isLastAdmin && element("p", { className: "error" }, ...withCode("This is the last admin token. To get another, run `dfs token create --admin --data-dir FOLDER` on the namenode’s host.")));
+  await loadTokens();
+}
+
+const hasExpired = (token) => token.expires_s !== null && token.expires_s * 1000 <= Date.now();
+
+function row(token, admins) {
+  const isLastAdmin = admins.length === 1 && admins[0] === token;
+  return {
+    cells: [
+      element("span", {}, token.name || "–", " ", token.id === login.token?.id && badge("You")),
+      element("code", {}, token.id),
+      RIGHTS[token.rights] + (token.uid === null ? "" : ` as uid ${token.uid}`),
+      token.path,
+      hasExpired(token) ? badge("Expired", "warn") : token.expires_s ? when(token.expires_s) : "Never",
+      button({ id: `revoke-${token.id}`, className: "danger", onclick: () => revoke(token, isLastAdmin) }, "Revoke"),
+    ],
+  };
+}
+
+function show(onCreate, body) {
+  const opener = onCreate && button({ id: "create-token", onclick: onCreate }, "Create token");
+  update(tokensCard, element("header", {}, element("h2", {}, "Tokens"), opener), body);
+}
+
+function showFailure(failure) {
+  show(null, element("p", { className: "error" }, ...withCode(sentence(failure))));
+}
+
+export async function loadTokens() {
+  if (login.status === "open") {
+    show(createFirst, element("p", { id: "access" }, "This cluster needs no token: everyone who can reach it may read, change and delete everything."));
+    return;
+  }
+  try {
+    const { tokens } = await ask("GET", "cluster/tokens");
+    const admins = tokens.filter((token) => token.rights === "admin" && !hasExpired(token));
+    tokens.sort((one, other) => one.created_s - other.created_s);
+    show(create, table(["Name", "Id", "Rights", "Folder", "Expires", ""], tokens.map((token) => row(token, admins)), "There are no tokens."));
+  } catch (failure) {
+    showFailure(failure);
+  }
+}

@@ -1,0 +1,55 @@
+// Building blocks of the cluster view and the login.
+
+import { openDialog } from "./dialogs.js";
+import { button, element } from "./elements.js";
+
+/** Sets `data-*` attributes and returns the node. */
+export function withData(node, data) {
+  Object.assign(node.dataset, data);
+  return node;
+}
+
+/** `tone`: "good", "warn", "bad" or "". */
+export const badge = (text, tone = "") => element("span", { className: `badge ${tone}` }, text);
+
+/** Splits a text into strings and, for the parts in backticks, code elements. */
+export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
+
+/** A table of `{cells, tone}` rows, or the text `empty` if there are none. Phones show each row as a labelled block. */
+export function table(heads, rows, empty) {
+  if (!rows.length) return element("p", { className: "faint" }, empty);
+  const line = ({ cells, tone }) => element("tr", { className: tone || "" },
+    ...cells.map((cell, index) => withData(element("td", {}, cell), { label: heads[index] })));
+  return element("div", { className: "scroll" }, element("table", { className: "records" },
+    element("thead", {}, element("tr", {}, ...heads.map((head) => element("th", { scope: "col" }, head)))),
+    element("tbody", {}, ...rows.map(line))));
+}
+
+/** Replaces the children of `place` if they differ. The focus returns to the element with the same id. */
+export function update(place, ...children) {
+  const fresh = [...element("div", {}, ...children).childNodes];
+  const old = place.childNodes;
+  if (fresh.length === old.length && fresh.every((node, index) => node.isEqualNode(old[index]))) return;
+  const focused = place.contains(document.activeElement) && document.activeElement.id;
+  place.replaceChildren(...fresh);
+  if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
+}
+
+/** Shows a new token, which the namenode cannot show again. Resolves when the user confirms having saved it. */
+export async function showNewToken(token) {
+  const field = element("input", { id: "new-token-text", readOnly: true, value: token, onfocus: () => field.select() });
+  const copy = button({}, "Copy");
+  copy.onclick = () => {
+    field.select();
+    copy.textContent = document.execCommand("copy") ? "Copied" : "Press Ctrl+C"; // navigator.clipboard needs HTTPS
+  };
+  const form = element("form", { method: "dialog" },
+    element("p", {}, element("label", { htmlFor: field.id }, ...withCode("It will not be shown again. Use it for `dfs login`, or to log in to this page."))),
+    field,
+    element("menu", {}, copy, element("button", { className: "primary", value: "saved" }, "I have saved it")));
+  for (;;) { // Escape must not lose the token
+    const { dialog, closed } = openDialog({ id: "new-token", title: "Save this token" }, form);
+    await new Promise((resolve) => closed.addEventListener("abort", resolve));
+    if (dialog.returnValue === "saved") return;
+  }
+}
