@@ -22,6 +22,7 @@ from tests.cluster.exporter import Exporter
 from tests.cluster.gate import Gate
 from tests.cluster.plain_http import call
 from tests.cluster.real_cluster import wait_until
+from tests.cluster.test_tokens import make_token
 from tests.deadline import DEADLINE_S
 
 pytestmark = needs_browser
@@ -204,7 +205,7 @@ def test_an_upload_shows_its_progress_and_is_cancelled(page, dfs, tmp_path):
 
 
 def test_a_large_file_is_uploaded_into_an_export(page, cluster, tmp_path):
-    exporter = Exporter(cluster, "/alice")
+    exporter = Exporter(cluster, "/alice:rw")
     exporter.start()
     try:
         page.open("#/alice")
@@ -528,3 +529,36 @@ def test_a_phone_shows_the_ends_of_long_names_and_selects_by_touch(phone, dfs):
     tap(phone.row(names[1]))
     phone.wait_text("#selected", "2 selected")
     assert fits(phone.find("body"))
+
+
+def test_changes_are_offered_only_where_the_token_may_write(page, make_cluster):
+    closed = make_cluster(1)
+    assert call(closed.url, "PUT", "/fs/notes/today?parents=true", b"one").status == 201
+    admin = {"Authorization": f"Bearer {make_token(closed, 'rights=admin')}"}
+    page.url = closed.url
+    page.open("#/notes")
+
+    def log_in(query):
+        page.wait_text("#login", "Token")
+        page.find("#token").send_keys(make_token(closed, query, **admin) + Keys.ENTER)
+        page.wait_names(["today"])
+
+    log_in("rights=ro")
+    assert not page.find("#upload-files").is_displayed()
+    page.find("#filter").send_keys("tod")
+    page.select("today")
+    assert [page.find(f"#{name}-selected").is_displayed() for name in ("download", "delete")] == [True, False]
+    page.type(Keys.DELETE, Keys.F2, "m", "n")
+    assert not page.has("dialog")
+    page.click("today")
+    assert page.has("#download")
+    assert not page.has("#delete")
+
+    page.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
+    page.driver.refresh()
+    log_in("rights=rw&path=/notes")
+    assert page.find("#filter").get_property("value") == "", "the previous login's filter is gone"
+    assert page.find("#upload-files").is_displayed()
+    page.find("#crumbs a").click()
+    page.wait_names(["notes"])
+    assert not page.find("#upload-files").is_displayed()

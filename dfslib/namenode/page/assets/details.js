@@ -52,7 +52,7 @@ export function showDetails(view, entry) {
       action("move", "Move", move),
       // crypto.subtle exists only on HTTPS and localhost.
       isFile && crypto.subtle && entry.size <= CHECKSUM_MAX_BYTES
-        && button({ id: "checksum", onclick: () => loadFact("SHA-256", () => checksum(path, closed)) }, "Checksum") || null,
+        && button({ id: "checksum", onclick: () => loadFact("SHA-256", () => checksum(path, closed)) }, "Checksum"),
       button({ id: "copy-link", onclick: () => copyLink(entry.type === "directory" ? viewOf(path) : address(path), setFact) }, "Copy link"),
       entry.type !== "directory" && element("a", { id: "open", className: "button", href: address(path), target: "_blank", rel: "noreferrer" }, "Open"),
       button({ id: "download", className: "primary", onclick: () => download(view.path, [entry]) }, icon("download"), "Download"),

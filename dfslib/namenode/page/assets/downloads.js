@@ -4,6 +4,7 @@ import { say } from "./dialogs.js";
 import { element } from "./elements.js";
 import { lookUp } from "./folder.js";
 import { address, counted } from "./names.js";
+import { isUploading } from "./uploads.js";
 
 const DOWNLOADS_MAX = 100; // each is a download of its own in the browser
 const SPACING_MS = 200; // browsers drop downloads that start in a burst
@@ -14,10 +15,10 @@ async function start(path, isOnlyOne) {
   if (!entry) throw new Error("it no longer exists");
   if (entry.type !== "file" && entry.type !== "directory") throw new Error("it is a special file without content");
   const url = address(path, entry.type === "directory" ? "archive=tar" : "download=true");
-  if (isOnlyOne) return element("a", { href: url }).click();
-  // A second link would cancel the first one before its response arrives, so each download gets a frame.
+  if (isOnlyOne && !isUploading()) return element("a", { href: url }).click();
+  // Following a link cancels the previous link's request and asks whether to abandon the uploads. A frame does neither.
   const frame = element("iframe", { src: url, hidden: true });
-  frame.onload = () => say(`Cannot download “${entry.label}”. Download it alone to see why.`); // only an error page loads
+  frame.onload = () => say(`Cannot download “${entry.label}”. Choose Open in its details to see why.`); // only an error page loads
   document.body.append(frame);
   setTimeout(() => frame.remove(), FRAME_LIFETIME_MS);
   await new Promise((resolve) => setTimeout(resolve, SPACING_MS));

@@ -1,16 +1,14 @@
 // Turns dropped or chosen files into upload items: `{path, file}` for a file, `{path}` for an empty folder, and
 // `{path, error}` for something that cannot be read. `path` is relative text, such as "photos/2026/a.jpg".
 
-const promised = (call) => new Promise(call);
-
 export const chosenItems = (input) => [...input.files].map((file) => ({ file, path: file.webkitRelativePath || file.name }));
 
 async function* itemsBelow(entry, path) {
   try {
-    if (entry.isFile) return yield { path, file: await promised(entry.file.bind(entry)) };
+    if (entry.isFile) return yield { path, file: await new Promise(entry.file.bind(entry)) };
     const reader = entry.createReader();
     let isEmpty = true;
-    for (let batch; (batch = await promised(reader.readEntries.bind(reader))).length; isEmpty = false) {
+    for (let batch; (batch = await new Promise(reader.readEntries.bind(reader))).length; isEmpty = false) {
       for (const child of batch) yield* itemsBelow(child, `${path}/${child.name}`);
     }
     if (isEmpty) yield { path };

@@ -39,6 +39,7 @@ class FolderView {
   #list;
   #sorted = [];
   #positionToRestore;
+  #isLoading = true;
 
   constructor(path, visit, signal) {
     this.path = path;
@@ -102,9 +103,10 @@ class FolderView {
     }
     const wanted = folded(this.#visit.filter.trim());
     const isWaiting = !isComplete && this.#positionToRestore?.top > 0;
-    const isUntouched = !this.#list.position.cursor;
+    const { top, cursor } = this.#list.position;
     this.#list.show(isWaiting ? [] : this.#sorted.filter(({ search }) => search.includes(wanted)));
-    if (isUntouched && !this.#list.position.top) this.#list.moveTo(0);
+    if (this.#isLoading && !top && !cursor) this.#list.moveTo(0); // a later page can sort above the first row
+    this.#isLoading = !isComplete;
     if (isComplete && this.#positionToRestore) {
       const position = this.#positionToRestore;
       this.#positionToRestore = null;

@@ -7,8 +7,8 @@ import { beginVisits, currentVisit } from "./visits.js";
 import { beginCluster } from "./cluster.js";
 import { $ } from "./elements.js";
 import { showFolder } from "./files.js";
+import { login } from "./login-state.js";
 import { split } from "./names.js";
-import * as session from "./session.js";
 
 let view = new AbortController();
 
@@ -51,7 +51,7 @@ function refuseStrayDrops() {
   }
 }
 
-beginVisits(JSON.stringify([session.rights, session.path]), () => $("files") !== null);
+beginVisits(login.token?.id ?? "", () => $("files") !== null);
 ignoreRepeats();
 refuseStrayDrops();
 addEventListener("hashchange", navigate);

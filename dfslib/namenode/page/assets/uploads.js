@@ -23,13 +23,13 @@ let waiting = [];
 const running = new Set();
 let drawTimer = 0;
 
-const isBusy = () => running.size > 0 || waiting.length > 0;
+export const isUploading = () => running.size > 0 || waiting.length > 0;
 const bytesOf = (job) => job.file?.size ?? 0;
 
 /** Uploads `items` (see dropped.js) into `folder`. */
 export function upload(folder, items) {
   if (!items.length) return;
-  if (!isBusy() && !round.failed.length) round = emptyRound();
+  if (!isUploading() && !round.failed.length) round = emptyRound();
   const conflicts = new Conflicts(items.length);
   round.items += items.length;
   enqueue(items.map((item) => ({ ...item, target: typed(item.path, folder), conflicts })));
@@ -66,7 +66,7 @@ async function run(job) {
   running.delete(active);
   active.line.remove();
   startJobs();
-  if (!isBusy()) draw();
+  if (!isUploading()) draw();
 }
 
 /**
@@ -130,7 +130,7 @@ function rateAt(sent) {
 function draw() {
   clearTimeout(drawTimer);
   if (!$("transfers")) return; // the login has ended
-  const busy = isBusy();
+  const busy = isUploading();
   if (busy) drawTimer = setTimeout(draw, DRAW_EVERY_MS);
   let sent = round.storedBytes;
   for (const active of running) {
@@ -155,4 +155,4 @@ $("transfers-close").onclick = () => {
   $("transfers").hidden = true;
   round = emptyRound();
 };
-addEventListener("beforeunload", (event) => { if (isBusy() && $("transfers")) event.preventDefault(); });
+addEventListener("beforeunload", (event) => { if (isUploading() && $("transfers")) event.preventDefault(); });
