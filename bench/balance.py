@@ -75,18 +75,18 @@ class Namenode:
             await asyncio.sleep(0.1)
 
 
-async def measure(seconds: float, *chores: Callable[[], Awaitable[object]]) -> Loop:
-    """Run each chore again and again for so long."""
+async def measure(seconds: float, *tasks: Callable[[], Awaitable[object]]) -> Loop:
+    """Run each task again and again for so long."""
 
-    async def repeat(chore: Callable[[], Awaitable[object]]) -> None:
+    async def repeat(task: Callable[[], Awaitable[object]]) -> None:
         while True:
-            await chore()
+            await task()
             await asyncio.sleep(0.5)
 
     loop = Loop()
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            await asyncio.gather(loop.watch(), *map(repeat, chores))
+            await asyncio.gather(loop.watch(), *map(repeat, tasks))
     return loop
 
 

@@ -185,7 +185,7 @@ class Balancer:
             await asyncio.sleep(_POLL_S)
 
     async def _review(self, started: Sequence[Move]) -> None:
-        """Count the finished moves, and set aside for a while the datanodes on which all moves failed."""
+        """Count the finished moves, and temporarily exclude the datanodes on which all moves failed."""
         failed: set[NodeId] = set()
         done: list[Move] = []
         async for step in _steps(started):
