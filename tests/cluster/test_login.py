@@ -1,164 +1,250 @@
-"""The page of a cluster that asks for tokens, in a real browser."""
+"""Logins on the web page and in /docs, in a real browser."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
-from typing import NamedTuple
-
 import pytest
-from selenium import webdriver
 from selenium.webdriver.common.keys import Keys
 
 from dfslib.wire import routes
+from dfslib.wire.api import DATANODE, EXPORTER
 from tests.cluster.browser import Page, needs_browser
+from tests.cluster.logins import (
+    cookies,
+    enter,
+    execute,
+    fresh_page,
+    log_in,
+    open_call,
+    press,
+    save_token,
+    text_of,
+    wait_text,
+)
 from tests.cluster.plain_http import call
-from tests.cluster.real_cluster import Cluster, MakeCluster
-from tests.cluster.test_closed import start_for_code
+from tests.cluster.real_cluster import Cluster
+from tests.cluster.test_closed import bearer, start_datanodes, start_for_code, status_of
 from tests.cluster.test_tokens import make_token
 
-HEARS = """
-const [done] = arguments;
-const source = new EventSource("events?path=/notes");
-source.addEventListener("position", () => { source.close(); done("position"); });
-"""
+pytestmark = needs_browser
+FILE = "/fs/notes/today.txt"
 
 
-class Guarded(NamedTuple):
-    """A cluster with a file, the page in a browser that has no token, and tokens."""
+class Guarded(Cluster):
+    """A cluster that needs tokens and has one file, which is on its datanode."""
 
-    page: Page
-    admin: str
-    reads: str
-    one_folder: str
+    def start(self):
+        self.namenode.env["DFS_LOG_COPIES"] = "0"
+        super().start()
+        assert call(self.url, "PUT", f"{FILE}?parents=true", b"private words").status == 201
+        self.admin = make_token(self, "rights=admin&name=boss")
 
+    def token(self, query=""):
+        return make_token(self, query, **bearer(self.admin))
 
-@pytest.fixture
-def guarded(driver: webdriver.Chrome, make_cluster: MakeCluster) -> Iterator[Guarded]:
-    cluster = make_cluster(1)
-    assert call(cluster.url, "PUT", "/fs/notes/today.txt?parents=true", b"one").status == 201
-    admin = make_token(cluster, "rights=admin")
-    reads, one_folder = (
-        make_token(cluster, query, Authorization=f"Bearer {admin}") for query in ("rights=ro", "path=/notes")
-    )
-    yield Guarded(Page(driver, cluster.url), admin, reads, one_folder)
-    driver.delete_all_cookies()  # they are the host's, whatever the port
+    def as_admin(self, method, path):
+        return call(self.url, method, path, **bearer(self.admin))
 
 
-def enter(page: Page, token: str) -> None:
-    page.wait(lambda: page.find("#login").is_displayed(), "a token is asked for")
-    assert page.driver.switch_to.active_element == page.find("#token")
-    page.find("#token").send_keys(token + Keys.ENTER)
-
-
-@needs_browser
-def test_the_setup_code_logs_in_and_shows_the_admin_token_once(driver: webdriver.Chrome, tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 0, DFS_AUTH="required")
+@pytest.fixture(scope="module")
+def guarded(tmp_path_factory):
+    cluster = Guarded(tmp_path_factory.mktemp("guarded"), 1)
     try:
-        code = start_for_code(cluster.namenode)
-        page = Page(driver, cluster.url)
-        page.open("")
-        enter(page, "0000 0000 0000 0000")
-        page.wait(lambda: "wrong setup code" in page.find("#login-error").text, "it is refused")
-        page.find("#token").send_keys(code.lower() + Keys.ENTER)
-        page.wait(lambda: page.find("#first-token").is_displayed(), "the token is shown")
-        token = page.find("#first-token-text").get_attribute("value")
-        assert call(cluster.url, "GET", routes.TOKENS, Authorization=f"Bearer {token}").status == 200
-        page.find("#first-token button").click()
-        page.wait(lambda: not page.find("#login").is_displayed(), "it is logged in")
-        assert driver.execute_async_script("fetch('fs/').then((one) => arguments[0](one.status))") == 200
+        cluster.start()
+        yield cluster
     finally:
-        driver.delete_all_cookies()
         cluster.stop()
 
 
-@needs_browser
-def test_who_logs_in_goes_on_where_he_was(guarded: Guarded, tmp_path: Path) -> None:
-    page = guarded.page
+@pytest.fixture
+def page(driver, guarded):
+    return fresh_page(driver, guarded.url)
+
+
+def test_the_setup_code_approves_the_first_datanode_and_logs_in(driver, tmp_path):
+    cluster = Cluster(tmp_path, 1, DFS_AUTH="required", DFS_JOIN="approve")
+    del cluster.namenode.env["DFS_NEW_CLUSTER"]
+    try:
+        code = start_for_code(cluster.namenode)
+        start_datanodes(cluster)
+        page = fresh_page(driver, cluster.url)
+        page.open("")
+        wait_text(page, "#login-outage", "waiting for its datanodes")
+        enter(page, "0000 0000 0000 0000")
+        wait_text(page, "#login-error", "Wrong setup code")
+        enter(page, code.lower())
+        press(page, "#approvals button")
+        press(page, "#question-yes")
+        wait_text(page, "#new-token", "Save this token")
+        for _ in range(2):
+            driver.switch_to.active_element.send_keys(Keys.ESCAPE)
+        token = save_token(page)
+        wait_text(page, "#account", "Admin")
+        assert call(cluster.url, "GET", routes.TOKENS, **bearer(token)).status == 200
+
+        cluster.datanodes[0].kill()  # an admin can also log in to a namenode that waits after a restart
+        cluster.namenode.stop()
+        cluster.namenode.start()
+        page = fresh_page(driver, cluster.url)
+        page.wait(lambda: status_of(cluster.url, routes.CLUSTER, token) == 200, "it answers")
+        log_in(page, token, "#cluster")
+        wait_text(page, "#state", "Critical")
+    finally:
+        cluster.stop()
+
+
+def test_a_login_continues_at_the_same_place_and_names_the_user(page, guarded):
     page.open("#/notes")
     enter(page, guarded.admin[:-1] + "_")
-    page.wait(lambda: "not valid" in page.find("#login-error").text, "it is refused")
-    page.find("#token").send_keys(Keys.ESCAPE)
-    page.find("#token").send_keys(Keys.ESCAPE)
-    enter(page, guarded.one_folder)
+    wait_text(page, "#login-error", "not valid")
+    enter(page, f" {guarded.token('path=/notes&name=%3Cb%3Eana')} ")
     page.wait_names(["today.txt"])
-    assert not page.find("#login").is_displayed()
+    assert "<b>ana in /notes" in text_of(page, "#account")
 
-    (tmp_path / "new.txt").write_text("two")
-    page.find("#chosen-files").send_keys(str(tmp_path / "new.txt"))
-    page.wait_names(["new.txt", "today.txt"])
+
+def test_a_revoked_login_leaves_nothing_for_the_next_user(page, guarded):
+    token = guarded.token()
+    log_in(page, token, "#/notes")
     page.click("today.txt")
-    page.find("#checksum").click()
-    page.wait(lambda: len(page.find('[data-fact="SHA-256"]').text) == 64, "a datanode gives its bytes")
-    page.wait(lambda: page.find("#preview").text == "one", "and shows it")
-    assert page.driver.execute_async_script(HEARS) == "position"
-    page.find("#details [value=close]").click()
-
-    # One that is revoked while somebody is at work: what he does is done when he has another one.
-    page.find("#new-folder").click()
-    page.find("#answer").send_keys("later")
-    shown = {"Authorization": f"Bearer {guarded.admin}"}
-    assert call(page.url, "DELETE", f"{routes.TOKENS}?path=/notes", None, **shown).status == 200
-    # The page may have noticed already, and its question for a token then covers the button.
-    page.driver.execute_script("arguments[0].form.requestSubmit()", page.find("#answer"))
-    enter(page, guarded.admin)
-    page.wait_names(["later", "new.txt", "today.txt"])
+    wait_text(page, "#preview", "private words")
+    assert guarded.as_admin("DELETE", f"{routes.TOKENS}?id={token[4:12]}").status == 200
+    wait_text(page, "#login-reason", "revoked")
+    assert "today.txt" not in page.driver.page_source
+    enter(page, guarded.token("path=/other"))
+    wait_text(page, "#account", "/other")
+    assert "private words" not in page.driver.page_source
+    assert "today.txt" not in page.driver.page_source
 
 
-@needs_browser
-def test_who_logs_out_leaves_nothing_to_be_seen(guarded: Guarded) -> None:
-    page = guarded.page
-    page.open("#/notes")
-    enter(page, guarded.admin)
+def test_an_expired_login_says_so(page, guarded):
+    log_in(page, guarded.token("ttl=12"))
+    wait_text(page, "#login-reason", "expired")
+
+
+def test_a_logout_clears_all_tabs_and_the_history(page, guarded):
+    driver = page.driver
+    log_in(page, guarded.admin, "#/notes")
     page.wait_names(["today.txt"])
-    page.wait(lambda: page.find("#log-out").is_displayed(), "he can log out")
-    page.find("#log-out").click()
-    page.wait(lambda: page.find("#login").is_displayed() and page.names() == [], "a token is asked for again")
-    assert page.driver.get_cookies() == []
-
-
-@needs_browser
-def test_what_a_token_does_not_allow_is_told(guarded: Guarded, tmp_path: Path) -> None:
-    page = guarded.page
+    page.open("browse/notes/")
+    wait_text(page, "body", "today.txt")
     page.open("#/notes")
-    enter(page, guarded.reads)
     page.wait_names(["today.txt"])
-    (tmp_path / "new.txt").write_text("two")
-    page.find("#chosen-files").send_keys(str(tmp_path / "new.txt"))
-    page.wait(lambda: "you may not do this" in page.find("#failures").text, "it is for reading")
-    page.find("#rows").send_keys(Keys.DELETE)
-    page.find("#question-yes").send_keys(Keys.ENTER)
-    page.wait(lambda: "you may not do this" in page.find("#question-error").text, "nor is anything deleted")
-
-
-@needs_browser
-def test_a_token_for_one_folder_shows_what_it_may(guarded: Guarded) -> None:
-    page = guarded.page
+    first = driver.current_window_handle
+    driver.switch_to.new_window("tab")
     page.open("#cluster")
-    enter(page, guarded.one_folder)
-    page.wait(lambda: "all of the tree" in page.find("#mounts").text, "others' mounts are not shown")
-    assert page.find("#state").text == "healthy"
-    assert "1 of 1" in page.find("#figures").text
+    press(page, "#log-out")
+    wait_text(page, "#login-reason", "You have logged out")
+    assert cookies(page) == []
+    driver.switch_to.window(first)
+    wait_text(page, "#login-reason", "another tab")
+    for _ in range(2):
+        driver.back()
+        wait_text(page, "body", "Log in to")
+        assert "today.txt" not in driver.page_source
 
 
-@needs_browser
-def test_calls_are_tried_with_the_same_token(guarded: Guarded) -> None:
-    page = guarded.page
+def test_a_failed_logout_is_reported(page, guarded):
+    log_in(page, guarded.admin)
+    guarded.namenode.pause()
+    try:
+        press(page, "#log-out")
+        wait_text(page, "#question", "You are still logged in")
+    finally:
+        guarded.namenode.resume()
+    press(page, "#question-yes")
+    wait_text(page, "#login-reason", "You have logged out")
+
+
+def test_two_clusters_on_one_host_keep_their_logins(page, guarded, make_cluster):
+    log_in(page, guarded.admin)
+    other = Page(page.driver, make_cluster(0).url)
+    other.open("#cluster")
+    wait_text(other, "#access", "needs no token")
+    press(other, "#create-token")
+    press(other, "#question-yes")
+    save_token(other)
+    press(other, "#log-out")
+    wait_text(other, "#login-reason", "You have logged out")
     page.open("")
+    wait_text(page, "#account", "boss")
+
+
+def test_no_cookie_has_the_path_of_a_datanode_route(page, guarded):
+    log_in(page, guarded.admin)
+    paths = {f"{cookie['path']}/" for cookie in cookies(page)}
+    assert "/fs/" in paths
+    assert not [one.path for one in (*DATANODE, *EXPORTER) if f"{one.path}/".startswith(tuple(paths))]
+    page.open("metrics")
+    wait_text(page, "body", "dfs_health")
+
+
+def test_a_file_link_leads_through_the_login(page, guarded):
+    page.open(FILE[1:])
+    wait_text(page, "h1", "Log in to continue")
+    press(page, "a")
     enter(page, guarded.admin)
-    page.wait_names(["notes"])
-    page.open("docs#/cluster/get_cluster")
-    page.wait(lambda: page.find(".try-out__btn").is_displayed(), "the interface is shown")
-    for button in (".try-out__btn", ".execute"):  # by the keyboard: the page still moves
-        page.find(button).send_keys(Keys.ENTER)
-    page.wait(lambda: page.find(".live-responses-table tbody .response-col_status").text != "", "it is answered")
-    assert page.find(".live-responses-table tbody .response-col_status").text.startswith("200")
+    wait_text(page, "body", "private words")
+    page.open("fs/notes/%3Cb%3Emissing")
+    wait_text(page, "h1", "Not found")
+    assert "<b>" not in page.driver.page_source
 
 
-@needs_browser
-def test_the_page_says_that_everybody_may_do_everything(driver: webdriver.Chrome, make_cluster: MakeCluster) -> None:
-    page = Page(driver, make_cluster(1).url)
-    page.open("#cluster")
-    page.wait(lambda: "Everybody" in page.find("#access").text, "it says so")
-    assert "dfs token create --admin" in page.find("#access").text
-    assert not page.find("#log-out").is_displayed()
+@pytest.mark.parametrize("query", ["rights=ro", "path=/notes", "uid=1000"])
+def test_other_tokens_get_no_administration(page, guarded, query):
+    log_in(page, guarded.token(query), "#cluster")
+    wait_text(page, "#figures", "1 of 1")
+    if query == "rights=ro":
+        wait_text(page, "#mounts", "Nothing is mounted")
+    assert "could not be loaded" not in text_of(page)
+    assert not [one for one in page.driver.find_elements("css selector", "#cluster button") if one.is_displayed()]
+
+
+def test_an_admin_creates_and_revokes_a_token(page, guarded):
+    log_in(page, guarded.admin, "#cluster")
+    press(page, "#create-token")
+    page.find("#question [name=name]").send_keys("a+b & c")
+    page.find("#question [name=path]").send_keys("a/../b" + Keys.ENTER)
+    wait_text(page, "#question-error", "..")
+    page.find("#question [name=path]").clear()
+    page.find("#question [name=path]").send_keys("team x" + Keys.ENTER)
+    token = save_token(page)
+    wait_text(page, "#tokens", "a+b & c")
+    made = call(guarded.url, "GET", routes.LOGIN, **bearer(token)).json()["token"]
+    assert (made["name"], made["path"], made["rights"]) == ("a+b & c", "/team x", "rw")
+    press(page, f"#revoke-{made['id']}")
+    press(page, "#question-yes")
+    page.wait(lambda: "a+b & c" not in text_of(page, "#tokens"), "it is gone")
+    assert call(guarded.url, "GET", routes.LOGIN, **bearer(token)).json()["status"] == "unknown"
+
+
+def test_docs_use_the_login(page, guarded):
+    log_in(page, guarded.admin)
+    press(page, "#to-docs")
+    wait_text(page, "#user", "boss")
+    open_call(page, "server/post_batch")
+    assert execute(page).strip().startswith("404"), "the datanode looks for the example's file"
+    assert "-L" in text_of(page, ".curl-command")
+    press(page, "#to-files")
+    wait_text(page, "#account", "boss")
+
+
+def test_docs_send_no_put_without_a_file(page, guarded, tmp_path):
+    log_in(page, guarded.admin)
+    open_call(page, "files/put_fs", "notes/today.txt")
+    press(page, ".execute")
+    assert page.driver.switch_to.active_element == page.find(".opblock.is-open input[type=file]:invalid")
+    assert text_of(page, ".live-responses-table") == ""
+    assert guarded.as_admin("HEAD", FILE).headers["x-dfs-size"] == "13"
+    (tmp_path / "new").write_text("new")
+    open_call(page, "files/put_fs", "/100% ä.txt")
+    page.find(".opblock.is-open input[type=file]").send_keys(str(tmp_path / "new"))
+    assert execute(page).strip().startswith("201")
+    assert guarded.as_admin("HEAD", "/fs/100%25%20%C3%A4.txt").headers["x-dfs-size"] == "3"
+
+
+def test_docs_take_a_token_under_authorize(page, guarded):
+    open_call(page, "files/get_fs", "notes/today.txt")
+    press(page, ".btn.authorize")
+    page.wait(lambda: page.find(".modal-ux input").is_displayed(), "it asks for the token")
+    page.find(".modal-ux input").send_keys(guarded.admin + Keys.ENTER)
+    press(page, ".modal-ux .btn-done")
+    assert "private words" in execute(page)

@@ -35,18 +35,6 @@ def page(driver: webdriver.Chrome, cluster: Cluster, dfs: HttpNameNode) -> Page:
 
 
 @needs_browser
-def test_the_cluster_is_shown_as_it_is(page: Page, make_cluster: MakeCluster) -> None:
-    made = make_cluster(3)
-    page.url = made.url
-    page.open("#cluster")
-    page.wait(lambda: "3 of 3" in page.find("#figures").text, "all datanodes are alive")
-    assert page.find("#state").text == "healthy"
-    made.datanodes[0].kill()
-    page.wait(lambda: made.datanodes[0].url.rstrip("/") in page.find("#warnings").text, "who is away")
-    assert "dfs forget" in page.find("#warnings").text
-
-
-@needs_browser
 def test_an_export_is_shown_and_marked_while_its_machine_is_away(page: Page, cluster: Cluster) -> None:
     exporter = Exporter(cluster, "/alice")
     (exporter.root / "photo").touch()
@@ -58,7 +46,7 @@ def test_an_export_is_shown_and_marked_while_its_machine_is_away(page: Page, clu
     finally:
         exporter.kill()
     page.open("#cluster")
-    page.wait(lambda: "The files in /alice cannot be read" in page.find("#warnings").text, "the mark")
+    page.wait(lambda: "unreachable: /alice" in page.find("#health").text, "the mark")
 
 
 @needs_browser

@@ -9,7 +9,7 @@ import { login } from "./login-state.js";
 import { size, when } from "./names.js";
 import { plots } from "./plots.js";
 import { ask } from "./requests.js";
-import { datanodes, mounts, namenodes } from "./servers.js";
+import { balance, datanodes, mounts, namenodes } from "./servers.js";
 import { checkLogin, isAdmin, seesEverything } from "./session.js";
 import { loadTokens, tokensCard } from "./tokens.js";
 import { update } from "./widgets.js";
@@ -19,15 +19,16 @@ const TIMEOUT_MS = 5000; // a namenode without a leader takes 3 s to say so
 const MOUNTS_SHOWN = 100;
 
 const view = $("cluster");
-const parts = Object.fromEntries(["approvals", "figures", "plots", "nodes", "namenodes", "mounts"].map((id) => [id, element("div", { id })]));
+const parts = Object.fromEntries(["approvals", "figures", "plots", "nodes", "balance", "namenodes", "mounts"].map((id) => [id, element("div", { id })]));
 view.append(...Object.values(parts), tokensCard);
 tokensCard.hidden = true;
 showAccount();
 
 const loading = new Map();
-let round = new AbortController();
+let isPolling = false;
 let timer = 0;
 let health = CHECKING;
+let healthAt = 0;
 /** What the lists for admins were last loaded for. They are not polled, because each request is audited. */
 let adminListsFor = null;
 
@@ -37,12 +38,13 @@ const figure = (label, value, detail) => element("div", { className: "card" }, e
 function figures({ nodes, repair, metadata, replication, version }, space) {
   const reachable = nodes.filter(({ state }) => state === "alive" || state === "draining").length;
   const copying = repair.running + repair.waiting;
+  const [day, time] = metadata.copied_until ? when(metadata.copied_until).split(" ") : ["", "Not yet"];
   return [
     figure("Datanodes reachable", `${reachable} of ${nodes.length}`, `DFS ${version}`),
     figure("Stored", size(space.bytes), `${space.files.toLocaleString()} ${space.files === 1 ? "file" : "files"}`),
     figure("Available for files", size(space.available), `replication: ${replication}`),
     figure("Replicas being copied", copying.toLocaleString(), `${repair.done.toLocaleString()} done since the start`),
-    figure("Metadata archived", metadata.copied_until ? when(metadata.copied_until) : "Not yet", "to the datanodes"),
+    figure("Metadata archived", time, day),
   ];
 }
 
@@ -75,6 +77,7 @@ function showView(cluster) {
   tokensCard.hidden = !(isAdmin && isOpen);
   fill("figures", async () => (isOpen ? figures(cluster, await get("cluster/df")) : []));
   fill("plots", async () => (hasDetails ? plots(await get("cluster/activity")) : []));
+  fill("balance", async () => (hasDetails && cluster.nodes.length > 1 ? [card("Disk balance", balance(await get("cluster/balance")))] : []));
   fill("mounts", async () => (hasDetails ? [card("Mounts", mounts(await get(`cluster/mounts?limit=${MOUNTS_SHOWN}`)))] : []));
 }
 
@@ -85,17 +88,15 @@ function clearView() {
   adminListsFor = null;
 }
 
-/** Requests the cluster's state and aborts the previous request, so that a late answer never replaces a newer one. */
+/** Requests the cluster's state. A pending request is never restarted, or frequent calls would hide a hanging namenode. */
 async function poll() {
-  clearTimeout(timer);
-  round.abort();
-  round = new AbortController();
-  const { signal } = round;
-  if (document.hidden) health = CHECKING; // nothing is polled, so it would be stale when the tab returns
+  if (Date.now() - healthAt > EVERY_MS + TIMEOUT_MS && health.tone === "good") health = CHECKING; // the tab was hidden or asleep
   showHealth(health, !view.hidden);
-  if (document.hidden) return;
+  if (isPolling || document.hidden) return;
+  clearTimeout(timer);
+  isPolling = true;
   try {
-    const cluster = await ask("GET", "cluster", { signal, timeoutMs: TIMEOUT_MS });
+    const cluster = await ask("GET", "cluster", { timeoutMs: TIMEOUT_MS });
     if (login.status === "unchecked") checkLogin();
     health = healthOf(cluster);
     if (!view.hidden) {
@@ -103,12 +104,13 @@ async function poll() {
       if (isAdmin) showAdminLists(cluster);
     }
   } catch (failure) {
-    if (signal.aborted) return;
     health = healthAfter(failure);
     clearView();
   }
-  showHealth(health, !view.hidden);
+  healthAt = Date.now();
+  isPolling = false;
   timer = setTimeout(poll, EVERY_MS);
+  showHealth(health, !view.hidden);
 }
 
 /** Reloads everything now and keeps polling. Call it when the view or the tab's visibility changes. */

@@ -12,10 +12,15 @@ function prepare(request) {
   request.url = [ROOT + path, ...query].join("?");
   request.curlOptions = ["-L"]; // reads are redirected to datanodes
   if (login.status !== "open" && !request.headers.Authorization) request.curlOptions.push('-H "Authorization: Bearer $DFS_TOKEN"');
-  if (request.method === "PUT" && !(request.body instanceof Blob)) {
-    throw new Error("Nothing was sent: choose a file first. A PUT without one would empty the file.");
-  }
   return request;
+}
+
+/** A PUT without a file would empty the stored one. Swagger UI refuses a missing body, but does not say so. */
+function requireFile(event) {
+  const input = event.target.closest(".opblock-put .execute")?.closest(".opblock").querySelector("input[type=file]");
+  if (!input) return;
+  input.required = true;
+  if (!input.reportValidity()) event.stopPropagation();
 }
 
 function describeLogin() {
@@ -27,11 +32,11 @@ document.getElementById("user").textContent = describeLogin();
 if (login.status === "valid") setInterval(checkLogin, CHECK_EVERY_MS); // answers must not outlive the login
 
 const place = document.getElementById("interface");
+place.addEventListener("click", requireFile, { capture: true });
 try {
   const spec = await ask("GET", "openapi.json");
   spec.openapi = "3.0.3"; // this Swagger UI reads no later version, and the difference does not matter here
   spec.servers = [{ url: ROOT }];
-  spec.paths["/fs/{path}"].put.requestBody.required = false; // Swagger UI would refuse silently; `prepare` says why
   spec.info.description += "\n\n**Calls on this page are real.** Type paths and names as they are, such as `folder/my file.txt`: this page encodes them.";
   globalThis.swaggerUi = globalThis.SwaggerUIBundle({ spec, domNode: place, deepLinking: true, validatorUrl: null, requestInterceptor: prepare });
 } catch (failure) {

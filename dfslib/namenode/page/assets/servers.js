@@ -5,7 +5,7 @@ import { button, element } from "./elements.js";
 import { size, when } from "./names.js";
 import { ask } from "./requests.js";
 import { isAdmin } from "./session.js";
-import { badge, table } from "./widgets.js";
+import { badge, table, withCode } from "./widgets.js";
 
 const isDown = (node) => node.state === "dead" || node.state === "suspect";
 
@@ -61,6 +61,14 @@ export function namenodes({ group, health }) {
     return { cells: [url, hasLeader ? known : badge("Unknown", "warn"), term.toLocaleString(), hasLeader && lag !== null ? lag.toLocaleString() : "–"] };
   };
   return table(["Namenode", "Role", "Term", "Changes behind"], group.namenodes.map(row));
+}
+
+const BALANCE = { balanced: ["Balanced", "good"], moving: ["Rebalancing", ""], waiting: ["Waiting", ""], limited: ["Limited", "warn"], off: ["Off", ""] };
+
+/** A line for a body of `GET /cluster/balance`. */
+export function balance({ state, reason, to_move: toMove, moved, rate }) {
+  const facts = [reason, toMove && `${size(toMove)} to move`, state === "moving" && rate && `at up to ${size(rate)}/s`, moved && `${size(moved)} moved so far`];
+  return element("p", {}, badge(...(BALANCE[state] ?? [state])), " ", ...withCode(facts.filter(Boolean).join(", ")));
 }
 
 function mountState(mount) {
