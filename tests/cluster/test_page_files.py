@@ -199,9 +199,9 @@ def test_an_upload_shows_its_progress_and_is_cancelled(page, dfs, tmp_path):
     page.release()
     page.wait_text("#transfers-title", "0 of 1 item uploaded, 1 cancelled")
     assert listed(dfs) == []
-    wait_until(
-        lambda: requests.get(f"{page.url}cluster/df", timeout=DEADLINE_S).json()["bytes"] == 0, "no part is left"
-    )
+    sent = "return performance.getEntriesByType('resource').find(({ name }) => name.includes('op=part')).name"
+    part_url = page.driver.execute_script(sent)
+    wait_until(lambda: requests.post(part_url, b"x", timeout=DEADLINE_S).status_code == 410, "the upload is dropped")
 
 
 def test_a_large_file_is_uploaded_into_an_export(page, cluster, tmp_path):

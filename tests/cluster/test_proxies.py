@@ -170,3 +170,18 @@ def test_the_page_uploads_past_the_body_limit_of_nginx(start, cluster, driver, t
     page.wait_text("#transfers-title", "2 of 2 items uploaded")
     with HttpNameNode(cluster.url) as dfs:
         assert all(dfs.read_bytes(f"/{file.name}") == data for file, data in files.items())
+
+
+@needs_browser
+def test_the_page_replaces_a_file_through_a_proxy_that_compresses(start, cluster, driver, tmp_path):
+    page = Page(driver, start("nginx", plain_nginx("gzip on; proxy_set_header Host $http_host;")))
+    (tmp_path / "replaced.html").write_text("new")
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.write_text("/replaced.html", "old" * 100)
+        assert requests.head(f"{page.url}fs/replaced.html", timeout=DEADLINE_S).headers["ETag"].startswith("W/")
+        page.open("")
+        page.upload(tmp_path / "replaced.html")
+        page.wait_text("#conflict", "already exists")
+        page.find("#conflict-replace").click()
+        page.wait_text("#transfers-title", "1 of 1 item uploaded")
+        assert dfs.read_text("/replaced.html") == "new"

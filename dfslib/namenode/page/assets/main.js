@@ -51,6 +51,7 @@ function refuseStrayDrops() {
   }
 }
 
+$("starting").remove();
 beginVisits(login.token?.id ?? "", () => $("files") !== null);
 ignoreRepeats();
 refuseStrayDrops();

@@ -95,7 +95,9 @@ async function send({ file, target, error, conflicts }, signal, onProgress) {
       path = [...folder, numbered(target.at(-1), number)];
       taken = await lookUp(path, { signal });
     }
-    const condition = existing && choice === "replace" ? { "If-Match": existing.headers.get("ETag") } : { "If-None-Match": "*" };
+    // A proxy that compresses marks ETags as weak, and If-Match never accepts a weak one.
+    const etag = existing && choice === "replace" && existing.headers.get("ETag").replace(/^W\//, "");
+    const condition = etag ? { "If-Match": etag } : { "If-None-Match": "*" };
     try {
       await store(path, file, { condition, signal, onProgress });
       reportChange(path);
