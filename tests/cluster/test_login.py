@@ -248,3 +248,14 @@ def test_docs_take_a_token_under_authorize(page, guarded):
     page.find(".modal-ux input").send_keys(guarded.admin + Keys.ENTER)
     press(page, ".modal-ux .btn-done")
     assert "private words" in execute(page)
+
+
+def test_a_script_that_fails_to_load_is_tried_again(page, guarded):
+    driver = page.driver
+    driver.execute_cdp_cmd("Network.enable", {})
+    driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/page/widgets.js"]})
+    try:
+        page.open("")
+    finally:
+        driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
+    wait_text(page, "#login", "Token or setup code")

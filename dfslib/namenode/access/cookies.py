@@ -45,7 +45,7 @@ def answer_with_cookies(request: web.Request, token: str) -> web.Response:
     """Return a response that stores the token in the client's cookies, or clears them if it is empty."""
     page = page_path(request)
     is_secure = request.secure or request.headers.get("X-Forwarded-Proto", "").lower().startswith("https")
-    cookies = [(_NAME, token, _PATHS_OF_PROGRAMS)]
+    cookies: list[tuple[str, str, tuple[str, ...]]] = [(_NAME, token, _PATHS_OF_PROGRAMS)]
     if is_browser(request.headers):  # a leftover plain cookie would outlive the logout
         cookies = [(_NAME, "", _PATHS_OF_PROGRAMS), (_name_for_browsers(request), token, _PATHS_OF_BROWSERS)]
     answer = web.Response(status=204)
