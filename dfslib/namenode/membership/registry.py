@@ -246,8 +246,9 @@ class Registry:
         if before is not None and before.own_domain != node.domain:
             # After a reboot or a rename, the absent datanodes of the old domain are probably about to follow. Until
             # they join, one machine must not count as two.
+            names = {before.own_domain, before.domain}  # they differ if it has missed an earlier reboot
             for other in self._nodes.values():
-                if other.own_domain == before.own_domain and not self._is_there(other, now_s):
+                if names & {other.own_domain, other.domain} and not self._is_there(other, now_s):
                     other.assumed_domain = node.domain
         self._nodes[node.id] = node
         return node

@@ -201,3 +201,12 @@ def test_a_datanode_that_is_heard_again_is_in_the_domain_that_it_reported() -> N
     registry.report(registry.get("a"), 1.0, first=True, last=True)
     registry.heartbeat(HeartbeatRequest("a", 100, 10, 90, 1), 1.0, 0)
     assert [node.domain for node in registry.all()] == ["x", "y"]
+
+
+@pytest.mark.parametrize("returning", "ab")
+def test_a_machine_does_not_count_twice_after_a_reboot_that_one_of_its_datanodes_missed(returning) -> None:
+    registry = Registry(5, 60)
+    registry.restore([NodeRecord(name, f"http://{name}", "", 1, 0, 0, 0, domain="first") for name in "ab"], 0.0)
+    for name, domain in (("a", "second"), (returning, "third")):
+        registry.join(JoinRequest(name, "", 1, 8181, "", "", 100, 10, 90, 1, domain=domain), f"http://{name}", 1.0, 0)
+    assert [node.domain for node in registry.all()] == ["third", "third"]
