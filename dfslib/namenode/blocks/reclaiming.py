@@ -41,7 +41,9 @@ class Reclaiming:
     def assess(self) -> Reclaimable:
         now_s = self._monotonic()
         nodes = self._registry.readable(now_s)
-        serving = [*nodes, *(node for node in self._registry.awaited(now_s) if not node.has_ended)]
+        # A datanode that has not joined since a restart or failover may still be serving downloads.
+        silent = (node for node in self._registry.awaited(now_s) if not (node.present and node.has_ended))
+        serving = [*nodes, *silent]
         is_short = now_s - self._registry.out_of_space_s < _SHORT_FOR_S or any(node.is_full for node in nodes)
         self.is_urgent = is_short and all(node.downloading is not None for node in serving)
         return Reclaimable(

@@ -1,0 +1,23 @@
+"""Unused blocks are deleted early only when every datanode has reported its downloads."""
+
+from __future__ import annotations
+
+from dfslib.namenode.blocks.reclaiming import Reclaiming
+from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.namespace.records import NodeRecord
+from dfslib.wire.messages import HeartbeatRequest, JoinRequest
+
+
+def test_a_new_leader_waits_for_datanodes_that_have_not_joined_it() -> None:
+    def join_full(name, downloading):
+        node = registry.join(JoinRequest(name, "", 1, 8181, "", "", 100, 100, 0, 1), f"http://{name}", 5.0, 0)
+        registry.report(node, 5.0, first=True, last=True)
+        registry.heartbeat(HeartbeatRequest(name, 100, 100, 0, 1, downloading=downloading), 5.0, 0)
+        return reclaiming.assess()
+
+    registry = Registry(5, 60)
+    registry.restore([NodeRecord(name, f"http://{name}", "", 1, 0, 0, 0) for name in "ab"], 0.0)
+    reclaiming = Reclaiming(registry, lambda: 1, lambda: 5.0)
+    assert join_full("a", []).unused_by_s < 0
+    found = join_full("b", [7])
+    assert (found.is_urgent, found.needed, found.unused_by_s > 0) == (True, {7}, True)
