@@ -137,6 +137,18 @@ def test_disks_end_within_the_tolerance_with_little_more_than_the_necessary_byte
 
 
 @SOME
+@given(SEEDS, st.integers(2, 3), st.integers(1, 4))
+def test_uneven_disks_with_several_replicas_move_little_more_than_the_necessary_bytes(seed, wanted, spare):
+    """The disks may stay unbalanced: a large one cannot hold two replicas of a block."""
+    random = Random(seed)
+    sizes = [random.randint(10_000, 40_000) for _ in range(wanted + spare)]
+    cluster = separate(sizes, wanted)
+    cluster.fill(random, 300)
+    necessary = cluster.necessary()
+    assert asyncio.run(cluster.balance()) <= max(1.2 * necessary, necessary + len(sizes) * BLOCK_MAX)
+
+
+@SOME
 @given(SEEDS, st.integers(1, 3), st.booleans())
 def test_any_cluster_comes_to_rest_and_keeps_its_domains(seed, wanted, hides_sharing):
     random = Random(seed)
