@@ -54,7 +54,9 @@ class Cluster:
             self.engine, self.registry, self.orders, lambda txn, block: wanted_copies(txn, block, replication),
             lambda: self.now_s, lambda: False, lambda: is_indexed and self.survey.is_kept, self.surplus.append,
         )  # fmt: skip
-        self.survey = Survey(self.engine, replication, lambda: self.now_s, self.repair.changed)
+        self.survey = Survey(self.engine, replication, lambda: self.now_s, self.repair.changed, self.repair.domains)
+        self.domains: dict[NodeId, str] = {}
+        self.full: set[NodeId] = set()
 
     async def run_repair(self) -> None:
         """One round; every surplus replica counts as proved."""
@@ -74,7 +76,7 @@ class Cluster:
 
     async def start(self, node: NodeId) -> None:
         """It joins, and reports what it has."""
-        request = JoinRequest(node, "", 1, 1, "", "", 1 << 30, 0, 1 << 30, 0)
+        request = JoinRequest(node, "", 1, 1, "", "", 1 << 30, 0, 1 << 30, 0, domain=self.domains.get(node, ""))
         datanode = self.registry.join(request, f"http://{node}:1", self.now_s, 0)
         self.up.add(node)
         record, held = datanode.record(), self.disks[node]
@@ -161,7 +163,8 @@ class Cluster:
         """Datanodes are heard of, and repair goes on."""
         self.now_s += seconds
         for node in sorted(self.up):
-            self.registry.heartbeat(HeartbeatRequest(node, 1 << 30, 0, 1 << 30, 0), self.now_s, 0)
+            free = 0 if node in self.full else 1 << 30
+            self.registry.heartbeat(HeartbeatRequest(node, 1 << 30, 0, free, 0), self.now_s, 0)
         await self.survey.run_once()
         await self.run_repair()
 
@@ -223,6 +226,81 @@ def test_in_the_end_all_have_their_copies(replication: int, is_indexed: bool, mo
     monkeypatch.setattr(looking, "WAITING_MAX", 3)
     monkeypatch.setattr(looking, "_STEP_BLOCKS", 2)
     random = chance()
+    asyncio.run(run())
+
+
+def test_in_the_end_replicas_are_spread_over_the_domains(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        for _ in range(4):
+            cluster = Cluster(random, 2)
+            cluster.domains = {node: random.choice("xyz") for node in NODES}
+            await cluster.begin()
+            for _ in range(5):
+                cluster.full = set(random.sample(NODES, 2))
+                for _ in range(random.randint(1, 5)):
+                    await cluster.happen()
+                    await cluster.pass_on(random.choice([0.5, 3, 30, 70]))
+                cluster.full.clear()
+                for _ in range(3):
+                    await cluster.settle()
+                    while cluster.repair.progress.running:
+                        await cluster.pass_on(1)
+                await cluster.settle()
+                cluster.require_repaired()
+                domains = cluster.repair.domains()
+                for _, record in cluster.engine.read(lambda txn: list(records.scan_blocks(txn))):
+                    placed = [domains[node] for node in record.nodes if node in domains]
+                    assert len(set(placed)) == min(len(placed), len(set(domains.values())))
+                assert not cluster.repair.progress.misplaced
+
+    monkeypatch.setattr(looking, "_STEP_BLOCKS", 2)
+    random = chance()
+    asyncio.run(run())
+
+
+async def with_misplaced_blocks(count: int) -> Cluster:
+    """Return a cluster whose blocks are all in one domain, because the other is full."""
+    cluster = Cluster(chance(), 2)
+    cluster.domains, cluster.full = dict(zip(NODES, "xxxyyy", strict=True)), {NODES[3]}
+    await cluster.begin(0)
+    for _ in range(count):
+        await cluster.write_to(NODES[:2])
+    await cluster.settle()
+    await cluster.pass_on(1)
+    assert cluster.repair.progress.misplaced == count
+    return cluster
+
+
+def test_misplaced_blocks_do_not_delay_the_search_for_missing_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        cluster = await with_misplaced_blocks(40)
+        monkeypatch.setattr(looking, "_LOOK_S", 0)
+        monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
+        cluster.repair.changed()
+        await cluster.pass_on(1)
+        block = await cluster.write_to(NODES[:1])
+        cluster.repair.changed()
+        for _ in range(8):
+            await cluster.pass_on(1)
+        assert sum(block in disk for disk in cluster.disks.values()) == 2
+        assert not cluster.repair.is_at_work
+
+    asyncio.run(run())
+
+
+def test_a_rolling_update_does_not_wait_for_replicas_that_only_add_a_domain() -> None:
+    async def run() -> None:
+        cluster = await with_misplaced_blocks(5)
+        cluster.full.clear()
+        for _ in range(3):
+            await cluster.tick(1)
+        assert (cluster.repair.progress.running, cluster.repair.is_at_work) == (5, False)
+        await cluster.write_to(NODES[:1])
+        cluster.repair.changed()
+        for _ in range(3):
+            await cluster.tick(1)
+        assert (cluster.repair.progress.running, cluster.repair.is_at_work) == (6, True)
+
     asyncio.run(run())
 
 

@@ -1,8 +1,8 @@
-"""Counts the blocks that cannot be read or lack replicas now.
+"""Counts the blocks that cannot be read, lack replicas or lack failure domains now.
 
 Repair waits for DFS_DEAD_AFTER before it gives up on a datanode. The census does not: a replica counts only while its
 datanode is reachable. It reads the indexes of namespace/holders.py: the holdings of each unreachable datanode, and the
-unsettled blocks. All other blocks have their replicas, so a healthy cluster has nothing to read.
+unsettled and misplaced blocks. All other blocks have their replicas, so a healthy cluster has nothing to read.
 
 A pass goes through these ranges in turns, a few milliseconds at a time, so that a large range does not delay what a
 small one would show. It starts over if a datanode comes or goes. After other changes another pass follows.
@@ -23,6 +23,7 @@ from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, prefix_end
 from dfslib.namenode.namespace import holders, keys, records
 from dfslib.namenode.namespace.copies import wanted_copies
+from dfslib.namenode.repair.domains import Groups, group, is_crowded, only_shrinks
 
 _STEP_S: Final = 0.003
 _STEP_KEYS: Final = 2000
@@ -34,19 +35,22 @@ _SHARE: Final = 10
 
 class Reach(NamedTuple):
     """The datanodes that are `known`, those that are `readable`, and those `expected` to hold every block of a file
-    with replication `all`."""
+    with replication `all`. `domains` groups the last by failure domain."""
 
     known: frozenset[NodeId]
     readable: frozenset[NodeId]
     expected: frozenset[NodeId]
+    domains: Groups
 
     @classmethod
     def of(cls, registry: Registry, now_s: float) -> Reach:
         nodes = registry.all()
+        expected = [one for one in nodes if not one.drained and registry.state(one, now_s) is not NodeState.DEAD]
         return cls(
             frozenset(node.id for node in nodes),
             frozenset(node.id for node in registry.readable(now_s)),
-            frozenset(one.id for one in nodes if not one.drained and registry.state(one, now_s) is not NodeState.DEAD),
+            frozenset(node.id for node in expected),
+            group({node.id: node.domain for node in expected if not node.dead}),
         )
 
     def replicas(self, nodes: tuple[NodeId, ...], wanted: int) -> tuple[int, int]:
@@ -57,7 +61,7 @@ class Reach(NamedTuple):
 
 class _Pass:
     """One count. A block is counted in the holdings of its unreachable holder with the lowest number, or else among the
-    unsettled blocks. Without indexes all blocks are read."""
+    unsettled or misplaced blocks. Without indexes all blocks are read."""
 
     def __init__(self, txn: ReadTxn, reach: Reach, replication: int, *, is_indexed: bool) -> None:
         self._reach = reach
@@ -65,16 +69,16 @@ class _Pass:
         self._numbers = {node: keys.node_number(node) for node in reach.known}
         away = set(holders.scan_numbers(txn)) - {self._numbers[node] for node in reach.readable}
         ranges: list[tuple[bytes, int | None]] = [(keys.holdings(number), number) for number in sorted(away)]
-        ranges = [(keys.UNSETTLED, None), *ranges] if is_indexed else [(keys.BLOCKS, None)]
+        ranges = [(keys.UNSETTLED, None), (keys.MISPLACED, None), *ranges] if is_indexed else [(keys.BLOCKS, None)]
         self._ranges = deque((prefix, number, prefix) for prefix, number in ranges)
         """Each range's prefix, the datanode whose holdings it is, and the next key."""
-        self._unavailable = self._lost = 0
+        self._unavailable = self._lost = self._misplaced = 0
         self._short: Counter[tuple[int, int]] = Counter()
         self.spent_s = 0.0
 
     @property
     def counts(self) -> BlockCounts:
-        return BlockCounts(self._unavailable, self._lost, dict(self._short), is_complete=not self._ranges)
+        return BlockCounts(self._unavailable, self._lost, dict(self._short), not self._ranges, self._misplaced)
 
     def step(self, monotonic: Callable[[], float], txn: ReadTxn) -> None:
         began_s = monotonic()
@@ -102,9 +106,16 @@ class _Pass:
             self._unavailable += 1
             self._lost += reach.known.isdisjoint(record.nodes)
             return
-        have, wanted = reach.replicas(record.nodes, wanted_copies(txn, block, self._replication))
+        asked = wanted_copies(txn, block, self._replication)
+        have, wanted = reach.replicas(record.nodes, asked)
         if have < wanted:
             self._short[have, wanted] += 1
+        elif reach.domains and is_crowded(record.nodes, asked, reach.domains):
+            self._misplaced += 1
+
+
+def _severity(counts: BlockCounts) -> tuple[int, bool, bool]:
+    return counts.unavailable, bool(counts.short), bool(counts.misplaced)
 
 
 class Census:
@@ -139,9 +150,7 @@ class Census:
         found = self._pass.counts if self._pass is not None else None
         if self._last is None:
             return found or BlockCounts(is_complete=False)
-        last = self._last
-        is_worse = found is not None and (found.unavailable, bool(found.short)) > (last.unavailable, bool(last.short))
-        return found if found is not None and is_worse else last
+        return found if found is not None and _severity(found) > _severity(self._last) else self._last
 
     async def run_once(self) -> None:
         """Complete a pass, if one is due."""
@@ -151,7 +160,8 @@ class Census:
     def _step(self) -> float | None:
         """Return the time that the step took, or None if no more are needed."""
         began_s = self._monotonic()
-        reach, is_indexed = Reach.of(self._registry, began_s), self._engine.read(self._can_use_indexes)
+        reach = Reach.of(self._registry, began_s)
+        is_indexed = self._engine.read(partial(self._can_use_indexes, reach))
         if (reach, is_indexed) != (self._reach, self._is_indexed):
             self._reach, self._is_indexed, self._pass, self._last = reach, is_indexed, None, None
         if self._pass is None:
@@ -177,10 +187,13 @@ class Census:
         has_changed = now_at[0] != self._began_at[0] if is_well else now_at != self._began_at
         return has_changed and now_s >= self._next_s
 
-    def _can_use_indexes(self, txn: ReadTxn) -> bool:
-        """Not before the survey has marked what a new default replication or, under `all`, a new datanode lacks."""
+    def _can_use_indexes(self, reach: Reach, txn: ReadTxn) -> bool:
+        """Return False until the survey has marked the blocks that are affected by a new default replication, by new
+        failure domains or, under `all`, by a new datanode."""
         index = holders.find_index(txn)
         if index is None or not index.is_kept or index.replication != self._replication:
+            return False
+        if reach.domains and (index.after is not None or not only_shrinks(index.domains, reach.domains)):
             return False
         if self._replication != REPLICATION_ALL:
             return True

@@ -16,12 +16,14 @@ class BlockCounts(NamedTuple):
     `unavailable`: blocks without any such replica. `lost`: those of them that no known datanode holds.
     `short`: the other blocks, counted by (replicas that can be read, replicas wanted).
     `is_complete`: False until the first count since a datanode came or went has ended; the numbers are lower bounds.
+    `misplaced`: blocks with enough replicas in too few failure domains.
     """
 
     unavailable: int = 0
     lost: int = 0
     short: Mapping[tuple[int, int], int] = MappingProxyType({})
     is_complete: bool = True
+    misplaced: int = 0
 
     @property
     def under_replicated(self) -> int:

@@ -25,6 +25,6 @@ def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
     counts = (
         ("unavailable", "Blocks without a replica on a reachable datanode", facts.blocks.unavailable),
         ("under_replicated", "Readable blocks with too few reachable replicas", facts.blocks.under_replicated),
-        ("misplaced", "Blocks with replicas in too few failure domains", facts.cluster.repair.misplaced),
+        ("misplaced", "Blocks with replicas in too few failure domains", facts.blocks.misplaced),
     )
     return [*found, *(GaugeMetricFamily(f"dfs_blocks_{name}", text, value=n) for name, text, n in counts)]

@@ -124,11 +124,11 @@ def _replicas(facts: Facts) -> _Findings:
             f"{_readability(blocks)} {risk}",
             _repair_outlook(facts),
         )
-    if misplaced := facts.cluster.repair.misplaced:
+    if misplaced := blocks.misplaced:
         yield FindingBody(
             "blocks_misplaced",
             DEGRADED,
-            f"{_count(misplaced, 'block has', 'blocks have')} replicas in too few failure domains.",
+            f"{_blocks(misplaced, blocks)} replicas in too few failure domains.",
             "The failure of one domain can take several replicas of a block, or all of them.",
             "Replicas are moved automatically. If the number does not fall, free space in the other domains.",
         )
@@ -151,7 +151,8 @@ def _repair_outlook(facts: Facts) -> str:
 def _datanodes(facts: Facts) -> _Findings:
     nodes = facts.cluster.nodes
     away = [node for node in nodes if node.state not in _REACHABLE]
-    retired = [node for node in away if node.id in facts.drained and facts.blocks == BlockCounts()]
+    is_whole = facts.blocks._replace(misplaced=0) == BlockCounts()
+    retired = [node for node in away if node.id in facts.drained and is_whole]
     if down := [node for node in away if node not in retired]:
         action = "If it is not just restarting, start it."
         if facts.blocks.is_complete and not facts.blocks.unavailable:

@@ -1,9 +1,12 @@
-"""All changes of block records, and with them the two indexes that repair goes by.
+"""All changes of block records, and with them the indexes that repair goes by.
 
 `h` says which blocks a datanode holds: what its death or its end costs, and what its report is compared with. `u` has
 the blocks that repair is to look at, those with the fewest holders first. A block gets there whenever its holders
 or the files that use it change, and leaves when repair has found that it has the copies that its files ask for. Which
 datanodes are alive is not in the store: a block that lacks copies since its holders are away is found by `h`.
+
+A block that only lacks a failure domain moves from `u` to `p`. It may stay there for as long as a domain is full, and
+must not lengthen the rounds through `u` meanwhile.
 """
 
 from __future__ import annotations
@@ -43,6 +46,11 @@ def delete_block(txn: Txn, block: BlockId, before: BlockRecord) -> None:
 
 def look_at(txn: Txn, block: BlockId, record: BlockRecord) -> None:
     """Have repair find out whether a block has the copies that its files ask for."""
+    _drop(txn, keys.misplaced(block))
+    _mark(txn, block, record)
+
+
+def _mark(txn: Txn, block: BlockId, record: BlockRecord) -> None:
     if record.wants_copies:
         txn.put(keys.unsettled(len(record.nodes), block), records.encode(txn.number))
 
@@ -54,8 +62,15 @@ def find_mark(txn: ReadTxn, block: BlockId, record: BlockRecord) -> bytes | None
 
 
 def settled(txn: Txn, block: BlockId, record: BlockRecord) -> None:
-    """Repair has found that it has."""
+    """Record that repair has nothing to do for the block."""
     _drop(txn, keys.unsettled(len(record.nodes), block))
+    _drop(txn, keys.misplaced(block))
+
+
+def set_misplaced(txn: Txn, block: BlockId, record: BlockRecord) -> None:
+    """Record that the block has enough replicas, but in too few failure domains."""
+    _drop(txn, keys.unsettled(len(record.nodes), block))
+    txn.put(keys.misplaced(block), b"")
 
 
 def _index(txn: Txn, block: BlockId, before: BlockRecord | None, after: BlockRecord | None) -> None:
@@ -70,10 +85,10 @@ def _index(txn: Txn, block: BlockId, before: BlockRecord | None, after: BlockRec
     for node in are:
         if node not in were:
             txn.put(keys.holding(keys.node_number(node), block), b"")
-    if wanted_copies:
-        _drop(txn, keys.unsettled(len(were), block))
+    if before is not None and wanted_copies:
+        settled(txn, block, before)
     if after is not None:
-        look_at(txn, block, after)
+        _mark(txn, block, after)
 
 
 def _drop(txn: Txn, key: bytes) -> None:

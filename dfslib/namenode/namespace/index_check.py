@@ -38,6 +38,11 @@ def check_indexes(txn: ReadTxn, index: IndexRecord) -> Iterator[Problem]:
         known = records.find_block(txn, block)
         if known is None or not known.wants_copies or key != keys.unsettled(len(known.nodes), block):
             yield Problem("repair is to look at a block that is not in use, or has other copies", None, block)
+    for key, _ in txn.scan(keys.MISPLACED, prefix_end(keys.MISPLACED)):
+        block = keys.last_number(key)
+        known = records.find_block(txn, block)
+        if known is None or not known.wants_copies:
+            yield Problem("a block that is not in use is listed as misplaced", None, block)
     for number, _ in records.scan_state(txn, keys.RECOPIED):
         if records.find_attr(txn, InodeId(number)) is None:
             yield Problem("noted as asking for other copies, and not there", InodeId(number))

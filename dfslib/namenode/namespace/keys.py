@@ -13,6 +13,7 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 | `r` block ino chunk     | (empty)     | there if and only if that chunk's extents use the block |
 | `h` node block          | (empty)     | there if and only if the block's record names the datanode (holders.py) |
 | `u` copies block        | commit      | the block is in use, has so many holders, and repair is to look at it |
+| `p` block               | (empty)     | in place of its `u`: the block has enough replicas, in too few domains |
 | `x` ino name            | bytes       | an extended attribute |
 | `n` node                | NodeRecord  | a datanode that joined once |
 | `a` node                | AdmittedRecord | its process |
@@ -33,7 +34,7 @@ Integers are big-endian, so that scans run in their order. Values are msgpack (r
 | `t`                     | (empty), `admin` | there once a token was made: clients have to show one |
 | `sk` name               |             | `cluster`: ClusterRecord; `totals`: Totals; `inode`: last number used |
 | `sk` name               |             | `restored`: RestoredRecord; `restoring`: RestoringRecord, not whole |
-| `sk` name               |             | `index`: IndexRecord, how far `h` and `u` are to be relied on |
+| `sk` name               |             | `index`: IndexRecord, how far `h`, `p` and `u` are to be relied on |
 | `sk` name               |             | `reading`: GenerationRecord, of the key that datanodes share |
 | `sk` name               |             | `lineage`, `runs`: the engine's own (metadata/lineage.py) |
 
@@ -79,6 +80,7 @@ BLOCKS: Final = b"b"
 DEFERRED: Final = b"w"
 REFERENCES: Final = b"r"
 HOLDINGS: Final = b"h"
+MISPLACED: Final = b"p"
 UNSETTLED: Final = b"u"
 XATTRS: Final = b"x"
 NODES: Final = b"n"
@@ -184,8 +186,12 @@ def unsettled(copies: int, block_id: BlockId) -> bytes:
     return _COPIES.pack(UNSETTLED, min(copies, _COPIES_MAX), block_id)
 
 
+def misplaced(block_id: BlockId) -> bytes:
+    return _ID.pack(MISPLACED, block_id)
+
+
 def last_number(key: bytes) -> BlockId:
-    """The block of a `b`, `h` or `u` key."""
+    """The block of a `b`, `h`, `p` or `u` key."""
     return BlockId(_NUMBER.unpack_from(key, len(key) - _NUMBER.size)[0])
 
 

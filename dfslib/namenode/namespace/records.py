@@ -69,7 +69,7 @@ class IndexRecord(msgspec.Struct, frozen=True, array_like=True):
     nodes: tuple[NodeId, ...]
     after: bytes | None = b""
     domains: tuple[tuple[NodeId, ...], ...] = ()
-    """`nodes` grouped by failure domain. Blocks in too few of these groups are in `u` too."""
+    """`nodes` grouped by failure domain. Blocks in too few of these groups are in `u` or `p`."""
 
 
 class RestoredRecord(msgspec.Struct, frozen=True, array_like=True):

@@ -6,6 +6,9 @@ complete, all blocks are looked at, as often as anything changes.
 
 The event loop waits for a few milliseconds at a time. A block of which one copy is left goes first: all that is on a
 datanode that does not count is read quickly for those, beside the round that looks at each block in their order.
+
+Blocks that only lack a failure domain come last. They have their own index and round, which waits while many copies are
+queued, so that they delay neither the search for missing replicas nor their repair.
 """
 
 from __future__ import annotations
@@ -44,6 +47,8 @@ log = logging.getLogger("dfs.repair")
 
 WAITING_MAX: Final = 5000
 """Blocks whose copies are ordered or wait for that: it is not looked for more before datanodes have made some."""
+_SPREADING_MAX: Final = 256
+"""Misplaced blocks are only examined while fewer copies are queued. Repair may have to wait behind so many."""
 _STEP_S: Final = 0.003
 _STEP_BLOCKS: Final = 32
 """Looked at in one step of the event loop: finding a place for one takes 2 µs for each datanode."""
@@ -81,6 +86,8 @@ class Finding(NamedTuple):
     shown: frozenset[NodeId] | None = None
     members: Mapping[NodeId, Member] | None = None
     """The datanodes when the block was examined, for their failure domains."""
+    is_misplaced: bool = False
+    """All that the block lacks is a failure domain."""
 
 
 class _Seen(NamedTuple):
@@ -109,6 +116,7 @@ class Looking:
         self._marked, self._held, self._urgent, self._all = Round(), Round(), Round(), Round()
         """Of blocks that are marked, of what datanodes hold that do not count, of that for what has one copy left, and
         of all blocks."""
+        self._misplaced = Round()
         self._away: set[int] = set()
         """The datanodes whose blocks are gone through, by their numbers in the index."""
         self._whole: set[int] = set()
@@ -121,7 +129,7 @@ class Looking:
 
     def changed(self) -> None:
         """Something happened after which blocks may lack copies, or may be given some."""
-        for one in (self._marked, self._held, self._all):
+        for one in (self._marked, self._held, self._all, self._misplaced):
             one.is_stale = True
 
     @property
@@ -137,6 +145,12 @@ class Looking:
     def tallies(self) -> list[Tally]:
         """Of the last rounds, or of those that are under way where they have found more already."""
         return [max(one.tally, one.found, key=lambda tally: tally.short) for one in self._rounds]
+
+    @property
+    def misplaced(self) -> int:
+        """The number of blocks that were in too few failure domains when they were last examined."""
+        one = self._misplaced if self._is_indexed() else self._all
+        return max(one.tally.misplaced, one.found.misplaced)
 
     async def look(
         self,
@@ -158,11 +172,14 @@ class Looking:
                 seen = self._engine.read(partial(self._read, one, present))
                 plan = make_plan([each.state for each in seen], present.members)
                 one.found.add(plan)
-                if new := [copy for copy in plan.copies if copy.block not in queued]:
+                own = (
+                    copy for copy in plan.copies if one is self._all or copy.only_spreads == (one is self._misplaced)
+                )
+                if new := [copy for copy in own if copy.block not in queued]:
                     queued.update(copy.block for copy in new)
                     order(new, one is self._urgent)
                 if one is not self._urgent:
-                    self._findings += self._found(seen, plan, present)
+                    self._findings += self._found(seen, plan, present, were_misplaced=one is self._misplaced)
                 took_s = self._monotonic() - began_s
                 one.spent(took_s)
                 if one.is_through:
@@ -204,6 +221,8 @@ class Looking:
         self._all.is_under_way = False
         if queued < WAITING_MAX and self._marked.is_due(now):
             self._marked.begin([keys.UNSETTLED], now)
+        if self._misplaced.is_due(now):
+            self._misplaced.begin([keys.MISPLACED], now)
         counting = {keys.node_number(node) for node, member in members.items() if member.counts}
         suspect = {node for node, member in members.items() if member.counts and not member.readable}
         if suspect != self._suspect:
@@ -225,11 +244,11 @@ class Looking:
         under_way = [one for one in (self._urgent, self._marked, self._held, self._all) if one.is_under_way]
         if queued >= WAITING_MAX:
             return [one for one in under_way if one is self._urgent and queued < 2 * WAITING_MAX]
-        return under_way
+        return [*under_way, self._misplaced] if self._misplaced.is_under_way and queued < _SPREADING_MAX else under_way
 
     def _end(self, one: Round) -> None:
         one.end(self._monotonic())
-        if one is self._urgent:
+        if one is self._urgent or one is self._misplaced:
             return
         if one is self._held and not one.tally.held_back:
             self._whole |= self._may_be_whole
@@ -268,7 +287,9 @@ class Looking:
         wanted = self._wanted(txn, block)
         return BlockState(block, record.size, record.nodes, wanted, record.crc32c, present.moving.get(block))
 
-    def _found(self, seen: Sequence[_Seen], plan: Plan, present: Present) -> list[Finding]:
+    def _found(
+        self, seen: Sequence[_Seen], plan: Plan, present: Present, *, were_misplaced: bool = False
+    ) -> list[Finding]:
         index = self._engine.read(records.get_index) if self._is_indexed() else None
         surplus: dict[BlockId, set[NodeId]] = {}
         for drop in plan.drops if not self._is_held() else []:
@@ -282,17 +303,14 @@ class Looking:
             nodes = tuple(node for node in record.nodes if node not in given_up)
             # One that holds a datanode back keeps its mark: the round of that datanode's blocks has passed it over.
             is_safe = has_safe_copy(state, present.members)
-            # The survey only examines it again when the domains differ from those of the index, so both views count.
-            is_settled = (
-                is_safe
-                and index is not None
-                and lacking(nodes, state.wanted, index.nodes) == 0
-                and state.block not in plan.misplaced
-                and not is_crowded(nodes, state.wanted, index.domains)
-            )
-            if given_up or (is_settled and mark is not None):
+            is_settled = is_misplaced = False
+            if is_safe and index is not None and (missing := lacking(nodes, state.wanted, index.nodes)) <= 0:
+                # The survey examines it again only when the domains differ from the index's, so both views count.
+                lacks_domain = state.block in plan.misplaced or is_crowded(nodes, state.wanted, index.domains)
+                is_settled, is_misplaced = not lacks_domain and not missing, lacks_domain and not dropped
+            if given_up or (is_settled and were_misplaced) or ((is_settled or is_misplaced) and mark is not None):
                 finding = Finding(state.block, record, mark, state.wanted, nodes, tuple(dropped), is_settled)
-                found.append(finding._replace(members=present.members))
+                found.append(finding._replace(members=present.members, is_misplaced=is_misplaced))
         return found
 
     async def _settle(self, present: Present, delete: Callable[[Drop], None]) -> None:
@@ -304,6 +322,7 @@ class Looking:
         if findings:
             for drop in await self._engine.transact(partial(settle, findings, present.alive)):
                 delete(drop)
+            self._misplaced.is_stale |= any(one.is_misplaced for one in findings)
 
 
 def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> list[Drop]:
@@ -323,6 +342,8 @@ def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> l
             drops += [Drop(block, node) for node in finding.dropped]
         if finding.is_settled:
             holders.settled(txn, block, record)
+        elif finding.is_misplaced:
+            holders.set_misplaced(txn, block, record)
     return drops
 
 

@@ -53,7 +53,8 @@ class BlockState(NamedTuple):
 
 
 class Copy(NamedTuple):
-    """Bring `block` from one of `sources` to `target`. Sorts by urgency: the fewest good copies first."""
+    """Bring `block` from one of `sources` to `target`. Sorts by urgency: the fewest good copies first.
+    `only_spreads`: the block has enough replicas, and this one adds a failure domain."""
 
     copies: int
     block: BlockId
@@ -61,6 +62,7 @@ class Copy(NamedTuple):
     target: NodeId
     sources: tuple[NodeId, ...]
     crc32c: int | None = None
+    only_spreads: bool = False
 
 
 class Drop(NamedTuple):
@@ -116,7 +118,7 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
             for node in state.holders:
                 held_back[node] = held_back.get(node, 0) + 1
         for target in targets:
-            copy = Copy(len(sources), state.block, state.size, target, sources, state.crc32c)
+            copy = Copy(len(sources), state.block, state.size, target, sources, state.crc32c, missing <= 0)
             heapq.heappush(urgent, (-copy.copies, -copy.block, copy))
             if len(urgent) > PLAN_MAX:
                 heapq.heappop(urgent)

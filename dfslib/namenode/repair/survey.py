@@ -144,8 +144,8 @@ def _nodes(txn: ReadTxn) -> tuple[NodeId, ...]:
 
 
 def _behind(txn: ReadTxn, last: bytes, *, with_indexes: bool) -> chain[tuple[bytes, bytes]]:
-    """Blocks, and then the keys of both indexes, that come after the key `last`."""
-    prefixes = (keys.BLOCKS, keys.HOLDINGS, keys.UNSETTLED) if with_indexes else (keys.BLOCKS,)
+    """Blocks, and then the keys of the indexes, that come after the key `last`."""
+    prefixes = (keys.BLOCKS, keys.HOLDINGS, keys.MISPLACED, keys.UNSETTLED) if with_indexes else (keys.BLOCKS,)
     return chain.from_iterable(txn.scan(max(last + b"\0", prefix), prefix_end(prefix)) for prefix in prefixes)
 
 
@@ -166,6 +166,8 @@ def _is_right(txn: ReadTxn, key: bytes) -> bool:
     record = records.find_block(txn, keys.last_number(key))
     if record is None:
         return False
+    if key.startswith(keys.MISPLACED):
+        return record.wants_copies and holders.find_mark(txn, keys.last_number(key), record) is None
     if key.startswith(keys.UNSETTLED):
         return record.wants_copies and key == keys.unsettled(len(record.nodes), keys.last_number(key))
     return keys.owner(key) in map(keys.node_number, record.nodes)

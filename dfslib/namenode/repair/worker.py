@@ -52,6 +52,7 @@ class _Running(NamedTuple):
 
     since_s: float
     size: int
+    only_spreads: bool
 
 
 class Repair:
@@ -84,6 +85,8 @@ class Repair:
         self._members: dict[NodeId, tuple[NodeState, bool, str]] = {}
         self._has_ordered = False
         """Since it was looked last whether that is all."""
+        self._is_repairing = False
+        """The same, for copies of blocks with too few replicas."""
         self._done = 0
         self.moves: Final = Moves()
 
@@ -91,13 +94,14 @@ class Repair:
     def progress(self) -> Progress:
         tallies = self._looking.tallies
         short, lost = sum(tally.short for tally in tallies), sum(tally.lost for tally in tallies)
-        misplaced = sum(tally.misplaced for tally in tallies)
+        misplaced = self._looking.misplaced
         return Progress(short, lost, _count(self._waiting), _count(self._running), self._done, misplaced)
 
     @property
     def is_at_work(self) -> bool:
-        """Whether copies are to be made, or may be: that is not known until it was looked for what changed last."""
-        return self._looking.is_under_way or self._has_ordered
+        """Whether missing replicas are being copied, or the last change has not been examined yet. Copies that only add
+        a failure domain do not count: they can take days, and a rolling update need not wait for them."""
+        return self._looking.is_under_way or self._is_repairing
 
     def held_back(self, node: NodeId) -> int | None:
         """Blocks of this datanode that lack copies elsewhere, or are in flight; None while that is not known."""
@@ -185,8 +189,8 @@ class Repair:
             self._order(self._looking.plan(again, present))
         queued = {copy.block for waiting in self._waiting.values() for copy in waiting}
         queued.update(block for running in self._running.values() for block in running)
-        if self._has_ordered and not queued:
-            self._has_ordered = False
+        if (self._has_ordered and not queued) or (self._is_repairing and self._only_spreads()):
+            self._has_ordered, self._is_repairing = bool(queued), False
             self.changed()  # whether these were all
         try:
             await self._looking.look(present, queued, self._order_and_dispatch, self._delete)
@@ -195,6 +199,12 @@ class Repair:
                 if node.id not in present.members:  # it was dead or unknown: its copies may be struck behind its report
                     self._registry.gave_up(node.id)
         self._dispatch(self._monotonic())
+
+    def _only_spreads(self) -> bool:
+        """Return whether no waiting or running copy is of a block with too few replicas."""
+        are_waiting = (copy.only_spreads for waiting in self._waiting.values() for copy in waiting)
+        are_running = (order.only_spreads for running in self._running.values() for order in running.values())
+        return all(are_waiting) and all(are_running)
 
     async def outcome(self, node: NodeId, copied: Sequence[int], failed: Sequence[int], bad: Sequence[int]) -> None:
         """What a datanode says of its orders, and of copies it found damaged. May be told twice."""
@@ -244,6 +254,7 @@ class Repair:
             else:
                 waiting.append(copy)
         self._has_ordered |= bool(copies)
+        self._is_repairing |= not all(copy.only_spreads for copy in copies)
 
     def _order_and_dispatch(self, copies: Sequence[Copy], first: bool) -> None:
         self._order(copies, first=first)
@@ -263,7 +274,7 @@ class Repair:
                     continue
                 urls = [source.url for id in copy.sources if (source := self._registry.get(id))]
                 self._orders.copy(target, CopyOrder(copy.block, copy.size, urls, copy.crc32c))
-                running[copy.block] = _Running(now, copy.size)
+                running[copy.block] = _Running(now, copy.size, copy.only_spreads)
                 size += copy.size
             if not waiting:
                 del self._waiting[target]

@@ -76,3 +76,17 @@ def test_a_healthy_cluster_reads_nothing_and_an_outage_counts_in_steps(monkeypat
         assert (first.is_complete, 0 < first.unavailable < 100) == (False, True)
 
     run(story())
+
+
+def test_blocks_count_as_misplaced_from_the_moment_that_domains_change(monkeypatch):
+    async def story():
+        census, registry, _ = await counting(monkeypatch, [tuple(NODES[:3])] * 99, NODES)
+        await census.run_once()
+        assert census.counts() == BlockCounts()
+        for node in NODES[:2]:
+            registry.get(node).named_domain = "rack"
+        assert census.counts() != BlockCounts()
+        await census.run_once()
+        assert census.counts() == BlockCounts(misplaced=99)
+
+    run(story())
