@@ -126,7 +126,11 @@ class Registration:
                 while True:
                     await self._beat()
                     self._was_heard = True
-            except (ForeignVolume, Fenced):
+            except ForeignVolume:
+                await self._announce_leaving()  # else its replicas would count until DFS_SUSPECT_AFTER
+                self.registered = False
+                raise
+            except Fenced:
                 self.registered = False
                 raise
             except UnknownNode:
@@ -137,18 +141,22 @@ class Registration:
                 await self._wait(str(error))
 
     async def leave(self) -> None:
-        """Tell the namenode that this datanode stops, so that nobody is sent here any more; return when those
-        who were sent here before that have come."""
+        """Notify the namenode that this datanode stops, and wait for the clients that it has already sent here."""
+        if await self._announce_leaving():
+            await asyncio.sleep(_ON_THE_WAY_S)
+
+    async def _announce_leaving(self) -> bool:
+        """Return whether the namenode has been notified."""
         if not self.registered:
-            return
+            return False
         try:
             await self._namenode.heartbeat(self._heartbeat(leaving=True))
         except DfsError as error:
             log.info(event("left without the namenode's knowledge", reason=error))
-            return
+            return False
         finally:
             await self._held.close()
-        await asyncio.sleep(_ON_THE_WAY_S)
+        return True
 
     def report_soon(self) -> None:
         """Report all blocks again before long: there are some that the namenode does not know of. From any thread."""

@@ -42,6 +42,17 @@ def test_an_emptied_folder_stops_the_datanode_and_is_refilled(make_cluster):
         wait_until(lambda: len(list(root_of(server).glob("blocks/*/*"))) == 2, "it is refilled")
 
 
+def test_the_replicas_in_a_lost_folder_stop_counting_at_once(make_cluster):
+    cluster = make_cluster(3, DFS_SUSPECT_AFTER="50")
+    server = cluster.datanodes[0]
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.write_bytes("/one", DATA)
+        wait_until(lambda: has_blocks(server) and dfs.status().health.state == "ok", "it has the block")
+        root_of(server).rename(f"{root_of(server)}.gone")
+        assert "was emptied" in last_words(server)
+        assert "blocks_under_replicated" in [finding.code for finding in dfs.status().health.findings]
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
 @pytest.mark.parametrize("below", ["", "volume"])
 def test_nothing_is_written_to_the_bare_mount_point(make_cluster, tmp_path, below):
