@@ -32,8 +32,8 @@ def hearing_late(datanode: Server) -> Iterator[None]:
     """The answers to its joins, reports and heartbeats are so late that readers come meanwhile."""
     ask = NamenodeClient._ask
 
-    async def ask_and_wait(client: NamenodeClient, method: str, path: str, *more: Any) -> Any:
-        answer = await ask(client, method, path, *more)
+    async def ask_and_wait(client: NamenodeClient, method: str, path: str, *more: Any, **named: Any) -> Any:
+        answer = await ask(client, method, path, *more, **named)
         if method == "POST" and CURRENT.get() is datanode.process:
             await sleep(_LATE_S)
         return answer

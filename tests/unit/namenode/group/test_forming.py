@@ -35,7 +35,7 @@ def test_an_answer_that_is_told_again_is_not_believed(tmp_path: Path) -> None:
             Random(0),
             lambda _: None,
             is_alone=False,
-            is_open=False,
+            is_trusted=lambda _: False,
         )
 
     async def scenario() -> None:

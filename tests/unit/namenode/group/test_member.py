@@ -19,6 +19,7 @@ def test_others_are_told_at_once_that_it_has_no_log_yet(tmp_path: Path) -> None:
     port, *away = free_ports(3)
     env = {
         "DFS_DB_PATH": str(tmp_path),
+        "DFS_HOST": "127.0.0.1",
         "DFS_NODE_ID": "1",
         "DFS_PEERS": f"1@127.0.0.1:{port},2@127.0.0.1:{away[0]},3@127.0.0.1:{away[1]}",
     }

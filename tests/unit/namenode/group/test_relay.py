@@ -30,7 +30,9 @@ class Members:
         self.url = ""
 
     async def start(self) -> None:
-        self.relay = relay = Relay(lambda: self.leader, lambda: b"key", ClientTls(TlsFiles()), DEADLINE_S)
+        self.relay = relay = Relay(
+            lambda: self.leader, lambda: b"key", ClientTls(TlsFiles()), DEADLINE_S, lambda _: False
+        )
         self._stack.push_async_callback(relay.close)
         self.url = await self.serve(relay.handle)
 
@@ -178,7 +180,13 @@ def test_what_has_never_reached_a_leader_is_asked_of_the_next_one(monkeypatch: p
     async def scenario(members: Members, client: aiohttp.ClientSession) -> None:
         with socket.create_server(("127.0.0.1", 0), backlog=0) as gone, socket.create_connection(gone.getsockname()):
             urls, following = [f"http://127.0.0.1:{gone.getsockname()[1]}"], await members.serve(_answer)
-            relay = Relay(lambda: urls.pop() if urls else following, lambda: b"key", ClientTls(TlsFiles()), DEADLINE_S)
+            relay = Relay(
+                lambda: urls.pop() if urls else following,
+                lambda: b"key",
+                ClientTls(TlsFiles()),
+                DEADLINE_S,
+                lambda _: False,
+            )
             async with client.post(await members.serve(relay.handle)) as answer:
                 await relay.close()
                 assert answer.status == 200

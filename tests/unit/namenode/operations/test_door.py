@@ -17,6 +17,8 @@ from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.namespace.create import NewInode, make_root
+from dfslib.namenode.namespace.uploads import Upload
+from dfslib.namenode.operations import places
 from dfslib.namenode.operations.asked import Identity
 from dfslib.namenode.operations.attributes import NoteAccess, RemoveXattr, SetAttributes, SetXattr, Touch
 from dfslib.namenode.operations.contents import Copy, CopyRange, Deferred, Punch, Put, Write
@@ -29,19 +31,25 @@ from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.operations.requested import Follow, followed
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import parse_target
+from dfslib.namenode.operations.trees import ApplyBatch
+from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitUpload, WritePart
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
+from dfslib.wire import trees
 
 T = TypeVar("T")
 FILE = NewInode(type=FileType.FILE, mode=0o644)
 ONE, OTHER = InodeId(2), InodeId(3)
 BLOCK = BlockId(77)
+UPLOAD = Upload(InodeId(4), b"digest")
+UPLOADED = ByPath(parse_target("/uploaded"), file_or_new)
 
 PREPARED = [
     Create(Named(ROOT, b"one"), FILE),
     Create(Named(ROOT, b"other"), FILE),
     SetXattr(ByNumber(ONE), b"user.a", b"1"),
     Write(ByNumber(ONE), [Extent(0, 9, BlockId(5))], deferred=Deferred(BlockId(5), b"some data")),
+    BeginUpload(UPLOADED, UPLOAD.digest, None, False),
 ]
 EXAMPLES: dict[type[Operation], Operation] = {
     Create: Create(Named(ROOT, b"new"), FILE),
@@ -66,6 +74,17 @@ EXAMPLES: dict[type[Operation], Operation] = {
     CopyRange: CopyRange(Range(ONE, 0, 4), OTHER, 0),
     Copy: Copy(Named(ROOT, b"one"), Named(ROOT, b"other")),
     Follow: followed([wire.Step(wire.Unlink(ROOT, b"one"), 1, ONE)], lambda: BLOCK, lambda _: True),
+    BeginUpload: BeginUpload(UPLOADED, b"other digest", None, False),
+    WritePart: WritePart(UPLOADED, UPLOAD, 0, [Extent(0, 4, BLOCK)], [BlockRef(BLOCK, 4, 1, (NodeId("n"),))]),
+    CommitUpload: CommitUpload(UPLOADED, UPLOAD, 0, 0, False, None, AttrChange(), []),
+    AbortUpload: AbortUpload(UPLOADED, UPLOAD),
+    ApplyBatch: ApplyBatch(
+        ByPath(parse_target("/"), places.followed),
+        None,
+        [trees.Change(trees.Action.MAKE, b"made", FileType.DIRECTORY, trees.Metadata())],
+        {},
+        lambda _: None,
+    ),
 }
 
 
@@ -120,7 +139,8 @@ def all_of(engine: MemoryEngine) -> list[tuple[bytes, bytes]]:
 
 
 def test_there_is_an_example_of_each_operation() -> None:
-    assert set(EXAMPLES) == set(Operation.__subclasses__())
+    own = {kind for kind in Operation.__subclasses__() if kind.__module__.startswith("dfslib.namenode.operations.")}
+    assert set(EXAMPLES) == own  # the audit's wrapper around them is no operation of its own
 
 
 @pytest.mark.parametrize("operation", EXAMPLES.values(), ids=[kind.__name__ for kind in EXAMPLES])

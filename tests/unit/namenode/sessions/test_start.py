@@ -22,7 +22,7 @@ from tests.deadline import DEADLINE_S
 
 def test_the_first_change_after_a_start_waits_for_mounts_that_have_not_come_back(tmp_path: Path) -> None:
     (port,) = free_ports(1)
-    env = {"DFS_DB_PATH": str(tmp_path), "DFS_NEW_CLUSTER": "true"}
+    env = {"DFS_DB_PATH": str(tmp_path), "DFS_HOST": "127.0.0.1", "DFS_NEW_CLUSTER": "true"}
     url = f"http://127.0.0.1:{port}"
 
     @asynccontextmanager
