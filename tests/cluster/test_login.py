@@ -142,6 +142,41 @@ def test_a_logout_clears_all_tabs_and_the_history(page, guarded):
         assert "today.txt" not in driver.page_source
 
 
+@pytest.mark.parametrize("end", ["logout", "revocation"])
+def test_an_upload_does_not_end_silently_with_the_login(page, guarded, tmp_path, end):
+    log_in(page, guarded.token(f"name={end}"))
+    (tmp_path / "secret.txt").write_text("the only copy")
+    page.hold("^PUT")
+    page.upload(tmp_path / "secret.txt")
+    page.wait_held()
+    if end == "logout":
+        press(page, "#log-out")
+        wait_text(page, "#question", "during an upload")
+        press(page, "#question-yes")
+    else:
+        (token,) = (one for one in guarded.as_admin("GET", "/cluster/tokens").json()["tokens"] if one["name"] == end)
+        assert guarded.as_admin("DELETE", f"/cluster/tokens?id={token['id']}").status == 200
+    wait_text(page, "#login-interrupted", "1 item left")
+    assert "secret" not in page.driver.page_source
+
+
+def test_details_omit_what_a_token_for_one_folder_may_not_see(page, guarded):
+    log_in(page, guarded.token("path=/notes"), "#/notes")
+    page.click("today.txt")
+    wait_text(page, "#attributes", "ETag")
+    assert not page.has("[data-fact=Replicas]")
+
+
+def test_docs_follow_the_dark_colour_scheme(page):
+    page.open("docs")
+    filters = []
+    for scheme in ("dark", ""):
+        features = [{"name": "prefers-color-scheme", "value": scheme}]
+        page.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+        filters.append(page.find("html").value_of_css_property("filter"))
+    assert ["invert" in one for one in filters] == [True, False]
+
+
 def test_a_failed_logout_is_reported(page, guarded):
     log_in(page, guarded.admin)
     guarded.namenode.pause()

@@ -64,7 +64,7 @@ def test_a_file_of_a_machine_behind_nat_is_shown(page: Page, cluster: Cluster) -
 
 def test_directories_are_plain_html(cluster: Cluster, dfs: HttpNameNode, tmp_path: Path) -> None:
     """wget walks them and fetches the tree."""
-    for name in ("index.html", "a b#c?.txt", "sub/deep/1.txt", "javascript:alert(1)"):
+    for name in ("index.html", "a b#c?.txt", "sub/deep/1.txt", "javascript:alert(1)", "a\u202etxt.exe"):
         dfs.tee(f"/web/{name}", name.encode(), parents=True)
     options = ("-q", "-r", "-np", "-nH", "--cut-dirs=2", "-R", "index.html*", "-e", "robots=off")
     subprocess.run(["wget", *options, f"{cluster.url}browse/web/"], cwd=tmp_path, check=True, timeout=DEADLINE_S)
@@ -74,6 +74,7 @@ def test_directories_are_plain_html(cluster: Cluster, dfs: HttpNameNode, tmp_pat
     shown = requests.get(f"{cluster.url}fs/web", headers=browser, timeout=DEADLINE_S)
     assert shown.url.endswith("/fs/web/")
     assert '<a href="./a%20b%23c%3F.txt">a b#c?.txt</a>' in shown.text
+    assert '<a href="./a%E2%80%AEtxt.exe">a\ufffdtxt.exe</a>' in shown.text
     listed = requests.get(f"{cluster.url}fs/web", timeout=DEADLINE_S)
     assert listed.json()["more"] is False
     for answer in (shown, listed):

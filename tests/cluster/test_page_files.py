@@ -362,6 +362,51 @@ def test_names_that_are_not_text_keep_their_bytes(page, dfs):
     assert listed(dfs, "/d\udcfc") == ["2 caf\udce9\n.txt", "x"]
 
 
+def test_a_name_cannot_disguise_its_extension(page, dfs):
+    write(dfs, "/a\u202etxt.exe")
+    page.open("")
+    page.select("a\ufffdtxt.exe")
+    page.type(Keys.F2)
+    page.type(Keys.HOME, "2")
+    page.confirm()
+    assert listed(dfs) == ["2a\u202etxt.exe"]
+
+
+def test_a_long_name_reads_from_right_to_left(page, dfs):
+    name = "\u05d0" + "\u05d1" * 40 + "\u05d2"
+    write(dfs, f"/{name}")
+    page.open("")
+    script = """const texts = document.createTreeWalker(arguments[0], NodeFilter.SHOW_TEXT), lefts = [];
+        for (let text; (text = texts.nextNode()); ) for (let index = 0; index < text.length; index++) {
+            const range = new Range();
+            range.setStart(text, index);
+            range.setEnd(text, index + 1);
+            lefts.push(range.getBoundingClientRect().left);
+        }
+        return lefts"""
+    lefts = page.driver.execute_script(script, page.row(name))
+    assert len(lefts) == len(name)
+    assert lefts == sorted(lefts, reverse=True)
+
+
+def test_a_symbolic_link_opens_its_target_and_is_deleted_alone(page, cluster, dfs):
+    write(dfs, "/folder/file")
+    for name, target in (("to-folder", "folder"), ("to-file", "folder/file"), ("broken", "nothing")):
+        assert call(cluster.url, "POST", f"/fs/{name}?op=symlink&to={target}").status == 201
+    page.open("")
+    for name, text in (("to-file", "/folder/file"), ("broken", "target does not exist")):
+        page.click(name)
+        page.wait_text("#preview", text)
+        page.type(Keys.ESCAPE)
+    page.click("to-folder")
+    page.wait_names(["file"])
+    page.driver.back()
+    page.select("to-folder", "to-file", "broken")
+    page.type(Keys.DELETE)
+    page.confirm()
+    assert (listed(dfs), listed(dfs, "/folder")) == (["folder"], ["file"])
+
+
 def test_a_bad_name_is_explained_and_changes_nothing(page, dfs):
     write(dfs, "/one", "/two")
     page.open("")

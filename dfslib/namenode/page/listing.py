@@ -22,6 +22,8 @@ _HEAD: Final = """<!doctype html>
 <h1>{title}</h1>
 <pre>
 """
+_DIRECTION_CONTROLS: Final = dict.fromkeys((*range(0x202A, 0x202F), *range(0x2066, 0x206A)), "\ufffd")
+"""Invisible characters that reorder the text after them, so that "txt.exe" can read "exe.txt"."""
 
 
 def wants_html(request: web.Request) -> bool:
@@ -47,7 +49,7 @@ async def answer_listing(
         return response
     first: list[Entry] = await anext(pages, [])  # what fails here is still answered as an error
     await response.prepare(request)
-    title = escape("/" + "/".join(name.decode("utf-8", "replace") for name in names))
+    title = escape("/" + "/".join(map(_shown, names)))
     parent = '<a href="../">../</a>\n' if names else ""
     await response.write((_HEAD.format(title=title) + parent).encode())
     await response.write("".join(map(_line, first)).encode())
@@ -58,11 +60,15 @@ async def answer_listing(
     return response
 
 
+def _shown(name: bytes) -> str:
+    return name.decode("utf-8", "replace").translate(_DIRECTION_CONTROLS)
+
+
 def _line(entry: Entry) -> str:
     """As web servers have it: programs look for the link, the time and the size."""
     attr = entry.attr
     slash = "/" if attr.type is FileType.DIRECTORY else ""
-    text = entry.name.decode("utf-8", "replace") + slash
+    text = _shown(entry.name) + slash
     href = "./" + encode_name(entry.name) + slash  # "./": a name may look like a URL
     when = time.strftime("%Y-%m-%d %H:%M", time.gmtime(attr.mtime_ns // 10**9))
     size = "-" if slash else str(attr.size)

@@ -4,11 +4,17 @@ import { question } from "./dialogs.js";
 import { $, element } from "./elements.js";
 import { logOut, login } from "./login-state.js";
 import { when } from "./names.js";
+import { isUploading } from "./uploads.js";
 import { badge } from "./widgets.js";
 
 export const RIGHTS = { ro: "Read-only", rw: "Read and write", admin: "Admin" };
 
 async function logOutOrExplain() {
+  if (isUploading()) {
+    await question({ title: "Log out during an upload?", verb: "Log out", isDangerous: true, act: logOut },
+      element("p", {}, "Files that have not finished uploading will not be stored."));
+    return;
+  }
   try {
     await logOut();
   } catch (failure) {

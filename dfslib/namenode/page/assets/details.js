@@ -8,6 +8,7 @@ import { icon, kindOf } from "./icons.js";
 import { address, shown, size, viewOf, when } from "./names.js";
 import { move, remove, rename } from "./operations.js";
 import { ask, send } from "./requests.js";
+import { seesEverything } from "./session.js";
 
 const CHECKSUM_MAX_BYTES = 256 << 20; // browsers hash only what is in memory
 const CHECKSUM_TIMEOUT_MS = 600_000;
@@ -62,14 +63,14 @@ export function showDetails(view, entry) {
   setFact("Type", TYPES[entry.type] ?? `Special file (${entry.type})`);
   if (isFile) setFact("Size", `${size(entry.size)} (${entry.size.toLocaleString()} bytes)`);
   setFact("Modified", when(entry.mtime));
-  if (entry.type !== "directory") showPreview(preview, entry, address(path), closed);
+  if (entry.type !== "directory") showPreview(preview, entry, path, closed);
   loadFact("Owner", async () => {
     const found = await lookUp(path, { signal: closed });
     if (!found) throw new Error("this item no longer exists");
     const header = (name) => found.headers.get(`X-DFS-${name}`);
     if (header("Target")) setFact("Target", shown(header("Target")));
     if (header("Replication") !== "default") setFact("Replicas wanted", header("Replication"));
-    if (isFile && found.size) loadFact("Replicas", () => replicas(header("Inode"), closed));
+    if (isFile && found.size && seesEverything) loadFact("Replicas", () => replicas(header("Inode"), closed));
     if (isFile) setFact("ETag", found.headers.get("ETag"));
     return `${header("Uid")}:${header("Gid")}, mode ${header("Mode")}`;
   });
@@ -96,9 +97,17 @@ async function replicas(inode, signal) {
   return `${fewest} of each block${hosts.size ? `, on ${[...hosts].join(", ")}` : ""}`;
 }
 
-async function showPreview(place, entry, url, signal) {
+async function showPreview(place, entry, path, signal, isFollowed = false) {
+  const url = address(path);
   const kind = kindOf(entry);
   const explain = (text, symbol = kind) => place.replaceChildren(element("div", { className: "placeholder" }, icon(symbol), text));
+  if (entry.type === "symlink" && !isFollowed) {
+    explain("Loading…", "spinner");
+    return lookUp(path, { follow: true, signal }).then(
+      (target) => (target ? showPreview(place, target, path, signal, true) : explain("No preview: the link’s target does not exist.")),
+      (error) => explain(`No preview: ${error.message}.`, "warning"),
+    );
+  }
   if (entry.type !== "file") return explain("No preview: this is not a regular file.");
   if (!entry.size) return explain("This file is empty.");
   if (kind === "pdf" && !navigator.pdfViewerEnabled) return explain("No preview: this browser cannot show PDF files here.");

@@ -5,7 +5,7 @@ import { openDialog, say, sentence } from "./dialogs.js";
 import { download } from "./downloads.js";
 import { acceptDrops, chosenItems } from "./dropped.js";
 import { $, button, element } from "./elements.js";
-import { Folder } from "./folder.js";
+import { Folder, lookUp } from "./folder.js";
 import { icon } from "./icons.js";
 import { List } from "./list.js";
 import { address, byName, counted, folded, isWithin, shown, shownPath, typed, viewOf } from "./names.js";
@@ -40,6 +40,7 @@ class FolderView {
   #sorted = [];
   #positionToRestore;
   #isLoading = true;
+  #opening;
 
   constructor(path, visit, signal) {
     this.path = path;
@@ -61,8 +62,13 @@ class FolderView {
     return (type === "directory" ? viewOf : address)([...this.path, id]);
   }
 
-  open(entry) {
-    if (entry.type === "directory") location.hash = this.linkTo(entry);
+  /** Enters a folder, or a link to one. Anything else is shown in the details, which also explain a failed lookup. */
+  async open(entry) {
+    const path = [...this.path, entry.id];
+    const opening = this.#opening = Symbol();
+    const target = entry.type === "symlink" ? await lookUp(path, { follow: true, signal: this.signal }).catch(() => null) : entry;
+    if (this.signal.aborted || opening !== this.#opening || document.querySelector("dialog[open]")) return;
+    if (target?.type === "directory") location.hash = viewOf(path);
     else this.inspect(entry);
   }
 

@@ -7,9 +7,12 @@ import { size, when } from "./names.js";
 const SPARE_ROWS = 5;
 const TAIL_CHARACTERS = 22; // the end of a long name stays visible, because similar names often differ there
 
+const RIGHT_TO_LEFT = /[\p{sc=Arabic}\p{sc=Hebrew}\p{sc=Nko}\p{sc=Syriac}\p{sc=Thaana}]/u;
+
 const segmenter = new Intl.Segmenter();
 
 function nameParts(label) {
+  if (RIGHT_TO_LEFT.test(label)) return [element("bdi", {}, label)]; // two parts would be shown in the wrong order
   const characters = [...segmenter.segment(label)].map(({ segment }) => segment);
   const cut = characters.length > TAIL_CHARACTERS + 4 ? -TAIL_CHARACTERS : characters.length;
   return [characters.slice(0, cut), characters.slice(cut)].map((part) => element("span", {}, part.join("")));

@@ -25,14 +25,23 @@ export const login = await fetchLogin();
 
 /** Why the user was logged out before the last restart, or "". */
 export const logoutReason = history.state?.logoutReason ?? "";
-if (logoutReason) history.replaceState(null, "");
+/** What the last restart cut short, as a sentence, or "". */
+export const interrupted = history.state?.interrupted ?? "";
+if (logoutReason || interrupted) history.replaceState(null, "");
+
+let describeUnfinished = () => "";
+
+/** Sets the function whose result becomes `interrupted`. The next user may see it, so it must not name files. */
+export function onRestart(describe) {
+  describeUnfinished = describe;
+}
 
 /** Removes everything that the page shows and loads it again. Never resolves. */
 function restart(reason = "", address = location.href) {
   addEventListener("beforeunload", (event) => event.stopImmediatePropagation(), { capture: true });
   document.title = "DFS";
   document.body.replaceChildren();
-  history.replaceState({ logoutReason: reason }, "", address);
+  history.replaceState({ logoutReason: reason, interrupted: describeUnfinished() }, "", address);
   location.reload();
   changing = new Promise(() => {}); // no second restart
   return changing;

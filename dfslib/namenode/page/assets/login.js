@@ -3,7 +3,7 @@
 import { waitingServers } from "./approvals.js";
 import { sentence } from "./dialogs.js";
 import { element } from "./elements.js";
-import { fetchLogin, logIn, login, logoutReason, withoutRestart } from "./login-state.js";
+import { fetchLogin, interrupted, logIn, login, logoutReason, withoutRestart } from "./login-state.js";
 import { ask } from "./requests.js";
 import { showNewToken, update, withCode } from "./widgets.js";
 
@@ -96,7 +96,8 @@ export function showLoginForm() {
   document.title = "Log in – DFS";
   document.body.replaceChildren(element("main", { id: "login", className: "card" },
     element("h1", {}, element("img", { src: "page/logo.svg", alt: "", width: 32, height: 32 }), "Log in to DFS"),
-    reason && element("p", { id: "login-reason", className: "notice" }, reason), outage, form, approvals));
+    reason && element("p", { id: "login-reason", className: "notice" }, reason),
+    interrupted && element("p", { id: "login-interrupted", className: "notice warn" }, interrupted), outage, form, approvals));
   field.focus();
   showOutage(login);
   setTimeout(watchNamenode, EVERY_MS);

@@ -8,6 +8,8 @@ const NAME_MAX_BYTES = 255;
 const CHARACTER = /%[CD].%[89AB].|%E.(?:%[89AB].){2}|%F.(?:%[89AB].){3}|%..|./g;
 /** The symbols that `shown` uses for control characters and for bytes that are not UTF-8. */
 const PLACEHOLDER = /[\u2400-\u241f\ufffd]/;
+/** Invisible characters that reorder the text after them, so that "txt.exe" can read "exe.txt". */
+const DIRECTION_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
 
 /** Returns the canonical spelling of a name from a URL or a `name_bytes` field. */
 const canonical = (name) => name.replace(/%([0-9a-f]{2})|[^]/giu, (character, hex) => {
@@ -57,7 +59,7 @@ function decodeOr(encoded, fallback) {
 /** Returns a name as text for people. */
 export function shown(name) {
   const text = decodeOr(name, () => name.replace(CHARACTER, (character) => decodeOr(character, () => "\ufffd")));
-  return text.replace(/[\0-\x1f]/g, (control) => String.fromCharCode(0x2400 + control.charCodeAt(0)));
+  return text.replace(/[\0-\x1f]/g, (control) => String.fromCharCode(0x2400 + control.charCodeAt(0))).replace(DIRECTION_CONTROLS, "\ufffd");
 }
 
 export const shownPath = (path) => `/${path.map(shown).join("/")}`;

@@ -1,8 +1,9 @@
 // The current login. It is constant for the life of the page: when it ends or changes, the page is cleared and
 // reloaded, so no view has to clean up. If a login is needed, this module shows the form and never finishes loading.
 
+import { say } from "./dialogs.js";
 import { showLoginForm } from "./login.js";
-import { login } from "./login-state.js";
+import { interrupted, login } from "./login-state.js";
 
 /** Call after a 401 that did not come through requests.js. It never resolves if the login has ended. */
 export { checkLogin } from "./login-state.js";
@@ -13,7 +14,7 @@ export const rights = login.token?.rights ?? (login.status === "unchecked" ? "ro
 export const path = login.token?.path ?? "/";
 export const mayWrite = rights !== "ro";
 export const isAdmin = rights === "admin";
-/** Whether the login covers the whole tree as root, which activity and mounts require. */
+/** Whether the login covers the whole tree as root, which activity, mounts and replica locations require. */
 export const seesEverything = path === "/" && login.token?.uid == null;
 
 /** Continues to the address whose error page sent the user here to log in. */
@@ -30,4 +31,5 @@ if (["missing", "expired", "unknown"].includes(login.status)) {
   showLoginForm();
   await new Promise(() => {});
 }
+if (interrupted) say(interrupted);
 followNext();

@@ -4,6 +4,7 @@ import { Conflicts } from "./conflicts.js";
 import { $, button, element } from "./elements.js";
 import { lookUp, reportChange } from "./folder.js";
 import { icon } from "./icons.js";
+import { onRestart } from "./login-state.js";
 import { address, counted, numbered, size, typed } from "./names.js";
 import { ask } from "./requests.js";
 import { store } from "./transfer.js";
@@ -158,3 +159,7 @@ $("transfers-close").onclick = () => {
   round = emptyRound();
 };
 addEventListener("beforeunload", (event) => { if (isUploading() && $("transfers")) event.preventDefault(); });
+onRestart(() => {
+  const unfinished = waiting.length + running.size + round.failed.length;
+  return unfinished ? `An upload was interrupted with ${counted(unfinished, "item")} left. Upload again to finish it.` : "";
+});
