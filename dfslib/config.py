@@ -354,7 +354,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_JOIN_HOST", _text, None, ("namenode",),
         "address or host name on which the join port listens, and only on that network interface; `hostname`: this "
-        "machine's or container's own name; unset: `DFS_HOST`",
+        "container's own name, and only other containers of its networks are admitted; unset: `DFS_HOST`",
     ),
     Setting(
         "DFS_TLS_CERT", _pem, None, _SERVERS,

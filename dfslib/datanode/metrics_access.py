@@ -1,4 +1,4 @@
-"""Who may read the metrics of a datanode that listens beyond loopback: whoever may read the namenode's.
+"""Access to the metrics of a datanode that listens beyond loopback. It takes the same token as the namenode's.
 
 A datanode knows no tokens, so it asks the namenode. While the namenode is away, the credentials that it last accepted
 stay valid: monitoring matters most then.

@@ -5,16 +5,20 @@ from __future__ import annotations
 import asyncio
 import errno
 import fcntl
+import ipaddress
 import logging
 import socket
 import struct
 import sys
+from pathlib import Path
 from typing import Any, Final
 
 from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.server")
 
+_ROUTES: Final = Path("/proc/net/route")
+"""Its columns 1, 2 and 7 are destination, gateway and mask, in hexadecimal and in the machine's byte order."""
 _SIOCGIFADDR: Final = 0x8915
 _IFREQ: Final = struct.Struct("16s4x4s16x")
 """`struct ifreq` with an IPv4 address: the interface's name and that address (netdevice(7))."""
@@ -72,3 +76,19 @@ def _confine(listener: socket.socket, address: str) -> None:
             except PermissionError:  # before Linux 5.7, where unprivileged clients cannot choose an interface either
                 log.info(event("listening by address only", address=address, reason="cannot bind to an interface"))
             return
+
+
+def is_neighbour(address: str) -> bool:
+    """Whether an IPv4 address is on a directly attached network and is not a gateway. Linux only.
+
+    In a container, this tells the other containers of its networks from the host, which is their gateway.
+    """
+    peer = ipaddress.ip_address(address)
+    if peer.version != 4:
+        return False
+    number = int.from_bytes(peer.packed, sys.byteorder)
+    rows = [line.split() for line in _ROUTES.read_text().splitlines()[1:]]
+    routes = [(int(row[1], 16), int(row[2], 16), int(row[7], 16)) for row in rows]
+    if any(gateway == number for _, gateway, _ in routes):
+        return False
+    return any(not gateway and mask and number & mask == network for network, gateway, mask in routes)

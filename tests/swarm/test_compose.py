@@ -88,6 +88,13 @@ def test_a_container_may_do_no_more_than_it_needs(image: str) -> None:
             assert seen.split()[-4:] == ["CapBnd:", "0" * 16, "NoNewPrivs:", "1"]
 
 
+def test_the_join_port_admits_the_datanodes_but_no_process_of_the_host(image: str) -> None:
+    with project("dfs-joined", image) as one:
+        one.wait_alive()
+        address = one.compose("exec", "-T", "name", "hostname", "-i").split()[0]
+        assert Stranger(f"http://{address}:8190/", "f" * 32).enrol().error == "EUNPROVEN"
+
+
 def test_with_a_secret_nobody_joins_without_it(image: str, tmp_path: Path) -> None:
     """Not even over the stack's own network."""
     secret = tmp_path / "dfs.secret"

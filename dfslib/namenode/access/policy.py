@@ -1,4 +1,4 @@
-"""Who is trusted without credentials.
+"""Which requests are trusted without credentials.
 
 That depends on where the namenode listens and never on a client's address, which a proxy or the swarm mesh hides:
 
@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
+from dfslib.runtime.listeners import is_neighbour
 from dfslib.server_urls import is_loopback
 from dfslib.wire import routes
 
@@ -45,14 +46,15 @@ class Policy(NamedTuple):
             is_public,
             default if auth is None else auth,
             default if join is None else join,
-            socket.gethostname() if settings["DFS_JOIN_HOST"] == OWN_NAME else settings["DFS_JOIN_HOST"],
+            settings["DFS_JOIN_HOST"],
             settings["DFS_JOIN_PORT"],
             settings["DFS_SECRET_FILE"] is not None,
         )
 
     @property
     def extra_ports(self) -> tuple[tuple[str | None, int], ...]:
-        return () if self.join_port is None else ((self.join_host, self.join_port),)
+        host = socket.gethostname() if self.join_host == OWN_NAME else self.join_host
+        return () if self.join_port is None else ((host, self.join_port),)
 
     def is_local(self, request: web.Request) -> bool:
         """Whether only this machine can have sent the request. With DFS_AUTH=required, none counts as local: that is
@@ -63,5 +65,7 @@ class Policy(NamedTuple):
         """Whether the request entered the cluster by the join port, also if another namenode has relayed it."""
         if self.has_secret or request.transport is None or routes.HEADER_PUBLIC in request.headers:
             return False
-        port: int = request.transport.get_extra_info("sockname")[1]
-        return port == self.join_port
+        if request.transport.get_extra_info("sockname")[1] != self.join_port:
+            return False
+        # Under Compose the container's network is a bridge, on which every process of the host reaches the port.
+        return self.join_host != OWN_NAME or is_neighbour(request.transport.get_extra_info("peername")[0])
