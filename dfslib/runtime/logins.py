@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote, urlsplit
 from dfslib.config import check_token
 from dfslib.server_urls import DEFAULT_PORT, place_of, server_url
 
-if os.name == "posix":
+with contextlib.suppress(ImportError):  # Windows has no sudo to look for
     import pwd
 
 _READ_BYTES: Final = 8192

@@ -84,7 +84,7 @@ def operations(own: list[InodeId], others: list[InodeId], blocks: list[BlockId])
             wire.Step(wire.Unlink(number(), b"small"), 1, number()),
         ][: chance.randrange(1, 3)],
     }
-    kinds = [kind for kind in get_args(wire.Operation) if kind is not wire.Goodbye]
+    kinds = [kind for kind in get_args(wire.Operation) if kind not in (wire.Goodbye, wire.Transferred)]
     for _ in range(TIMES):
         for kind in chance.sample(kinds, len(kinds)):
             given: dict[str, Any] = {}

@@ -23,8 +23,8 @@ from tests.cluster.test_sessions import Client
 EDGES = [0, 1, 2, 3, 255, 4096, 1 << 26, 1 << 31, 1 << 32, 1 << 60, (1 << 63) - 1, 1 << 63, (1 << 64) - 1]
 INTEGERS = st.sampled_from([*EDGES, -1, -2, -(1 << 63)])
 BYTES = st.sampled_from([b"", b"a", b"b", b".", b"..", b"a/b", b"\0", b"user.a", b"x" * 255, b"x" * 256, b"y" * 5000])
-ENDINGS = (wire.Goodbye,)
-"""A session that has ended answers nothing more."""
+UNANSWERED = (wire.Goodbye, wire.Transferred)
+"""These get no answer."""
 
 
 def of(kind: inspect.Type) -> st.SearchStrategy[Any]:
@@ -56,7 +56,7 @@ def of(kind: inspect.Type) -> st.SearchStrategy[Any]:
 
 
 OPERATIONS = st.one_of(
-    [of(one) for one in inspect.multi_type_info(list(wire.Operation.__args__)) if one.cls not in ENDINGS]  # type: ignore[attr-defined]
+    [of(one) for one in inspect.multi_type_info(list(wire.Operation.__args__)) if one.cls not in UNANSWERED]  # type: ignore[attr-defined]
 )
 
 

@@ -88,7 +88,11 @@ def test_each_mount_has_metrics_whatever_it_calls_itself(cluster: Cluster) -> No
             await own_directory(a, b"kept")
             await a(wire.Follow([], lost=2))
             found = await asyncio.to_thread(scraped, cluster)
-            assert [values for labels, values in found.items() if labels[:1] == ('é\\"} 1?dfs_mounts 7??',)] == [
+            named = [values for labels, values in found.items() if labels[:1] == ('é\\"} 1?dfs_mounts 7??',)]
+            for values in named:
+                assert values.pop("requests_total") > 0
+                assert (values.pop("read_bytes_total"), values.pop("written_bytes_total")) == (0, 0)
+            assert named == [
                 {"connected": 1, "delegations": 1, "recalls_total": 0, "fences_total": 0, "untold": 0, "lost": 2},
                 {"connected": 1, "delegations": 0, "recalls_total": 1, "fences_total": 0, "untold": 0, "lost": 0},
             ]
@@ -102,10 +106,9 @@ def test_the_page_shows_them_and_warns_of_what_is_lost(driver: webdriver.Chrome,
 
     def look() -> None:
         page.open("#cluster")
-        page.wait(lambda: "c:/mnt yes" in page.find("#mounts").text, "the mount is listed")
-        assert page.find("#mounts").text.splitlines()[1].endswith(" 0 1 0 0 0 3")
-        assert "The mount c:/mnt has changes that conflicted or failed" in page.find("#warnings").text
-        page.wait(lambda: page.find("#state").text == "1 to look at", "nothing else is wrong")
+        page.wait(lambda: "c:/mnt Connected" in page.find("#mounts").text, "the mount is listed")
+        assert page.find("#mounts").text.splitlines()[-1].endswith(" 0 1 0 3")
+        page.wait(lambda: "conflicted or failed on the mount c:/mnt" in page.find("body").text, "it is a finding")
 
     async def run() -> None:
         async with mounted(cluster, "c:/mnt") as mount:
