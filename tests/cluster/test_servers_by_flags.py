@@ -94,7 +94,7 @@ def test_a_server_that_can_tell_nobody_serves(tmp_path: Path) -> None:
         ("namenode", "--data-dir: DFS_DB_PATH is not set"),
         ("namenode --data-dir n --replication 0", "--replication"),
         ("namenode --data-dir n --force", "namenode open"),
-        ("namenode open --data-dir n", "--url"),
+        ("namenode open --port 9", "--url"),
         ("namenode opn", "'opn'"),
         ("datanode --data-dir d", "--namenode: DFS_NAMENODE_URL"),
         ("datanode --data-dir d --namenode [::1", "--namenode: '[::1' must be a URL"),

@@ -126,7 +126,8 @@ def test_without_a_token_nobody_does_anything(tenants: Tenants, endpoint: Endpoi
     wrong = f"Bearer {known}_{'A' * 43}"
     for shown in ({}, {"Authorization": wrong}, {"Cookie": "dfs_token=x"}, {"Authorization": "x"}):
         answer = call(tenants.cluster.url, endpoint.method, path + query, body, **shown)
-        assert (answer.status == 401) == (endpoint.who not in OPEN or endpoint.path == routes.LOGIN), answer
+        logs_in = (endpoint.method, endpoint.path) == ("POST", routes.LOGIN)
+        assert (answer.status == 401) == (endpoint.who not in OPEN or logs_in), answer
         if answer.status == 401:
             assert answer.error == "ENOTOKEN"
             assert "Bearer" in answer.headers["www-authenticate"]

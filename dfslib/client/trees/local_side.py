@@ -175,7 +175,7 @@ def _chown(file: str | int, uid: int, gid: int | None, *, follow: bool) -> bool:
 
 
 def _sync(place: str) -> None:
-    descriptor = os.open(place, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = os.open(place, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:
