@@ -18,7 +18,7 @@ from dfslib.datanode.store.block_writer import NewBlock
 from dfslib.datanode.web.answers import Representation, answer
 from dfslib.datanode.web.receiving import check_length, parse_crc32c, receive_block
 from dfslib.datanode.web.relaying import relay_block
-from dfslib.errors import InvalidArgument, NotFound
+from dfslib.errors import InvalidArgument, NotFound, Unavailable
 from dfslib.model import BLOCK_SIZE, BlockId, format_block, parse_block
 from dfslib.runtime.logs import event
 from dfslib.transfer.answers import answer_json
@@ -66,6 +66,9 @@ async def sync_blocks(request: web.Request) -> web.Response:
     """204 when every block that was acknowledged before is on disk, or the namenode knows that it is lost."""
     services = request.app[SERVICES]
     await asyncio.get_running_loop().run_in_executor(services.pool, services.sync.sync)
+    if routes.HEADER_SIGNATURE in request.headers and not services.is_member():
+        # The namenode may still take this process for the previous one, whose unsynced blocks a power cut has removed.
+        raise Unavailable("this datanode has restarted and has not reported its blocks yet")
     return web.Response(status=204)
 
 
