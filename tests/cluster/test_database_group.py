@@ -187,7 +187,7 @@ def test_a_namenode_finds_its_address_with_several_hosts_of_a_postgresql(tmp_pat
         stack.callback(database.remove)
         stack.callback(database.stop)
         url = database.url.replace("@", f"@127.0.0.1:{free_ports(1)[0]},")
-        group = Group(tmp_path, namenodes=1, log_url=url)
+        group = Group(tmp_path, namenodes=1, log_url=url, DFS_AUTH="open", DFS_JOIN="open")
         stack.callback(group.stop)
         (server,) = group.namenodes
         host = server.env.pop("DFS_HOST")
