@@ -29,7 +29,8 @@ _DISK_FILES: Final = (30, 40, 60)
 """The sizes of disks, in files."""
 _SETTINGS: Final = {"DFS_SUSPECT_AFTER": "2", "DFS_DEAD_AFTER": "6", "DFS_GARBAGE_DELAY": "4"}
 _EVENTS: Final = 4
-_SETTLE_S: Final = 150.0
+_SETTLE_S: Final = 300.0
+"""After a failed proof, repair and the balancer each wait a minute before they retry, up to three times in a row."""
 _NOTICE_S: Final = 3.0
 """The namenode cannot know of a loss or a rename at once."""
 _QUIET_S: Final = 8.0
@@ -192,7 +193,10 @@ class Capacity:
         return found
 
     async def _is_replicated(self) -> bool:
-        return await self._scene.all_back() and (await self._scene.check()).healthy
+        """Misplaced blocks do not count, since a domain may be full. `_fault` judges them."""
+        if not await self._scene.all_back():
+            return False
+        return all(problem.kind == "misplaced" for problem in (await self._scene.check()).problems)
 
     async def _fault(self) -> str:
         """Return what is still wrong, judged by the disks."""
