@@ -1,6 +1,7 @@
 """Which requests are trusted without credentials.
 
-That depends on where the namenode listens and never on a client's address, which a proxy or the swarm mesh hides:
+That depends on where the namenode listens. A client's address, which a proxy or the swarm mesh hides, never grants
+trust; on a container's join port it can only deny it.
 
     listens on       clients                               new datanodes and exporters
     loopback only    trusted until the first token exists  trusted until the first token exists
@@ -22,7 +23,7 @@ from dfslib.wire import routes
 _FORWARDED: Final = ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via")
 OWN_NAME: Final = "hostname"
 """As DFS_JOIN_HOST: this machine's name. Docker resolves it to a container's addresses in its own networks, and not to
-those in the ingress network or on docker_gwbridge, which the host reaches."""
+those in the ingress network or on docker_gwbridge, which the host reaches. Only other containers are admitted."""
 
 
 class Policy(NamedTuple):
