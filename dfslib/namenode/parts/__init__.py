@@ -1,1 +1,1 @@
-"""The namenode's parts, each put together in a module of its own; node.py puts these together."""
+"""Construction of the namenode's subsystems, one per module. node.py combines them."""

@@ -1,4 +1,4 @@
-"""Where blocks go, and what sees to it that there are as many copies of each as are wanted."""
+"""Builds the block layer: placement, writes, repair, balancing and compaction."""
 
 from __future__ import annotations
 
@@ -35,16 +35,18 @@ from dfslib.wire.group import GroupBody
 
 _COMPACT_EVERY_S: Final = 2
 _TAILS_EVERY_S: Final = 60
-"""Logs that share blocks leave them in one round."""
+"""Append-only files that share blocks are all moved out of them in the same round."""
 _REPAIR_EVERY_S: Final = 0.5
 _SURPLUS_EVERY_S: Final = 0.5
 _SURVEY_EVERY_S: Final = 1
 _BALANCE_EVERY_S: Final = 1
 _DEATHS_EVERY_S: Final = 1
 _DEFER_S: Final = 1
-"""Small writes of a mount are brought to datanodes together so often."""
+"""How often the deferred small writes of mounts are moved to datanodes, as one batch."""
 _SYNC_EVERY_S: Final = 0.5
-"""Part of the second within which a mount's writes are durable. Only datanodes with unsynced blocks are asked."""
+"""Counts towards the second within which a mount's writes become durable. Only datanodes with unsynced blocks are
+contacted.
+"""
 
 
 class Blocks:
@@ -57,7 +59,7 @@ class Blocks:
         are_tokens_asked: Callable[[], bool],
         group: Callable[[], GroupBody],
     ) -> None:
-        """The last two are for `status`."""
+        """`are_tokens_asked` and `group` are only used to report the cluster's status."""
         engine, registry, session, trust = store.engine, peers.registry, peers.session, peers.trust
         keeper, chance, default = copies.keeper, given.ports.chance, given.replication
         wall_ns, monotonic_s = given.ports.clock
@@ -154,7 +156,7 @@ class Blocks:
 
         def doubted(node: NodeId) -> None:
             registry.slowed(node, monotonic_s())
-            registry.gave_up(node)  # it may have the block all the same: its next report tells
+            registry.gave_up(node)  # it may have stored the block anyway; its next block report will show
 
         confirming = Confirming(
             ask_for_proofs,

@@ -1,4 +1,4 @@
-"""How the metadata is found and opened, the copies of it on other machines, and what tells of its changes."""
+"""Builds metadata recovery, the metadata archive, the standby log, backups and the event feed."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _EVENTS_EVERY_S: Final = 60
 
 class Copies:
     def __init__(self, given: Given, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
-        """`on_open` is called when the metadata is served from then on."""
+        """`on_open` is called once the metadata is open, just before it is served."""
         settings, folder, clock, shared = given.settings, given.folder, given.ports.clock, given.shared
         disk, executor = given.ports.disk, given.ports.executor
         engine, registry = store.engine, peers.registry
@@ -44,7 +44,7 @@ class Copies:
         self.feed: Final = Feed(engine, folder / EVENTS, clock.monotonic_s, disk, executor)
         self.feed.resume()
 
-        def go_on() -> None:
+        def after_open() -> None:
             given.stamps.go_on_from(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
             record = engine.read(records.get_cluster)
             assert record is not None
@@ -59,8 +59,11 @@ class Copies:
             on_open()
 
         def is_newest() -> bool:
-            """Raft's log is taken for that: if all its folders were put back, the first datanode that comes ends their
-            service."""
+            """Return whether the shared log can be trusted to hold the latest commits.
+
+            A Raft log is always trusted. If every member's directory was rolled back, the first datanode to register
+            reveals that and the group stops serving.
+            """
             return shared is not None and (shared.is_newest or not settings["DFS_LOG_URL"])
 
         self.keeper: Final = Keeper(
@@ -73,12 +76,12 @@ class Copies:
             given.ports.chance,
             disk,
             Migration(engine, folder, store.guard.write_checkpoint, disk, clock.wall_ns).run,
-            # an empty log is a new cluster's, unless an operator has said that it was lost
+            # An empty shared log means a new cluster, unless the operator has declared the log lost.
             new_cluster=settings["DFS_NEW_CLUSTER"] or (shared is not None and not settings["DFS_LOG_BEGIN_ANEW"]),
             has_others=shared is not None,
             is_newest=is_newest,
             has_log_copy=has_log_copy,
-            on_open=go_on,
+            on_open=after_open,
         )
         self.shipper: Final = Shipper(
             peers.session,

@@ -1,4 +1,4 @@
-"""What clients ask for: files over HTTP, and the sessions of mounts."""
+"""Builds the client-facing services: the HTTP file API and mount sessions."""
 
 from __future__ import annotations
 
@@ -66,7 +66,8 @@ class Files:
             trust.reading,
             clients.is_good,
             clients.heard_by,
-            lambda: writer.room(2 * deferral.size_bytes),  # in blocks, and before that in copies of the metadata
+            # deferred bytes are stored twice: in the metadata archive, then in blocks
+            lambda: writer.room(2 * deferral.size_bytes),
         )
         self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
         delay_s, reclaiming = settings["DFS_GARBAGE_DELAY"], Reclaiming(registry, lambda: cluster.copied, monotonic_s)

@@ -1,4 +1,4 @@
-"""What all parts are made with."""
+"""The inputs shared by all of the namenode's subsystems."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ from dfslib.runtime.tasks import Tasks
 
 
 class Given(NamedTuple):
-    """`settings`: what DFS_* variables say. `shared`: the log of a group that this namenode leads; None where there is
-    one namenode."""
+    """The settings and runtime services that every subsystem is built with.
+
+    `settings` holds the DFS_* variables. `shared` is the log of the group that this namenode leads, or None for a
+    single namenode.
+    """
 
     settings: Mapping[str, Any]
     ports: Ports
@@ -24,39 +27,39 @@ class Given(NamedTuple):
 
     @property
     def folder(self) -> Path:
-        """Of the metadata."""
+        """The directory that holds the metadata."""
         path: Path = self.settings["DFS_DB_PATH"]
         return path
 
     @property
     def replication(self) -> int:
-        """Copies of each block, unless a file has a number of its own."""
+        """The default number of replicas per block. A file may override it."""
         number: int = self.settings["DFS_REPLICATION"]
         return number
 
     @property
     def keeps_alone(self) -> bool:
-        """Whether it takes small files while there are no datanodes: the log has them on several machines."""
+        """Whether small files are accepted with no datanode available. A shared log already replicates them."""
         return self.shared is not None
 
     @property
     def log_copies(self) -> int | None:
-        """Datanodes that are to follow the log, as SecondLog takes it. A group has its namenodes for that."""
+        """How many datanodes should keep a standby log. Zero in a group, whose log is already replicated."""
         number: int | None = self.settings["DFS_LOG_COPIES"]
         return number if self.shared is None else 0
 
     @property
     def relies_on_own_disk(self) -> bool:
-        """Whether an operator has said that the last changes need no other one, mounts' small writes among them."""
+        """Whether the operator accepts that the latest commits, small writes included, are on this disk only."""
         return self.shared is None and self.log_copies == 0
 
     def may_answer(self) -> bool:
-        """Whether no other namenode can lead the group at this moment."""
+        """Return whether this namenode is alone or holds the leader lease, so that no other can be serving."""
         return self.shared is None or self.shared.may_answer
 
 
 class Chore(NamedTuple):
-    """What is done again and again while the metadata is served."""
+    """Background work that runs every `every_s` seconds while the metadata is served."""
 
     run_once: Callable[[], Awaitable[object]]
     every_s: float

@@ -27,11 +27,11 @@ from dfslib.wire.messages import ClusterBody, MetadataBody
 _EVERY_S: Final = 0.5
 _CLOCKS_EVERY_S: Final = 10
 _SPEED_SAMPLES: Final = 60
-"""Repair's speed is the mean over about half a minute."""
+"""The repair rate is averaged over about half a minute."""
 _COMMIT_BYTES: Final = 64 << 20
 """With this much free again, a commit that found the disk full is expected to fit."""
 _ARCHIVE_SLACK_S: Final = 120.0
-"""Beyond DFS_CHECKPOINT_EVERY: the first checkpoint of a large store takes its time."""
+"""How late the archive may be, beyond DFS_CHECKPOINT_EVERY. The first checkpoint of a large store is slow."""
 
 
 class Monitor:
@@ -59,7 +59,7 @@ class Monitor:
         )
         self._followers = FollowerClocks(group, peers.tls, given.ports.clock.wall_ns)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
-        """When repair had made how many copies, while it is at work."""
+        """Samples of (time, total replicas made), taken while repair is busy."""
         self._archived: tuple[int | None, float] | None = None
         """The last archived commit, and when the archive was last seen to advance or to be complete."""
         self.chores: Final = (

@@ -1,4 +1,4 @@
-"""Who belongs to the cluster, and by what they are known."""
+"""Builds the registries of datanodes and exporters, and the keys and connections used to talk to them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dfslib.transfer.peer_session import open_peer_session
 
 class Peers:
     def __init__(self, given: Given, credentials: Credentials) -> None:
-        """In the event loop. Raises what `open_root` does."""
+        """Must be called in the event loop. Raises the errors of `open_root`."""
         settings, clock, chance = given.settings, given.ports.clock, given.ports.chance
         self.has_secret: Final = credentials.secret is not None
         self.root: Final = open_root(given.folder, credentials.secret, chance, given.ports.disk)

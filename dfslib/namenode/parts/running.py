@@ -1,4 +1,4 @@
-"""What datanodes, exporters and those who run the cluster ask for."""
+"""Builds the control plane: the routes used by datanodes, exporters and administrators."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from dfslib.namenode.upgrade import UpgradeRoutes
 
 _FIND_EVERY_S: Final = 1
 _LINES_EVERY_S: Final = 1
-"""Who reads from an exporter that has fallen silent hears of it this much later than the namenode knows it."""
+"""The longest delay between declaring an exporter unreachable and failing the reads that wait for it."""
 
 
 class Running:
@@ -61,7 +61,7 @@ class Running:
             copies.shipper.joined(node)
             blocks.unsynced.joined(node)
             blocks.writer.joined(node)
-            if given.shared is not None:  # who has led before may send it blocks yet, behind its first report
+            if given.shared is not None:  # blocks from the previous leader may arrive after its first report
                 registry.gave_up(node)
 
         finder = Finder(peers.session, engine, status.urls, wall_ns)

@@ -1,4 +1,4 @@
-"""The metadata's store, with who looks after it."""
+"""Builds the metadata engine and its verifier."""
 
 from __future__ import annotations
 
@@ -27,17 +27,19 @@ class Store:
         when_copied: Callable[[int, Callable[[], object]], object],
         on_stored: Callable[[], None],
     ) -> None:
-        """`cannot_commit` is told why its disk has failed. `disk_watch`, `may_read`: in a group. `when_copied`,
-        `on_stored`: as the engine's. Raises Unavailable where another namenode has the metadata, InputOutput,
-        OSError."""
+        """`cannot_commit` is called with the reason when the disk fails. `disk_watch` and `may_read` apply only in a
+        group. `when_copied` and `on_stored` are passed to the engine.
+
+        Raises Unavailable if another namenode has locked the metadata, and InputOutput or OSError on disk errors.
+        """
         folder, ports, shared = given.folder, given.ports, given.shared
         self.crashes: Final = Crashes(folder)
 
         def failed(error: Exception) -> None:
-            if not isinstance(error, Deposed):  # then the process begins anew by itself (group/member.py)
+            if not isinstance(error, Deposed):  # a deposed leader restarts by itself (group/member.py)
                 cannot_commit(str(error))
 
-        # These two know one another: the guard opens the engine, which tells it of damage.
+        # The dependency is mutual: the verifier opens the engine, and the engine reports damage to the verifier.
         self.guard: Final = Guard(
             folder,
             Checker(folder, lambda: self.engine.forget_dead_readers(), lambda: self.engine.shared_with_child()),
