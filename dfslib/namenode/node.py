@@ -1,11 +1,11 @@
 """The namenode, put together from its parts.
 
-    Store     the metadata's store, with who looks after it
-    Peers     who belongs to the cluster, and by what they are known
-    Copies    how the metadata is opened, its copies elsewhere, and what tells of changes
-    Blocks    where blocks go, and how many copies there are
-    Files     what clients ask for: files over HTTP, and the sessions of mounts
-    Running   what datanodes, exporters and those who run the cluster ask for
+    Store         the metadata engine and its verifier
+    Peers         the registries of datanodes and exporters, and their keys
+    Durability    metadata recovery, the archive, the standby log, backups and the event feed
+    Blocks        placement, writes, repair, balancing and compaction
+    Files         the HTTP file API and mount sessions
+    ControlPlane  the routes for datanodes, exporters and administrators
 
 Each may use those above it.
 """
@@ -42,11 +42,11 @@ from dfslib.namenode.group.member import GroupMember
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.operations.once import KEEP_S
 from dfslib.namenode.parts.blocks import Blocks
-from dfslib.namenode.parts.copies import Copies
+from dfslib.namenode.parts.context import NodeContext, PeriodicTask
+from dfslib.namenode.parts.control_plane import ControlPlane
+from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.files import Files
-from dfslib.namenode.parts.given import Chore, Given
 from dfslib.namenode.parts.peers import Peers
-from dfslib.namenode.parts.running import Running
 from dfslib.namenode.parts.store import Store
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
@@ -109,29 +109,29 @@ class NameNode:
         settings, ports, leadership = self._settings, self._ports, self._leadership
         shared = None if leadership is None else leadership.shared
         stamps = Stamps(ports.clock.wall_ns, ports.clock.monotonic_s, KEEP_S, ports.executor)
-        given = Given(settings, ports, stamps, Tasks(), shared)
+        context = NodeContext(settings, ports, stamps, Tasks(), shared)
         if shared is not None:
-            forget_other_leaders(given.folder)
+            forget_other_leaders(context.folder)
         else:
-            require_no_database(given.folder)
-            leave_group(given.folder, ports)
+            require_no_database(context.folder)
+            leave_group(context.folder, ports)
         is_serving = False
         """Nobody is answered before."""
 
         def may_read() -> bool:
-            return not is_serving or came_within_lease() or given.may_answer()
+            return not is_serving or came_within_lease() or context.may_answer()
 
         store = Store(
-            given,
+            context,
             None if leadership is None else leadership.disk_watch,
-            cannot_commit=lambda reason: copies.keeper.ending.cannot_commit(reason),
+            cannot_commit=lambda reason: durability.keeper.ending.cannot_commit(reason),
             may_read=may_read,
-            when_copied=lambda number, answer: copies.second_log.when_copied(number, answer),
-            on_stored=lambda: copies.sync_recent(),
+            when_copied=lambda number, answer: durability.second_log.when_copied(number, answer),
+            on_stored=lambda: durability.sync_recent(),
         )
         if shared is None:  # now that the folder is this process's
-            remove_id(given.folder, ports.disk)
-        peers = Peers(given, self._credentials)
+            remove_id(context.folder, ports.disk)
+        peers = Peers(context, self._credentials)
         clients = Clients(
             store.engine,
             peers.root,
@@ -144,43 +144,48 @@ class NameNode:
             settings["DFS_LIMIT_BYTES"],
             settings["DFS_LIMIT_SESSIONS"],
             ports.clock.monotonic_s,
-            lambda limit: running.metrics.refused(limit),
+            lambda limit: control.metrics.refused(limit),
         )
 
         def opened() -> None:
             clients.opened()
             files.sessions.load()  # before anybody changes what mounts of before may rely on still
 
-        copies = Copies(given, store, peers, opened)
-        blocks = Blocks(given, store, peers, copies, clients.are_asked, self._namenodes.standing)
-        files = Files(given, store, peers, copies, blocks, clients, limits)
-        running = Running(given, store, peers, copies, blocks, files, clients, self._policy, self._namenodes)
-        self._keeper, self._trust = copies.keeper, peers.trust
+        durability = Durability(context, store, peers, opened)
+        blocks = Blocks(context, store, peers, durability, clients.are_asked, self._namenodes.standing)
+        files = Files(context, store, peers, durability, blocks, clients, limits)
+        control = ControlPlane(context, store, peers, durability, blocks, files, clients, self._policy, self._namenodes)
+        self._keeper, self._trust = durability.keeper, peers.trust
 
         async def life(_: web.Application) -> AsyncIterator[None]:
             nonlocal is_serving
-            async with _open(given, store, peers, copies, blocks):
-                for chore in (*files.chores, *blocks.chores, *running.chores, *copies.chores):
-                    _spawn(given, copies.keeper.cluster, chore)
-                given.tasks.spawn(running.setup.announce(self._listens), "setup code")
+            async with _open(context, store, peers, durability, blocks):
+                for task in (
+                    *files.periodic_tasks,
+                    *blocks.periodic_tasks,
+                    *control.periodic_tasks,
+                    *durability.periodic_tasks,
+                ):
+                    _spawn(context, durability.keeper.cluster, task)
+                context.tasks.spawn(control.setup.announce(self._listens), "setup code")
                 is_serving = True
                 yield
             store.crashes.disarm()
 
         app = make_app(
-            [files.routes, running.routes],
-            running.metrics,
+            [files.routes, control.routes],
+            control.metrics,
             life,
-            copies.keeper.cluster,
-            running.authenticator.require_open,
-            lambda: blocks.deferral.check_space(given.replication),
+            durability.keeper.cluster,
+            control.authenticator.require_open,
+            lambda: blocks.deferral.check_space(context.replication),
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
             admission(
-                running.authenticator,
-                copies.keeper.cluster,
+                control.authenticator,
+                durability.keeper.cluster,
                 limits,
-                copies.second_log.before_change,
+                durability.second_log.before_change,
                 partial(free_for, store.engine, files.sessions.delegations),
             ),
             telling_refusals(ports.clock.monotonic_s, name_of),
@@ -188,9 +193,9 @@ class NameNode:
 
         async def end_what_waits(_: web.Application) -> None:
             blocks.orders.stop_waiting()
-            running.exporters.stop_waiting()
+            control.exporters.stop_waiting()
             peers.lines.cut_all()
-            copies.feed.stop()
+            durability.feed.stop()
             await files.sessions.close_connections()
 
         app.on_shutdown.append(end_what_waits)
@@ -211,16 +216,18 @@ class NameNode:
 
 
 @asynccontextmanager
-async def _open(given: Given, store: Store, peers: Peers, copies: Copies, blocks: Blocks) -> AsyncIterator[None]:
+async def _open(
+    context: NodeContext, store: Store, peers: Peers, durability: Durability, blocks: Blocks
+) -> AsyncIterator[None]:
     """The metadata, and what goes on from before it is served."""
-    shared, tasks, keeper, shipper = given.shared, given.tasks, copies.keeper, copies.shipper
+    shared, tasks, keeper, shipper = context.shared, context.tasks, durability.keeper, durability.shipper
 
     def note_end() -> None:
         if keeper.cluster.state is State.OPEN:
             store.guard.closing(keeper.cluster.epoch, store.engine.history.head.number)
 
     async with AsyncExitStack() as stack:
-        stack.callback(copies.feed.close)
+        stack.callback(durability.feed.close)
         if shared is None:
             stack.callback(store.engine.close)
             stack.callback(note_end)
@@ -235,21 +242,21 @@ async def _open(given: Given, store: Store, peers: Peers, copies: Copies, blocks
         except DfsError as error:
             if store.guard.has_met_damage:  # the next start looks into that first
                 raise StartAgain(str(error)) from error
-            if given.may_answer():
+            if context.may_answer():
                 raise
             raise StartAgain(f"another namenode may lead the group: {error}") from error
         store.crashes.arm()
         shipper.begin()
-        copies.backups.begin()
+        durability.backups.begin()
         tasks.spawn(keeper.run_until_open(), "opening")
         tasks.spawn(store.guard.watch(), "verification")
-        tasks.spawn(copies.second_log.run(), "second log")
+        tasks.spawn(durability.second_log.run(), "second log")
         yield
 
 
-def _spawn(given: Given, cluster: Cluster, chore: Chore) -> None:
+def _spawn(context: NodeContext, cluster: Cluster, task: PeriodicTask) -> None:
     async def when_open() -> None:
-        if cluster.state is State.OPEN and given.may_answer():
-            await chore.run_once()
+        if cluster.state is State.OPEN and context.may_answer():
+            await task.run_once()
 
-    given.tasks.spawn(run_forever(when_open, chore.every_s, chore.name), chore.name)
+    context.tasks.spawn(run_forever(when_open, task.every_s, task.name), task.name)

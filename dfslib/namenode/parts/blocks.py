@@ -18,8 +18,8 @@ from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.membership.deaths import Deaths
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.namespace.copies import wanted_copies
-from dfslib.namenode.parts.copies import Copies
-from dfslib.namenode.parts.given import Chore, Given
+from dfslib.namenode.parts.context import NodeContext, PeriodicTask
+from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.repair.balancer import Balancer
@@ -52,17 +52,17 @@ contacted.
 class Blocks:
     def __init__(
         self,
-        given: Given,
+        context: NodeContext,
         store: Store,
         peers: Peers,
-        copies: Copies,
+        durability: Durability,
         are_tokens_asked: Callable[[], bool],
         group: Callable[[], GroupBody],
     ) -> None:
         """`are_tokens_asked` and `group` are only used to report the cluster's status."""
         engine, registry, session, trust = store.engine, peers.registry, peers.session, peers.trust
-        keeper, chance, default = copies.keeper, given.ports.chance, given.replication
-        wall_ns, monotonic_s = given.ports.clock
+        keeper, chance, default = durability.keeper, context.ports.chance, context.replication
+        wall_ns, monotonic_s = context.ports.clock
         self.orders: Final = Orders()
         self.in_flight: Final = InFlight(monotonic_s)
         new_id = BlockIds(wall_ns, chance)
@@ -106,7 +106,7 @@ class Blocks:
             self.orders,
             self.repair,
             Selection(engine, wanted, self.in_flight, monotonic_s),
-            Throttle(given.settings["DFS_BALANCE_RATE"]),
+            Throttle(context.settings["DFS_BALANCE_RATE"]),
             monotonic_s,
             obstacle=obstacle,
             is_dropping=lambda: surplus.is_busy,
@@ -116,12 +116,12 @@ class Blocks:
             registry,
             self.in_flight,
             Discarding(engine, self.orders, self.in_flight),
-            given.tasks,
+            context.tasks,
             new_id,
             monotonic_s,
             replication=default,
-            min_replicas=given.settings["DFS_MIN_REPLICAS"],
-            stall_timeout_s=given.settings["DFS_STALL_TIMEOUT"],
+            min_replicas=context.settings["DFS_MIN_REPLICAS"],
+            stall_timeout_s=context.settings["DFS_STALL_TIMEOUT"],
             on_short=self.repair.changed,
             on_doubt=lambda node, block: self.unsynced.doubt(node, block),
             writing=trust.writing,
@@ -140,7 +140,7 @@ class Blocks:
         self.status: Final = ClusterStatus(
             engine,
             keeper,
-            copies.second_log,
+            durability.second_log,
             store.guard,
             registry,
             self.writer.required,
@@ -151,7 +151,7 @@ class Blocks:
             peers.exporters,
             group,
             lambda: self.deferral.size_alone,
-            relies_on_own_disk=given.relies_on_own_disk,
+            relies_on_own_disk=context.relies_on_own_disk,
         )
 
         def doubted(node: NodeId) -> None:
@@ -167,15 +167,17 @@ class Blocks:
         )
         mover = Mover(engine, self.writer, confirming.confirm)
         compaction = Compaction(session, engine, self.writer, mover, self.status.urls)
-        self.deferral: Final = Deferral(engine, self.writer, mover, new_id, keeps_without_datanodes=given.keeps_alone)
-        self.chores: Final = (
-            Chore(self.repair.run_once, _REPAIR_EVERY_S, "repair"),
-            Chore(surplus.run_once, _SURPLUS_EVERY_S, "surplus"),
-            Chore(self.survey.run_once, _SURVEY_EVERY_S, "survey"),
-            Chore(self.balancer.run_once, _BALANCE_EVERY_S, "balance"),
-            Chore(compaction.run_once, _COMPACT_EVERY_S, "compaction"),
-            Chore(compaction.merge_tails, _TAILS_EVERY_S, "tails"),
-            Chore(self.deferral.run_once, _DEFER_S, "deferral"),
-            Chore(self.unsynced.run_once, _SYNC_EVERY_S, "sync"),
-            Chore(Deaths(engine, registry, monotonic_s).run_once, _DEATHS_EVERY_S, "deaths"),
+        self.deferral: Final = Deferral(
+            engine, self.writer, mover, new_id, keeps_without_datanodes=context.works_without_datanodes
+        )
+        self.periodic_tasks: Final = (
+            PeriodicTask(self.repair.run_once, _REPAIR_EVERY_S, "repair"),
+            PeriodicTask(surplus.run_once, _SURPLUS_EVERY_S, "surplus"),
+            PeriodicTask(self.survey.run_once, _SURVEY_EVERY_S, "survey"),
+            PeriodicTask(self.balancer.run_once, _BALANCE_EVERY_S, "balance"),
+            PeriodicTask(compaction.run_once, _COMPACT_EVERY_S, "compaction"),
+            PeriodicTask(compaction.merge_tails, _TAILS_EVERY_S, "tails"),
+            PeriodicTask(self.deferral.run_once, _DEFER_S, "deferral"),
+            PeriodicTask(self.unsynced.run_once, _SYNC_EVERY_S, "sync"),
+            PeriodicTask(Deaths(engine, registry, monotonic_s).run_once, _DEATHS_EVERY_S, "deaths"),
         )

@@ -26,8 +26,8 @@ from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.files.whereabouts import WhereaboutsRoutes
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.parts.blocks import Blocks
-from dfslib.namenode.parts.copies import Copies
-from dfslib.namenode.parts.given import Chore, Given
+from dfslib.namenode.parts.context import NodeContext, PeriodicTask
+from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.sessions.app import SessionRoutes
@@ -48,11 +48,18 @@ _UPLOADS_EVERY_S: Final = 60
 
 class Files:
     def __init__(
-        self, given: Given, store: Store, peers: Peers, copies: Copies, blocks: Blocks, clients: Clients, limits: Limits
+        self,
+        context: NodeContext,
+        store: Store,
+        peers: Peers,
+        durability: Durability,
+        blocks: Blocks,
+        clients: Clients,
+        limits: Limits,
     ) -> None:
-        settings, chance, stamp = given.settings, given.ports.chance, given.stamps.now
-        wall_ns, monotonic_s = given.ports.clock
-        engine, registry, trust, cluster = store.engine, peers.registry, peers.trust, copies.keeper.cluster
+        settings, chance, stamp = context.settings, context.ports.chance, context.stamps.now
+        wall_ns, monotonic_s = context.ports.clock
+        engine, registry, trust, cluster = store.engine, peers.registry, peers.trust, durability.keeper.cluster
         writer, deferral, status = blocks.writer, blocks.deferral, blocks.status
         self.sessions: Final = Sessions(
             engine,
@@ -62,7 +69,7 @@ class Files:
             monotonic_s,
             stamp,
             chance,
-            given.ports.executor,
+            context.ports.executor,
             trust.reading,
             clients.is_good,
             clients.heard_by,
@@ -78,10 +85,10 @@ class Files:
             engine,
             blocks.orders,
             blocks.in_flight,
-            Clocks(wall_ns, monotonic_s, given.stamps),
+            Clocks(wall_ns, monotonic_s, context.stamps),
             delay_s,
             readers,
-            lambda: copies.keeper.safe_mode.held,
+            lambda: durability.keeper.safe_mode.held,
             reclaiming.assess,
         )
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
@@ -89,7 +96,7 @@ class Files:
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.lines.session, peers.exporters, trust, monotonic_s)
         packer, asking, entries = (
-            Packer(writer, given.tasks),
+            Packer(writer, context.tasks),
             Asking(self.sessions.locks.check),
             Entries(engine, Steps(engine)),
         )
@@ -105,18 +112,18 @@ class Files:
                 Delegated(engine, service, self.sessions, asking, deferral),
             ),
             cluster,
-            given.tasks,
+            context.tasks,
             limits,
-            given.may_answer,
-            given.ports.clock,
+            context.may_answer,
+            context.ports.clock,
             count=self.traffic.count_mount,
         )
         receiver = Receiver(writer, packer)
         uploads = Uploads(engine, monotonic_s, lambda: chance.randbytes(16).hex())
 
         def is_log_enough() -> bool:
-            is_one_disk_enough = given.relies_on_own_disk and given.settings["DFS_MIN_REPLICAS"] is None
-            return given.keeps_alone or is_one_disk_enough or copies.second_log.node is not None
+            is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
+            return context.works_without_datanodes or is_one_disk_enough or durability.second_log.node is not None
 
         file_routes = FileRoutes(
             engine,
@@ -148,8 +155,8 @@ class Files:
             *self.traffic.routes(),
             *RelayRoutes(exported, trust).routes(),
         ]
-        self.chores: Final = (
-            Chore(collector.run_once, _COLLECT_EVERY_S, "garbage"),
-            Chore(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
-            Chore(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
+        self.periodic_tasks: Final = (
+            PeriodicTask(collector.run_once, _COLLECT_EVERY_S, "garbage"),
+            PeriodicTask(self.sessions.tick, _SESSIONS_EVERY_S, "sessions"),
+            PeriodicTask(uploads.expire, _UPLOADS_EVERY_S, "uploads"),
         )

@@ -15,8 +15,8 @@ from dfslib.namenode.health.follower_clocks import FollowerClocks
 from dfslib.namenode.health.rules import assess
 from dfslib.namenode.metadata.failures import FULL_BYTES
 from dfslib.namenode.parts.blocks import Blocks
-from dfslib.namenode.parts.copies import Copies
-from dfslib.namenode.parts.given import Chore, Given
+from dfslib.namenode.parts.context import NodeContext, PeriodicTask
+from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.sessions.mounts import mounts_of
@@ -37,35 +37,35 @@ _ARCHIVE_SLACK_S: Final = 120.0
 class Monitor:
     def __init__(
         self,
-        given: Given,
+        context: NodeContext,
         store: Store,
         peers: Peers,
-        copies: Copies,
+        durability: Durability,
         blocks: Blocks,
         sessions: Sessions,
         count_waiting: Callable[[], int],
         group: Callable[[], GroupBody],
     ) -> None:
-        self._given = given
+        self._context = context
         self._engine = store.engine
         self._registry = peers.registry
-        self._keeper = copies.keeper
+        self._keeper = durability.keeper
         self._blocks = blocks
         self._sessions = sessions
         self._count_waiting = count_waiting
-        self._monotonic = given.ports.clock.monotonic_s
+        self._monotonic = context.ports.clock.monotonic_s
         self._census = Census(
-            store.engine, peers.registry, given.replication, self._monotonic, lambda: blocks.repair.progress
+            store.engine, peers.registry, context.replication, self._monotonic, lambda: blocks.repair.progress
         )
-        self._followers = FollowerClocks(group, peers.tls, given.ports.clock.wall_ns)
+        self._followers = FollowerClocks(group, peers.tls, context.ports.clock.wall_ns)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
         """Samples of (time, total replicas made), taken while repair is busy."""
         self._archived: tuple[int | None, float] | None = None
         """The last archived commit, and when the archive was last seen to advance or to be complete."""
-        self.chores: Final = (
-            Chore(self._census.run_once, _EVERY_S, "census"),
-            Chore(self._sample, _EVERY_S, "health"),
-            Chore(self._followers.run_once, _CLOCKS_EVERY_S, "clocks"),
+        self.periodic_tasks: Final = (
+            PeriodicTask(self._census.run_once, _EVERY_S, "census"),
+            PeriodicTask(self._sample, _EVERY_S, "health"),
+            PeriodicTask(self._followers.run_once, _CLOCKS_EVERY_S, "clocks"),
         )
 
     async def _sample(self) -> None:
@@ -116,7 +116,7 @@ class Monitor:
     def _metadata_space(self) -> Space | None:
         """Return None if the disk does not answer."""
         try:
-            space = self._given.ports.disk.space(self._given.folder)
+            space = self._context.ports.disk.space(self._context.folder)
         except OSError:
             return None
         return Space(space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize)
@@ -127,7 +127,7 @@ class Monitor:
         if space.free_bytes < (_COMMIT_BYTES if self._engine.was_full else FULL_BYTES):
             return "the namenode's disk is full"
         try:
-            self._blocks.deferral.check_space(self._given.replication)
+            self._blocks.deferral.check_space(self._context.replication)
         except (NoSpace, NotEnoughDatanodes) as error:
             return error.message
         return ""
@@ -136,7 +136,7 @@ class Monitor:
         if self._archived is None or metadata.small_files is not None:
             return 0.0
         age_s = self._monotonic() - self._archived[1]
-        return age_s if age_s > self._given.settings["DFS_CHECKPOINT_EVERY"] + _ARCHIVE_SLACK_S else 0.0
+        return age_s if age_s > self._context.settings["DFS_CHECKPOINT_EVERY"] + _ARCHIVE_SLACK_S else 0.0
 
     def _refused(self) -> str:
         now_s = self._monotonic()

@@ -9,17 +9,17 @@ from dfslib.namenode.exports.exporters import Exporters
 from dfslib.namenode.exports.lines import Lines
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.membership.trust import Trust
-from dfslib.namenode.parts.given import Given
+from dfslib.namenode.parts.context import NodeContext
 from dfslib.namenode.root_key import open_root
 from dfslib.transfer.peer_session import open_peer_session
 
 
 class Peers:
-    def __init__(self, given: Given, credentials: Credentials) -> None:
+    def __init__(self, context: NodeContext, credentials: Credentials) -> None:
         """Must be called in the event loop. Raises the errors of `open_root`."""
-        settings, clock, chance = given.settings, given.ports.clock, given.ports.chance
+        settings, clock, chance = context.settings, context.ports.clock, context.ports.chance
         self.has_secret: Final = credentials.secret is not None
-        self.root: Final = open_root(given.folder, credentials.secret, chance, given.ports.disk)
+        self.root: Final = open_root(context.folder, credentials.secret, chance, context.ports.disk)
         self.registry: Final = Registry(settings["DFS_SUSPECT_AFTER"], settings["DFS_DEAD_AFTER"])
         self.exporters: Final = Exporters(settings["DFS_SUSPECT_AFTER"])
         self.trust: Final = Trust(self.root, clock, chance, self.registry.standings.accepts, has_secret=self.has_secret)

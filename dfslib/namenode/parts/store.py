@@ -10,7 +10,7 @@ from dfslib.namenode.group.leading import agreeing, giving_way
 from dfslib.namenode.group.port import Deposed
 from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
-from dfslib.namenode.parts.given import Given
+from dfslib.namenode.parts.context import NodeContext
 from dfslib.namenode.verification.checking import Checker
 from dfslib.namenode.verification.crashes import Crashes
 from dfslib.namenode.verification.guard import Guard
@@ -20,7 +20,7 @@ from dfslib.version import FORMAT_VERSION
 class Store:
     def __init__(
         self,
-        given: Given,
+        context: NodeContext,
         disk_watch: DiskWatch | None,
         cannot_commit: Callable[[str], None],
         may_read: Callable[[], bool],
@@ -32,7 +32,7 @@ class Store:
 
         Raises Unavailable if another namenode has locked the metadata, and InputOutput or OSError on disk errors.
         """
-        folder, ports, shared = given.folder, given.ports, given.shared
+        folder, ports, shared = context.folder, context.ports, context.shared
         self.crashes: Final = Crashes(folder)
 
         def failed(error: Exception) -> None:

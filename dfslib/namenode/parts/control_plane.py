@@ -26,9 +26,9 @@ from dfslib.namenode.membership.app import ClusterRoutes
 from dfslib.namenode.metrics import Metrics
 from dfslib.namenode.page.app import PageRoutes
 from dfslib.namenode.parts.blocks import Blocks
-from dfslib.namenode.parts.copies import Copies
+from dfslib.namenode.parts.context import NodeContext, PeriodicTask
+from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.files import Files
-from dfslib.namenode.parts.given import Chore, Given
 from dfslib.namenode.parts.monitor import Monitor
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
@@ -40,28 +40,28 @@ _LINES_EVERY_S: Final = 1
 """The longest delay between declaring an exporter unreachable and failing the reads that wait for it."""
 
 
-class Running:
+class ControlPlane:
     def __init__(
         self,
-        given: Given,
+        context: NodeContext,
         store: Store,
         peers: Peers,
-        copies: Copies,
+        durability: Durability,
         blocks: Blocks,
         files: Files,
         clients: Clients,
         policy: Policy,
         namenodes: NamenodeRoutes,
     ) -> None:
-        engine, registry, trust, keeper = store.engine, peers.registry, peers.trust, copies.keeper
-        settings, status, repair = given.settings, blocks.status, blocks.repair
-        wall_ns, monotonic_s = given.ports.clock
+        engine, registry, trust, keeper = store.engine, peers.registry, peers.trust, durability.keeper
+        settings, status, repair = context.settings, blocks.status, blocks.repair
+        wall_ns, monotonic_s = context.ports.clock
 
         def joined(node: NodeId) -> None:
-            copies.shipper.joined(node)
+            durability.shipper.joined(node)
             blocks.unsynced.joined(node)
             blocks.writer.joined(node)
-            if given.shared is not None:  # blocks from the previous leader may arrive after its first report
+            if context.shared is not None:  # blocks from the previous leader may arrive after its first report
                 registry.gave_up(node)
 
         finder = Finder(peers.session, engine, status.urls, wall_ns)
@@ -78,9 +78,9 @@ class Running:
             clients.had_token,
         )
         monitor = Monitor(
-            given, store, peers, copies, blocks, files.sessions, acceptance.count_waiting, namenodes.standing
+            context, store, peers, durability, blocks, files.sessions, acceptance.count_waiting, namenodes.standing
         )
-        self.setup: Final = SetupCode(clients, keeper.cluster, given.ports.chance, monotonic_s)
+        self.setup: Final = SetupCode(clients, keeper.cluster, context.ports.chance, monotonic_s)
         self.authenticator: Final = Authenticator(policy, clients, keeper.cluster, self.setup)
         cluster_routes = ClusterRoutes(
             engine,
@@ -99,7 +99,7 @@ class Running:
             monotonic_s,
             wall_ns,
             joined,
-            copies.second_log.await_first_follower,
+            durability.second_log.await_first_follower,
             files.sessions.tell_nodes,
             blocks.writer.lost_at,
             files.traffic.count_downloads,
@@ -118,10 +118,16 @@ class Running:
             files.sessions.delegations,
         )
         self.metrics: Final = Metrics(
-            monitor.facts, status.df, status.metadata, copies.shipper, namenodes.standing, files.sessions, files.traffic
+            monitor.facts,
+            status.df,
+            status.metadata,
+            durability.shipper,
+            namenodes.standing,
+            files.sessions,
+            files.traffic,
         )
         activity = Activity(registry, lambda: self.metrics.requests)
-        backups = BackupRoutes(copies.backups, keeper, monitor.cluster, given.tasks, settings["DFS_BODY_TIMEOUT"])
+        backups = BackupRoutes(durability.backups, keeper, monitor.cluster, context.tasks, settings["DFS_BODY_TIMEOUT"])
         self.routes: Final[list[web.RouteDef]] = [
             *cluster_routes.routes(),
             *BalanceRoutes(blocks.balancer).routes(),
@@ -130,12 +136,12 @@ class Running:
             *UpgradeRoutes(registry, files.sessions, monotonic_s).routes(),
             *self.exporters.routes(),
             *backups.routes(),
-            *EventRoutes(copies.feed, engine, keeper.cluster, clients).routes(),
-            *TokenRoutes(engine, clients, keeper.cluster, self.setup, wall_ns, given.ports.chance).routes(),
+            *EventRoutes(durability.feed, engine, keeper.cluster, clients).routes(),
+            *TokenRoutes(engine, clients, keeper.cluster, self.setup, wall_ns, context.ports.chance).routes(),
         ]
-        self.chores: Final = (
-            Chore(finder.run_once, _FIND_EVERY_S, "finding"),
-            Chore(activity.run_once, ACTIVITY_EVERY_S, "activity"),
-            Chore(peers.lines.run_once, _LINES_EVERY_S, "lines"),
-            *monitor.chores,
+        self.periodic_tasks: Final = (
+            PeriodicTask(finder.run_once, _FIND_EVERY_S, "finding"),
+            PeriodicTask(activity.run_once, ACTIVITY_EVERY_S, "activity"),
+            PeriodicTask(peers.lines.run_once, _LINES_EVERY_S, "lines"),
+            *monitor.periodic_tasks,
         )

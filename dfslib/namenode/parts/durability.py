@@ -22,7 +22,7 @@ from dfslib.namenode.metadata.local_log import find_logged
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import get_generation
 from dfslib.namenode.operations.once import last_stamp
-from dfslib.namenode.parts.given import Chore, Given
+from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.verification.guard import COPIES
@@ -30,14 +30,14 @@ from dfslib.namenode.verification.guard import COPIES
 _EVENTS_EVERY_S: Final = 60
 
 
-class Copies:
-    def __init__(self, given: Given, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
+class Durability:
+    def __init__(self, context: NodeContext, store: Store, peers: Peers, on_open: Callable[[], None]) -> None:
         """`on_open` is called once the metadata is open, just before it is served."""
-        settings, folder, clock, shared = given.settings, given.folder, given.ports.clock, given.shared
-        disk, executor = given.ports.disk, given.ports.executor
+        settings, folder, clock, shared = context.settings, context.folder, context.ports.clock, context.shared
+        disk, executor = context.ports.disk, context.ports.executor
         engine, registry = store.engine, peers.registry
         recent = Recent(folder / RECENT, disk, executor)
-        has_log_copy = given.log_copies != 0
+        has_log_copy = context.log_copies != 0
         self.sync_recent: Final[Callable[[], None]] = recent.sync if has_log_copy else lambda: None
         journal = Journal(clock.wall_ns, recent, executor)
         engine.journal(journal.committed)
@@ -45,7 +45,7 @@ class Copies:
         self.feed.resume()
 
         def after_open() -> None:
-            given.stamps.go_on_from(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
+            context.stamps.go_on_from(engine.read(lambda txn: last_stamp(txn, clock.wall_ns())))
             record = engine.read(records.get_cluster)
             assert record is not None
             journal.keep(record.cluster_id, record.epoch, record.format, engine.history)
@@ -73,7 +73,7 @@ class Copies:
             registry,
             folder,
             clock,
-            given.ports.chance,
+            context.ports.chance,
             disk,
             Migration(engine, folder, store.guard.write_checkpoint, disk, clock.wall_ns).run,
             # An empty shared log means a new cluster, unless the operator has declared the log lost.
@@ -101,12 +101,12 @@ class Copies:
             registry,
             lambda: self.keeper.cluster.epoch,
             clock.monotonic_s,
-            given.ports.chance,
+            context.ports.chance,
             executor,
-            copies=given.log_copies,
+            copies=context.log_copies,
         )
-        self.chores: Final = (
-            Chore(self.feed.run_once, _EVENTS_EVERY_S, "events"),
-            Chore(self.keeper.safe_mode.run_once, COUNT_EVERY_S, "safe mode"),
-            Chore(self.shipper.run_once, settings["DFS_CHECKPOINT_EVERY"], "checkpoint"),
+        self.periodic_tasks: Final = (
+            PeriodicTask(self.feed.run_once, _EVENTS_EVERY_S, "events"),
+            PeriodicTask(self.keeper.safe_mode.run_once, COUNT_EVERY_S, "safe mode"),
+            PeriodicTask(self.shipper.run_once, settings["DFS_CHECKPOINT_EVERY"], "checkpoint"),
         )

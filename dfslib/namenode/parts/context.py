@@ -12,7 +12,7 @@ from dfslib.runtime.stamps import Stamps
 from dfslib.runtime.tasks import Tasks
 
 
-class Given(NamedTuple):
+class NodeContext(NamedTuple):
     """The settings and runtime services that every subsystem is built with.
 
     `settings` holds the DFS_* variables. `shared` is the log of the group that this namenode leads, or None for a
@@ -38,7 +38,7 @@ class Given(NamedTuple):
         return number
 
     @property
-    def keeps_alone(self) -> bool:
+    def works_without_datanodes(self) -> bool:
         """Whether small files are accepted with no datanode available. A shared log already replicates them."""
         return self.shared is not None
 
@@ -58,7 +58,7 @@ class Given(NamedTuple):
         return self.shared is None or self.shared.may_answer
 
 
-class Chore(NamedTuple):
+class PeriodicTask(NamedTuple):
     """Background work that runs every `every_s` seconds while the metadata is served."""
 
     run_once: Callable[[], Awaitable[object]]
