@@ -1,4 +1,4 @@
-"""The datanode's HTTP application: routes to handlers, errors to answers, health and metrics."""
+"""The datanode's HTTP application: routes, error mapping, health check and metrics."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dfslib.datanode.web.admission import admitted
 from dfslib.datanode.web.archive_routes import get_batch, get_tree
 from dfslib.datanode.web.block_routes import delete_block, get_block, get_part, put_block, sync_blocks
 from dfslib.datanode.web.file_routes import get_file
-from dfslib.datanode.web.log_routes import close_with, follow_log, get_log
+from dfslib.datanode.web.log_routes import close_sockets_on_shutdown, follow_log, get_log
 from dfslib.datanode.web.metadata_routes import delete_metadata, get_metadata, list_metadata, put_metadata
 from dfslib.datanode.web.proof_routes import prove_blocks
 from dfslib.datanode.web.reads import get_blocks
@@ -35,14 +35,11 @@ def make_app(
     origins: Origins,
     monotonic: Callable[[], float],
 ) -> web.Application:
-    """The application; `services` is entered when it starts and left when it ends.
-
-    Raises from its start what `services` raises.
-    """
+    """Build the application. It enters `services` at startup, propagating any error, and exits it at shutdown."""
     app = web.Application(middlewares=[answering(telling_refusals(monotonic)), guard(names, origins), admitted])
     app.on_response_prepare.append(origins.tell)
 
-    async def life(running: web.Application) -> AsyncIterator[None]:
+    async def lifespan(running: web.Application) -> AsyncIterator[None]:
         async with services() as made:
             running[SERVICES] = made
             yield
@@ -53,14 +50,14 @@ def make_app(
         if not is_registered():
             raise Unavailable("not registered with the namenode yet")
         if routes.READY in request.query:
-            raise Unavailable("the cluster has not been whole since this datanode started")
+            raise Unavailable("the cluster has not been fully replicated since this datanode started")
         return answer_json(messages.HealthBody("ok"))
 
     async def metrics(request: web.Request) -> web.Response:
         return web.Response(body=request.app[SERVICES].metrics.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    app.cleanup_ctx.append(life)
-    close_with(app)
+    app.cleanup_ctx.append(lifespan)
+    close_sockets_on_shutdown(app)
     add_routes(
         app,
         [

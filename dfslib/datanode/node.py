@@ -1,4 +1,4 @@
-"""The datanode as a whole: its settings, what it is made of, and the order in which that starts and ends."""
+"""The datanode: its settings, its components, and their startup and shutdown order."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from dfslib.datanode.store.block_store import BlockStore, Finding
 from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.metadata_files import MetadataFiles
 from dfslib.datanode.store.mount_points import MountPoints
-from dfslib.datanode.store.second_log import SecondLog
+from dfslib.datanode.store.standby_log import StandbyLog
 from dfslib.datanode.store.volume import Volume
 from dfslib.datanode.store.volume_sync import NOTE_EVERY_S, VolumeSync
 from dfslib.datanode.trust import Trust
@@ -62,9 +62,9 @@ from dfslib.wire.versions import Role
 log = logging.getLogger("dfs.datanode")
 
 _DISK_THREADS: Final = 16
-"""Enough requests in the disk's queue to keep an SSD busy; more would only take turns."""
-_STAYS_MAX: Final = _DISK_THREADS // 2
-"""Of those that stay with a connection: the others' work never waits for these."""
+"""Enough concurrent requests to keep an SSD busy."""
+_CONNECTION_THREADS_MAX: Final = _DISK_THREADS // 2
+"""Maximum number of disk threads that hold a connection, so that other work always has threads left."""
 
 
 @dataclass(frozen=True)
@@ -84,13 +84,13 @@ class Settings:
     secret_file: str = ""
     tls: TlsFiles = NO_FILES
     local_folder: Path | None = None
-    """Of its socket for mounts of its host."""
+    """Directory of the Unix socket for mounts on the same host."""
     is_public: bool = False
     """Whether it listens on anything but loopback."""
     token: str | Path | None = field(default=None, repr=False)
     domain: str | None = None
     state_folder: Path | None = None
-    """For notes that must outlive the volume (store/mount_points.py)."""
+    """Directory for state that must outlive the volume (store/mount_points.py)."""
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Settings:
@@ -129,7 +129,7 @@ class DataNode:
 
     role: ClassVar[Role] = Role.DATANODE
     event_loop: ClassVar[str] = "asyncio"
-    """uvloop has no sendfile, and blocks are sent with it."""
+    """Blocks are sent with sendfile, which uvloop lacks."""
 
     def __init__(self, settings: Settings, ports: Ports = SYSTEM) -> None:
         self._settings: Final = settings
@@ -143,11 +143,11 @@ class DataNode:
 
     @classmethod
     def from_env(cls, env: Mapping[str, str], ports: Ports = SYSTEM) -> DataNode:
-        """Raises ConfigError; touches nothing."""
+        """Create a datanode from its environment variables. Raises ConfigError."""
         return cls(Settings.from_env(env), ports)
 
     def app(self) -> web.Application:
-        """The application. Its start raises ForeignVolume or OSError where the volume cannot be used."""
+        """Build the HTTP application. Its startup raises ForeignVolume or OSError if the volume is unusable."""
         return make_app(
             self._services,
             self._is_registered,
@@ -158,7 +158,7 @@ class DataNode:
         )
 
     def connection(self, inner: asyncio.Protocol) -> asyncio.Protocol:
-        """Short requests for blocks are answered before the framework sees them."""
+        """Wrap aiohttp's protocol with the fast path for small block requests."""
         return ShortRequests(inner, self._running_services, self._names, self._ports.executor)
 
     def _is_registered(self) -> bool:
@@ -169,10 +169,10 @@ class DataNode:
         return self._running
 
     async def run_while_serving(self) -> None:
-        """Keep the namenode informed, from when the socket accepts until cancelled.
+        """Register with the namenode and send heartbeats until cancelled. Call once the socket accepts connections.
 
-        Raises ForeignVolume if the volume is gone or is another cluster's, and Fenced if another process is this
-        datanode. The process must end then.
+        Raises ForeignVolume if the volume is gone or belongs to another cluster, and Fenced if another process has
+        taken over this node ID. The process must then exit.
         """
         if self._registration is None:
             raise RuntimeError("the application has not been started")
@@ -191,7 +191,7 @@ class DataNode:
             self._secret.keys = tuple(keys)
 
     async def before_stop(self) -> None:
-        """Say good-bye to the namenode; `run_while_serving` has ended."""
+        """Deregister from the namenode. Called after `run_while_serving` has ended."""
         if self._registration is not None:
             await self._registration.leave()
 
@@ -211,7 +211,7 @@ class DataNode:
 
             def on_finding(block: BlockId, finding: Finding) -> None:
                 if door is not None and finding is not Finding.UNEXPECTED:
-                    door.withdraw(block)  # first: whoever else hears of it finds the mounts told
+                    door.withdraw(block)  # first, so that mounts are notified before anyone else
                 metrics.findings[finding].inc()
                 if finding is not Finding.UNEXPECTED:
                     losses.add(block)
@@ -224,12 +224,12 @@ class DataNode:
             stack.callback(store.close)
             sync = await asyncio.to_thread(VolumeSync, store, volume.pinned, clock, executor, is_told=losses.is_told)
             stack.callback(sync.close)
-            # Ended before the volume is unlocked: whatever still writes is waited for.
+            # Closed before the volume is unlocked, which waits for running writes.
             pool = stack.enter_context(executor.pool(_DISK_THREADS, "disk"))
             tasks = Tasks()
             stack.push_async_callback(tasks.close)
             note_synced = partial(asyncio.get_running_loop().run_in_executor, pool, sync.note_synced)
-            tasks.spawn(run_forever(note_synced, NOTE_EVERY_S, "note what is synced"), "note what is synced")
+            tasks.spawn(run_forever(note_synced, NOTE_EVERY_S, "record sync progress"), "record sync progress")
             usage = store.usage()
             log.info(event("volume open", root=volume.root, node=volume.node_id, blocks=usage.blocks, used=usage.used))
             metrics.watch(store)
@@ -253,16 +253,16 @@ class DataNode:
                 executor,
                 on_bad=lambda _: metrics.bad_metadata.inc(),
             )
-            second_log = await asyncio.to_thread(
-                SecondLog, volume.pinned, store.require_metadata_space, lambda: volume.epoch, disk, executor
+            standby_log = await asyncio.to_thread(
+                StandbyLog, volume.pinned, store.require_metadata_space, lambda: volume.epoch, disk, executor
             )
-            stack.callback(second_log.close)
+            stack.callback(standby_log.close)
             log_thread = WorkerThread(executor, "log")
             stack.callback(log_thread.close)
 
             def position() -> str:
                 known = metadata.position
-                return max(known.value, second_log.position) if known.is_known else ""
+                return max(known.value, standby_log.position) if known.is_known else ""
 
             downloads = Downloads(clock.monotonic_s)
             self._registration = Registration(
@@ -283,7 +283,7 @@ class DataNode:
             )
             stack.callback(self._forget_registration)
             second_look = SecondLook(store, pool, clock.monotonic_s, self._registration.report_soon)
-            tasks.spawn(run_forever(second_look.run_once, LOOK_EVERY_S, "second look"), "second look")
+            tasks.spawn(run_forever(second_look.run_once, LOOK_EVERY_S, "recheck quarantine"), "recheck quarantine")
             scrubber = Scrubber(
                 Scrubbed(store, metadata, volume.pinned / CURSOR_FILE),
                 settings.scrub_every_s,
@@ -291,7 +291,7 @@ class DataNode:
                 clock,
                 disk,
                 executor,
-                # What the namenode has been told one by one may have crossed with a change of its own.
+                # Incremental reports may have raced with the namenode's own changes, so send a full one.
                 on_finished=self._registration.report_soon,
             )
             await stack.enter_async_context(scrubber.running())
@@ -300,7 +300,7 @@ class DataNode:
                 store=store,
                 sync=sync,
                 metadata=metadata,
-                log=second_log,
+                log=standby_log,
                 log_thread=log_thread,
                 commits=commits,
                 pool=pool,
@@ -316,7 +316,7 @@ class DataNode:
                 losses=losses,
                 is_member=self._is_registered,
                 new_boundary=lambda: chance.randbytes(16).hex(),
-                stays=executor.semaphore(_STAYS_MAX),
+                stays=executor.semaphore(_CONNECTION_THREADS_MAX),
             )
             door = LocalDoor(self._running, executor)
             await stack.enter_async_context(door.open_in(settings.local_folder))

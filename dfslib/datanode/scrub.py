@@ -193,7 +193,7 @@ class Scrubber:
                 try:
                     opened.check(paced)
                 finally:
-                    opened.forget_pages()
+                    opened.drop_cache()
         except NotFound:
             return
         except InputOutput:

@@ -1,4 +1,4 @@
-"""What the handlers of one running datanode share. Made and ended by `node`; no behaviour."""
+"""The components shared by a running datanode's request handlers. node.py creates and closes them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from dfslib.datanode.metrics_access import MetricsAccess
 from dfslib.datanode.namenode_client import NamenodeClient
 from dfslib.datanode.store.block_store import BlockStore
 from dfslib.datanode.store.metadata_files import MetadataFiles
-from dfslib.datanode.store.second_log import SecondLog
+from dfslib.datanode.store.standby_log import StandbyLog
 from dfslib.datanode.store.volume_sync import VolumeSync
 from dfslib.datanode.trust import Trust
 from dfslib.model import NodeId
@@ -34,12 +34,12 @@ class Services:
     store: BlockStore
     sync: VolumeSync
     metadata: MetadataFiles
-    log: SecondLog
+    log: StandbyLog
     log_thread: WorkerThread
-    """Writes the log: every change of the cluster waits for that, and must not wait behind blocks."""
+    """Writes the standby log. Every metadata change waits for it, so it must not queue behind block I/O."""
     commits: CommitQueue
     pool: ThreadPoolExecutor
-    """For whatever waits for the disk."""
+    """Runs blocking disk I/O."""
     peers: aiohttp.ClientSession
     block_client: BlockClient
     namenode: NamenodeClient
@@ -51,11 +51,11 @@ class Services:
     trust: Trust
     losses: Losses
     is_member: Callable[[], bool]
-    """Whether the cluster has this process for the datanode of that id."""
+    """Whether the namenode currently accepts this process as `node_id`."""
     new_boundary: Callable[[], str]
-    """Makes what stands between the parts of an answer: not to be foreseen, or a stored file could end its own part."""
+    """Returns a multipart boundary. It must be unpredictable, or a stored file could terminate its own part."""
     stays: threading.BoundedSemaphore
-    """Taken by threads of the pool that stay with a connection."""
+    """Limits how many pool threads may hold a connection and wait for its next request."""
 
 
 SERVICES: Final = web.AppKey("services", Services)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_OF_A_SLOW_FOLLOWER: Final = re.compile("does not follow the log|no datanode follows its log|log is not followed any")
+_OF_A_SLOW_FOLLOWER: Final = re.compile(
+    "does not follow the log|no datanode follows its log|standby log connection closed"
+)
 """They are right where a datanode takes more than a second, as on a loaded machine. tests/simulation/test_second_log.py
 has a clock of its own, and shows that a stop has none of them."""
 

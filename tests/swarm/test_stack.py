@@ -39,7 +39,7 @@ with HttpNameNode("http://name:8180/") as dfs:
 _MISSED_BYTES = 96 << 20
 _REPAIR_RATE = "8MiB"
 """The copy of what was missed takes 12 s; the first health check of a container comes after 5."""
-_NOT_WHOLE = "the cluster has not been whole since this datanode started"
+_NOT_WHOLE = "the cluster has not been fully replicated since this datanode started"
 
 
 @pytest.fixture(scope="module")

@@ -1,11 +1,11 @@
-"""Copies of the namenode's metadata on a volume: whole files with names, checked whenever they are read.
+"""The metadata archive on a volume: named files from the namenode, verified on every read.
 
-    offset 0        the bytes
-    the end         trailer, 28 bytes: magic, version of the format, number of the bytes, their CRC32C, and the
-                    CRC32C of the trailer up to here
+ offset 0        the content, which is opaque to the datanode
+ last 28 bytes   trailer, little-endian: magic "DFSmeta" + LF (8), format version (4), content size (8),
+                 CRC32C of the content (4), CRC32C of the preceding trailer bytes (4)
 
-They are made durable as blocks are (block_writer): a temporary file, fsync, rename, fsync of the folder. What
-the bytes mean is the namenode's. All methods wait for the disk and may be called from any thread.
+Files are made durable like blocks (block_writer.py): temporary file, fsync, rename, fsync of the directory. All methods
+are thread-safe and block on disk I/O.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from crc32c import crc32c
 
 from dfslib.datanode.store.appender import Appender, Bytes
 from dfslib.datanode.store.disk_errors import disk_errors
-from dfslib.datanode.store.position import KeptPosition
+from dfslib.datanode.store.position import PositionMarker
 from dfslib.errors import ChecksumMismatch, InputOutput, InvalidArgument, NotFound
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
@@ -37,7 +37,7 @@ log = logging.getLogger("dfs.store")
 PIECE_BYTES: Final = 1 << 20
 """Bytes read at a time."""
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]{0,127}")
-"""Names that are no path, sort alike everywhere, and leave room for a suffix in a file name."""
+"""Valid names contain no path separator, sort the same in every locale, and are short enough to take a suffix."""
 _MAGIC: Final = b"DFSmeta\n"
 _VERSION: Final = 1
 _TRAILER: Final = struct.Struct("<8sIQI")
@@ -48,12 +48,12 @@ _numbers = itertools.count()
 
 
 class _Damaged(Exception):
-    """The file is not what was stored; the message says why."""
+    """The file is corrupt; the message says how."""
 
 
 @dataclass(frozen=True)
 class MetadataFile:
-    """`size` in bytes, without the trailer."""
+    """Description of an archive file. `size` is in bytes and excludes the trailer."""
 
     name: str
     size: int
@@ -61,13 +61,15 @@ class MetadataFile:
 
 
 def check_name(name: str) -> None:
-    """Raise InvalidArgument unless `name` can be a file's."""
+    """Raise InvalidArgument unless `name` is a valid archive file name."""
     if not _NAME.fullmatch(name):
-        raise InvalidArgument("a name has 1 to 128 of a-z, 0-9, '.' and '-', and begins with a letter or a digit", name)
+        raise InvalidArgument(
+            "invalid name: use 1 to 128 of a-z, 0-9, '.' and '-', starting with a letter or digit", name
+        )
 
 
 class MetadataFiles:
-    """The files below metadata/ of a volume."""
+    """The archive files in metadata/ on a volume."""
 
     def __init__(
         self,
@@ -79,8 +81,9 @@ class MetadataFiles:
         *,
         on_bad: Callable[[str], None] = lambda name: None,
     ) -> None:
-        """`require_space` raises NoSpace unless so many more bytes fit. `on_bad` is told the name of every
-        file that goes to the quarantine, from whichever thread found it."""
+        """`require_space` raises NoSpace unless that many more bytes fit. `on_bad` is called with the name of each
+        quarantined file, in the thread that found the damage.
+        """
         self.require_space: Final = require_space
         self.disk: Final = disk
         self.executor: Final = executor
@@ -89,31 +92,33 @@ class MetadataFiles:
         self._quarantine: Final = root / "quarantine"
         self._wall_ns = wall_ns
         self._on_bad = on_bad
-        self.position: Final = KeptPosition(root, self._folder, disk, executor)
-        self._names = executor.lock()
-        """Held while a name changes, so that looking and changing are one step."""
+        self.position: Final = PositionMarker(root, self._folder, disk, executor)
+        self._names_lock = executor.lock()
+        """Makes checking and changing a directory entry atomic."""
 
     def all(self) -> list[MetadataFile]:
-        """All files that may be right, sorted by name; their bytes are not read. One that cannot be right goes
-        to the quarantine. Raises InputOutput where the folder cannot be read."""
+        """List the files with a valid trailer, sorted by name, and quarantine the others.
+
+        The content is not verified. Raises InputOutput if the directory cannot be read.
+        """
         found: list[MetadataFile] = []
         try:
             names = sorted(name for name in os.listdir(self._folder) if _NAME.fullmatch(name))  # noqa: PTH208
         except OSError as error:
-            raise InputOutput(f"the copies of the metadata cannot be listed: {error}") from error
+            raise InputOutput(f"cannot list the metadata archive: {error}") from error
         for name in names:
             try:
                 with self.opened(name) as opened:
                     found.append(opened.described)
             except NotFound:
-                continue  # deleted while we look
+                continue  # deleted since the listing
             except InputOutput as error:
-                log.warning(event("metadata file left out", name=name, reason=error))
+                log.warning(event("unreadable metadata file skipped", name=name, reason=error))
         return found
 
     @contextmanager
     def opened(self, name: str) -> Iterator[OpenMetadataFile]:
-        """As `open`, and closed at the end."""
+        """Open a file like `open`, and close it on exit."""
         opened = self.open(name)
         try:
             yield opened
@@ -121,14 +126,17 @@ class MetadataFiles:
             opened.close()
 
     def open(self, name: str) -> OpenMetadataFile:
-        """Raises InvalidArgument, NotFound, or InputOutput, the latter after quarantine where it is damaged."""
+        """Open a file and read its trailer.
+
+        Raises InvalidArgument, NotFound or InputOutput. A damaged file is quarantined before InputOutput is raised.
+        """
         check_name(name)
         try:
             fd = os.open(self._folder / name, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
         except FileNotFoundError:
-            raise NotFound("no such copy of metadata on this datanode", name) from None
+            raise NotFound("no such metadata archive file on this datanode", name) from None
         except OSError as error:
-            raise InputOutput(f"the copy of metadata cannot be opened: {error}", name) from error
+            raise InputOutput(f"cannot open the metadata archive file: {error}", name) from error
         try:
             with self.quarantining(name, fd):
                 return OpenMetadataFile(self, fd, _read_trailer(name, fd))
@@ -137,9 +145,9 @@ class MetadataFiles:
             raise
 
     def delete(self, name: str) -> bool:
-        """Delete durably; False where it is not here. Raises InvalidArgument or InputOutput."""
+        """Delete a file durably; return False if it does not exist. Raises InvalidArgument or InputOutput."""
         check_name(name)
-        with self._names, disk_errors():
+        with self._names_lock, disk_errors():
             try:
                 (self._folder / name).unlink()
             except FileNotFoundError:
@@ -148,9 +156,11 @@ class MetadataFiles:
             return True
 
     def publish(self, name: str, temporary: Path, position: str) -> bool:
-        """Give a whole and synced file its name, durably, and remember the `position` that it leads to; whether there
-        was none of that name. Raises OSError; there is none then, as it would be listed and may not be on disk."""
-        with self._names:
+        """Durably rename a complete, synced file into place and record its `position`. Return whether the name is new.
+
+        Raises OSError. If the directory sync fails, the file is removed: it would be listed but might not be on disk.
+        """
+        with self._names_lock:
             path = self._folder / name
             created = not path.exists()
             temporary.rename(path)
@@ -159,33 +169,33 @@ class MetadataFiles:
             except OSError:
                 path.unlink()
                 raise
-        self.position.brought(position)
+        self.position.record(position)
         return created
 
     @contextmanager
     def quarantining(self, name: str, fd: int) -> Iterator[None]:
-        """For those who read an open file: damage found meanwhile takes it out of use; raises InputOutput then."""
+        """Wrap reads of an open file: quarantine it if they find damage, and raise read errors as InputOutput."""
         try:
             try:
                 yield
             except OSError as error:
                 if error.errno in ROTTEN:
                     raise _Damaged(f"the disk cannot read it: {error.strerror}") from error
-                raise InputOutput(f"the copy of metadata cannot be read: {error}", name) from error
+                raise InputOutput(f"cannot read the metadata archive file: {error}", name) from error
         except _Damaged as error:
             self._to_quarantine(name, os.fstat(fd).st_ino, str(error))
-            raise InputOutput(f"the copy of metadata is damaged: {error}", name) from error
+            raise InputOutput(f"the metadata archive file is damaged: {error}", name) from error
 
     def _to_quarantine(self, name: str, inode: int, reason: str) -> None:
         path = self._folder / name
         kept = self._quarantine / f"metadata-{name}.{self._wall_ns()}"
-        with self._names:
+        with self._names_lock:
             try:
                 if path.stat().st_ino != inode:
-                    return  # another file has taken its place already
+                    return  # already replaced by another file
                 path.rename(kept)
             except FileNotFoundError:
-                return  # another reader has found it first
+                return  # another reader quarantined it first
             self.disk.sync_directory(self._quarantine)
             self.disk.sync_directory(self._folder)
         log.error(event("bad metadata file quarantined", name=name, reason=reason, kept=kept))
@@ -193,29 +203,33 @@ class MetadataFiles:
 
 
 class OpenMetadataFile:
-    """A file that stays what it was when it was opened, even if its name is given to another one."""
+    """An open archive file. It keeps its content even if another file replaces it under that name."""
 
     def __init__(self, files: MetadataFiles, fd: int, described: MetadataFile) -> None:
         self.described: Final = described
         self._files = files
         self._fd = fd
-        self._turn = files.executor.lock()
-        """Nobody closes the file while a thread reads it."""
+        self._lock = files.executor.lock()
+        """Prevents closing the file while a thread reads it."""
 
     def check(self, paced: Callable[[int], None] = lambda count: None) -> None:
-        """Read all of it; raises InputOutput where it is damaged, after quarantine. `paced` is told the number
-        of bytes after each piece."""
+        """Read and verify the whole file, calling `paced` with the size of each chunk.
+
+        If the file is damaged, quarantine it and raise InputOutput.
+        """
         for piece in self.pieces():
             paced(len(piece))
 
     def pieces(self) -> Iterator[bytes]:
-        """The bytes in order, PIECE_BYTES at a time. The last piece comes only once all have turned out right:
-        raises InputOutput instead of giving it, after quarantine."""
+        """Yield the content in chunks of PIECE_BYTES.
+
+        The last chunk is withheld until the checksum matches. On a mismatch, quarantine the file and raise InputOutput.
+        """
         position = total = 0
         while position < self.described.size:
-            with self._turn, self._files.quarantining(self.described.name, self._fd):
+            with self._lock, self._files.quarantining(self.described.name, self._fd):
                 if self._fd < 0:
-                    raise InputOutput("the file was closed while it was read", self.described.name)
+                    raise InputOutput("the file was closed during the read", self.described.name)
                 wanted = min(PIECE_BYTES, self.described.size - position)
                 piece = _read_exactly(self._fd, position, wanted)
                 position += wanted
@@ -224,37 +238,37 @@ class OpenMetadataFile:
                     raise _Damaged("its checksum does not match")
             yield piece
 
-    def forget_pages(self) -> None:
-        """Tell the kernel that nobody is going to read this soon (posix_fadvise(2))."""
-        with self._turn:
+    def drop_cache(self) -> None:
+        """Advise the kernel to drop the file from the page cache."""
+        with self._lock:
             if self._fd >= 0:
                 os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def close(self) -> None:
-        with self._turn:
+        with self._lock:
             if self._fd >= 0:
                 os.close(self._fd)
                 self._fd = -1
 
 
 class MetadataWriter:
-    """One file on its way to the disk: `write` and then `finish`, or `abort` at any time and from any thread.
+    """Writes one archive file: call `write`, then `finish`. Any thread may call `abort` at any time.
 
-    Raises InvalidArgument, NoSpace, InputOutput or ChecksumMismatch, after which the temporary file is gone.
+    Methods raise InvalidArgument, NoSpace, InputOutput or ChecksumMismatch, and remove the temporary file when they do.
     """
 
     def __init__(
         self, files: MetadataFiles, name: str, expected_crc32c: int, announced_bytes: int = 0, position: str = ""
     ) -> None:
-        """`position`: what the file leads to (wire/positions.py), empty where that is not told."""
+        """`position` is the last commit that the file covers (wire/positions.py), or "" if unknown."""
         check_name(name)
         self._files = files
         self._name = name
         self._expected = expected_crc32c
         self._position = position
         self._sum = 0
-        self._turn = files.executor.lock()
-        # The prefix keeps it apart from the blocks' temporary files.
+        self._lock = files.executor.lock()
+        # The prefix avoids collisions with the temporary files of blocks.
         self._temporary = files.tmp / f"metadata-{name}.{next(_numbers)}"
         self._fd = -1
         with disk_errors():
@@ -264,7 +278,7 @@ class MetadataWriter:
 
     def write(self, pieces: Sequence[Bytes]) -> None:
         """Append. Does nothing after `abort`."""
-        with self._turn, self._aborting():
+        with self._lock, self._aborting():
             if self._fd < 0:
                 return
             self._files.require_space(sum(len(piece) for piece in pieces))
@@ -273,24 +287,27 @@ class MetadataWriter:
             self._file.append(pieces)
 
     def finish(self) -> tuple[MetadataFile, bool]:
-        """Make it durable under its name, in place of what had it; whether nothing had."""
-        with self._turn, self._aborting():
+        """Verify the checksum and store the file durably, replacing any file of the same name.
+
+        Return its description and whether the name is new.
+        """
+        with self._lock, self._aborting():
             if self._sum != self._expected:
                 raise ChecksumMismatch(
-                    f"announced with CRC32C {self._expected:08x}, arrived with {self._sum:08x}", self._name
+                    f"upload corrupted: expected CRC32C {self._expected:08x}, received {self._sum:08x}", self._name
                 )
             self._file.finish()
             described = MetadataFile(self._name, self._file.size, self._sum)
             self._file.append([_encode_trailer(described)])
-            # Before the rename: else the name could appear before the bytes after a power cut.
+            # Sync before the rename, or a power cut could leave the name without its content.
             self._files.disk.sync_file(self._fd)
             created = self._files.publish(self._name, self._temporary, self._position)
             self._close()
         return described, created
 
     def abort(self) -> None:
-        """Forget the file; does nothing once it has its name."""
-        with self._turn:
+        """Discard the temporary file. Does nothing after `finish`."""
+        with self._lock:
             self._abort()
 
     def _abort(self) -> None:
@@ -323,13 +340,13 @@ def _read_trailer(name: str, fd: int) -> MetadataFile:
         raise _Damaged("it is shorter than its trailer")
     ending = _read_exactly(fd, size, _TRAILER_BYTES)
     body = ending[: _TRAILER.size]
-    magic, version, noted, checksum = _TRAILER.unpack(body)
+    magic, version, recorded_size, checksum = _TRAILER.unpack(body)
     if magic != _MAGIC or _SUM.unpack(ending[_TRAILER.size :]) != (crc32c(body),):
-        raise _Damaged("no trailer at its end")
+        raise _Damaged("its trailer is missing or corrupt")
     if version != _VERSION:
-        raise _Damaged(f"format {version} is unknown")
-    if noted != size:
-        raise _Damaged(f"it has {size} bytes instead of {noted}")
+        raise _Damaged(f"unknown format version {version}")
+    if recorded_size != size:
+        raise _Damaged(f"it has {size} bytes instead of {recorded_size}")
     return MetadataFile(name, size, checksum)
 
 
@@ -338,7 +355,7 @@ def _read_exactly(fd: int, position: int, count: int) -> bytes:
     while count:
         part = os.pread(fd, count, position)
         if not part:
-            raise _Damaged(f"it ends at {position}")
+            raise _Damaged(f"it is truncated at byte {position}")
         parts.append(part)
         position += len(part)
         count -= len(part)

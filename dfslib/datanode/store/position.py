@@ -1,8 +1,8 @@
-"""The newest position of the namenode's metadata that this volume was ever brought (wire/positions.py).
+"""The newest metadata position (wire/positions.py) ever archived on this volume.
 
-It is the name of an empty file in the volume's folder, and so outlives whatever becomes of the copies themselves: every
-datanode that was told can tell a namenode that has gone back in time. A copy that is younger than that file was stored
-by a release that keeps no positions; then nothing is known.
+It is stored as the name of an empty file in the volume's root, so it survives loss of the archive files, and the
+datanode can still detect a namenode whose metadata was rolled back. If an archive file is newer than this marker, it
+was stored by a release that did not record positions, and the position is unknown.
 """
 
 from __future__ import annotations
@@ -23,38 +23,38 @@ log = logging.getLogger("dfs.store")
 _PREFIX: Final = "position-"
 
 
-class KeptPosition:
-    """For any thread. Raises OSError where the folder cannot be read or written."""
+class PositionMarker:
+    """The marker file that records the position. Thread-safe; methods raise OSError."""
 
-    def __init__(self, root: Path, copies: Path, disk: Disk, executor: Executor) -> None:
-        """`copies` is the folder of the copies."""
+    def __init__(self, root: Path, archive: Path, disk: Disk, executor: Executor) -> None:
+        """`archive` is the directory of the metadata archive."""
         self._root = root
         self._disk = disk
-        self._turn = executor.lock()
-        names = sorted(entry.name for entry in root.iterdir() if _is_ours(entry.name))
+        self._lock = executor.lock()
+        names = sorted(entry.name for entry in root.iterdir() if _is_marker(entry.name))
         self._name = names.pop() if names else ""
-        if self._name and _youngest_ns(copies) > (root / self._name).stat().st_mtime_ns:
-            log.info(event("position of the copies is not known", reason="one was stored without", was=self._name))
+        if self._name and _newest_mtime_ns(archive) > (root / self._name).stat().st_mtime_ns:
+            log.info(event("archive position unknown", reason="a file was stored without a position", was=self._name))
             names.append(self._name)
             self._name = ""
-        self.is_known = bool(self._name) or not _youngest_ns(copies)
-        """Whether `value` tells of all copies that are here."""
+        self.is_known = bool(self._name) or not _newest_mtime_ns(archive)
+        """Whether `value` covers every file in the archive."""
         for name in names:
             (root / name).unlink()
 
     @property
     def value(self) -> str:
-        """Empty where there is none."""
+        """The position, or "" if none is recorded."""
         return self._name.removeprefix(_PREFIX)
 
-    def brought(self, position: str) -> None:
-        """Durably: a copy that leads to `position` has been stored, or one of which that is not known (empty)."""
-        with self._turn:
+    def record(self, position: str) -> None:
+        """Durably record that an archive file up to `position` was stored. "" makes the position unknown."""
+        with self._lock:
             name = f"{_PREFIX}{position}" if position else ""
             if name and self._name >= name:
-                os.utime(self._root / self._name)  # younger than the copy again; a power cut may undo it
+                os.utime(self._root / self._name)  # keep the marker newer than the archive; a power cut may undo this
                 return
-            if name:  # a new file, not the old one renamed, and so a younger one; nor one whose sync failed
+            if name:  # always create a new file: a renamed marker keeps its old mtime, and a leftover may not be synced
                 (self._root / name).unlink(missing_ok=True)
                 os.close(os.open(self._root / name, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644))
             if self._name:
@@ -63,7 +63,7 @@ class KeptPosition:
             self._name, self.is_known = name, bool(name)
 
 
-def _is_ours(name: str) -> bool:
+def _is_marker(name: str) -> bool:
     try:
         parse_position(name.removeprefix(_PREFIX))
     except InvalidArgument:
@@ -71,5 +71,5 @@ def _is_ours(name: str) -> bool:
     return name.startswith(_PREFIX)
 
 
-def _youngest_ns(folder: Path) -> int:
+def _newest_mtime_ns(folder: Path) -> int:
     return max((entry.stat().st_mtime_ns for entry in folder.iterdir()), default=0)

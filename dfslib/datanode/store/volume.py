@@ -1,20 +1,19 @@
-"""A datanode's volume: the folder `DFS_FS_ROOT`, whose identity lies in it and moves with it.
+"""A datanode's volume: the directory `DFS_FS_ROOT`. It contains its own identity, so it can move between hosts.
 
-    identity.json   {node_id, cluster_id, format, epoch}
-    keys.json       its keys (key_ring.py)
-    incarnation.json  which of the volume's processes this is (incarnation.py)
-    scrub.json      how far the scrubber has come
-    lock            held (flock) while a process uses the volume
-    blocks/XX/ID    whole blocks                         tmp/    files being written
-    metadata/NAME   copies of the namenode's metadata
-    log/NAME        its commits since then (second_log.py)
-    position-*      how far the newest of them went (position.py)
-    quarantine/     bad files, for a second look and for a person
+ identity.json     {node_id, cluster_id, format, epoch}
+ keys.json         the datanode's keys (key_ring.py)
+ incarnation.json  the processes that have used the volume (incarnation.py)
+ scrub.json        the scrubber's progress
+ lock              flocked while a process uses the volume
+ blocks/XX/ID      complete blocks
+ tmp/              files being written
+ metadata/NAME     the metadata archive (metadata_files.py)
+ log/NAME          commits since the last archived one (standby_log.py)
+ position-*        the newest archived position (position.py)
+ quarantine/       damaged files, kept for rechecking and manual inspection
 
-All files are reached through `pinned`, a path to the open folder. So if the disk is unmounted, no write can land on the
-bare mount point, not even one that is under way.
-
-Knows nothing of what the files hold; `block_store` and `metadata_files` do.
+All files are accessed through `pinned`, a path to the open directory. If the disk is unmounted, no write can reach the
+bare mount point, not even one in progress.
 """
 
 from __future__ import annotations
@@ -48,16 +47,18 @@ _FOLDERS: Final = ("blocks", "tmp", "metadata", "quarantine")
 _IDENTITY: Final = "identity.json"
 _IDENTITY_NEW: Final = "identity.json.new"
 _LOCK: Final = "lock"
-_OF_NOBODY: Final = frozenset({"lost+found", _LOCK, _IDENTITY_NEW})
-"""Names that may stand in a folder without making it someone's: mkfs's own, and what a first start that
-was interrupted leaves behind."""
+_IGNORED_ENTRIES: Final = frozenset({"lost+found", _LOCK, _IDENTITY_NEW})
+"""Entries that an unused directory may contain: created by mkfs or left by an interrupted first start."""
 _REWRITTEN: Final = re.compile(r"position-[-.0-9a-f]+|(scrub\.json|unsynced-since|sync-failed)(\.new)?")
 """Files that a running datanode may write again before it notices that its folder was emptied."""
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """`cluster_id` is empty until the first join. `epoch`: how often the cluster's metadata had been restored
-    when this datanode last joined. `format`: of the volume and of the metadata copies in it (migrations/)."""
+    """The content of identity.json.
+
+    `cluster_id` is empty until the first join. `epoch` is the number of metadata restores as of the last join. `format`
+    is the format version of the volume and its metadata archive (migrations/).
+    """
 
     node_id: str
     cluster_id: str
@@ -66,12 +67,12 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 class Volume:
-    """An opened and locked volume. Not shared between processes; `close` gives it back."""
+    """An open volume, locked for this process until `close`."""
 
     def __init__(
         self, root: Path, pinned: Path, held: ExitStack, identity: Identity, chance: Random, disk: Disk
     ) -> None:
-        """`held` closes the folder and its lock."""
+        """`held` owns the descriptors of the directory and the lock file."""
         self.root = root
         self.pinned = pinned
         self._folder = pinned.stat()
@@ -85,16 +86,16 @@ class Volume:
     def open(
         cls, root: Path, chance: Random, disk: Disk, *, is_exporter: bool = False, mounts: MountPoints | None = None
     ) -> Volume:
-        """Lock the volume, or create one if `root` is missing or empty. `is_exporter`: one without blocks.
+        """Open and lock the volume, creating it if `root` is missing or empty. An exporter's volume has no blocks.
 
-        Raises ForeignVolume if another process uses it, the folder holds other things, or `mounts` knows that its disk
-        is not mounted; OSError if the folder cannot be created or read.
+        Raises ForeignVolume if another process uses it, the directory contains unrelated files, or `mounts` finds that
+        its disk is not mounted. Raises OSError if the directory cannot be created or read.
         """
         if not root.is_dir():
             if mounts is not None:
                 mounts.require_mounted(root)
             root.mkdir(parents=True)
-            # The new name must outlive a power cut as well as what is stored below it.
+            # The directory's own entry must survive a power cut too.
             disk.sync_directory(root.parent)
         with ExitStack() as held:
             folder_fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -111,7 +112,7 @@ class Volume:
                 try:
                     fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 except BlockingIOError:
-                    what = "this folder is exported there already: its key" if is_exporter else "the volume"
+                    what = "this folder is already exported to that path: its key" if is_exporter else "the volume"
                     raise ForeignVolume(f"{what} is in use by another process", str(root)) from None
                 identity = _read_identity(pinned)
                 if identity is None:
@@ -133,7 +134,7 @@ class Volume:
 
     @property
     def cluster_id(self) -> str:
-        """The cluster joined once and for all, or "" before that."""
+        """The ID of the cluster that the volume permanently belongs to, or "" before the first join."""
         return self._identity.cluster_id
 
     @property
@@ -159,8 +160,10 @@ class Volume:
         )
 
     def incarnation(self, filesystem: str = "") -> Incarnation:
-        """Return this process's incarnation, which the first call creates. `filesystem`: as in `Location`. Not for
-        several threads at once."""
+        """Return this process's incarnation, creating it on the first call. Not thread-safe.
+
+        `filesystem` identifies the volume's file system, as in `Location`.
+        """
         if self._incarnation is None:
             place = f"{filesystem}:{self._folder.st_ino}" if filesystem else ""
             self._incarnation = incarnation.begin(self.pinned, self._chance, self._disk, place)
@@ -177,12 +180,13 @@ class Volume:
         """
         if self.cluster_id and self.cluster_id != cluster_id:
             raise ForeignVolume(
-                f"the volume belongs to cluster {self.cluster_id}, and the namenode is of cluster {cluster_id}",
+                f"the volume belongs to cluster {self.cluster_id}, but the namenode serves cluster {cluster_id}. "
+                "Check DFS_NAMENODE_URL, or use an empty directory to join as a new datanode",
                 str(self.root),
             )
         if epoch < self.epoch:
             raise Unavailable(
-                f"the namenode is out of date: its metadata is of epoch {epoch}, the volume has seen epoch {self.epoch}"
+                f"the namenode is out of date: its metadata has epoch {epoch}, but the volume has seen {self.epoch}"
             )
         identity = Identity(self._identity.node_id, cluster_id, FORMAT_VERSION, epoch)
         if identity == self._identity:
@@ -192,13 +196,13 @@ class Volume:
         except OSError as error:
             if (cluster_id, epoch) != (self.cluster_id, self.epoch):
                 raise
-            # A volume that takes no writes still has blocks to serve. The next join tries again.
+            # A read-only volume can still serve its blocks. The next join retries.
             log.warning(event("cannot record the new format", root=self.root, reason=error))
             return
         self._identity = identity
 
     def close(self) -> None:
-        """Unlock. Does nothing the second time."""
+        """Unlock the volume. Idempotent."""
         self._held.close()
 
 
@@ -208,10 +212,10 @@ def _require_unused(folder: Path, root: Path) -> list[Path]:
     for entry in sorted(folder.iterdir()):
         if _REWRITTEN.fullmatch(entry.name):
             leftovers.append(entry)
-        elif entry.name not in _OF_NOBODY and not (entry.name in (*_FOLDERS, "log") and _has_no_files(entry)):
+        elif entry.name not in _IGNORED_ENTRIES and not (entry.name in (*_FOLDERS, "log") and _has_no_files(entry)):
             raise ForeignVolume(
-                f"the folder holds other things ({entry.name!r}, ...) and no {_IDENTITY}; "
-                "give the datanode an empty one",
+                f"the folder contains other files ({entry.name!r}, ...) and no {_IDENTITY}; "
+                "give the datanode an empty folder",
                 str(root),
             )
     return leftovers
@@ -232,12 +236,14 @@ def _read_identity(root: Path) -> Identity | None:
     except FileNotFoundError:
         return None
     except UNDECODABLE as error:
-        # A new identity would make the blocks on this volume nobody's, so a person has to decide.
+        # A new identity would orphan the volume's blocks, so the operator has to decide.
         raise InputOutput(f"the volume's identity cannot be read: {error}", str(root / _IDENTITY)) from None
     if identity.format > FORMAT_VERSION:
         raise ForeignVolume(too_new("the volume", identity.format), str(root))
     if identity.format < FIRST_FORMAT or not identity.node_id:
-        raise ForeignVolume(f"the volume has format {identity.format}, which there is none of", str(root))
+        raise ForeignVolume(
+            f"the volume has an invalid {_IDENTITY}: no node ID, or unknown format {identity.format}", str(root)
+        )
     return identity
 
 

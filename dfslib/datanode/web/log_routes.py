@@ -1,4 +1,4 @@
-"""`/log`: the namenode's latest commits, as wire/log.py tells."""
+"""`/log`: receive the standby log from the namenode and serve its files. The protocol is in wire/log.py."""
 
 from __future__ import annotations
 
@@ -23,46 +23,48 @@ log = logging.getLogger("dfs.log")
 
 _PIECE_BYTES: Final = 1 << 20
 _HEARTBEAT_S: Final = 10.0
-"""A namenode that has vanished without a word is noticed after so long."""
-_FOLLOWED: Final[web.AppKey[WeakSet[web.WebSocketResponse]]] = web.AppKey("log_sockets", WeakSet)
+"""WebSocket ping interval, which detects a namenode that disappeared without closing the connection."""
+_LOG_SOCKETS: Final[web.AppKey[WeakSet[web.WebSocketResponse]]] = web.AppKey("log_sockets", WeakSet)
 
 
-def close_with(app: web.Application) -> None:
-    """End the connections over which the log comes when the application does: from then on the server hears nothing,
-    not even that the namenode ends them, which waits for the answer."""
+def close_sockets_on_shutdown(app: web.Application) -> None:
+    """Close all standby log WebSockets when the application shuts down.
+
+    From then on the server reads nothing from them, so a namenode that closed one would wait in vain for the reply.
+    """
     sockets: WeakSet[web.WebSocketResponse] = WeakSet()
 
     async def close(_: web.Application) -> None:
         for socket in list(sockets):
             await socket.close(code=WSCloseCode.GOING_AWAY)
 
-    app[_FOLLOWED] = sockets
+    app[_LOG_SOCKETS] = sockets
     app.on_shutdown.append(close)
 
 
 async def follow_log(request: web.Request) -> web.StreamResponse:
-    """A WebSocket over which the namenode appends; for anybody else the names of the files."""
+    """Receive log batches over a WebSocket. For a plain GET, list the log files and the latest position."""
     services = request.app[SERVICES]
     socket = web.WebSocketResponse(heartbeat=_HEARTBEAT_S, max_msg_size=MESSAGE_MAX, compress=False)
     if not socket.can_prepare(request).ok:
         names = await in_thread(services.pool, services.log.names)
         return answer_json(LogFilesBody(names, services.log.position))
     await socket.prepare(request)
-    request.app[_FOLLOWED].add(socket)
+    request.app[_LOG_SOCKETS].add(socket)
     writer = await services.log_thread.call(services.log.begin)
     try:
         while (message := await socket.receive()).type is WSMsgType.BINARY:
             batch = decode_batch(message.data)
-            await services.log_thread.call(partial(services.log.take, writer, batch))
+            await services.log_thread.call(partial(services.log.apply, writer, batch))
             await socket.send_bytes(b"")
     except (DfsError, *UNDECODABLE, ConnectionResetError) as error:
-        log.warning(event("the namenode's log is not followed any more", reason=error))
+        log.warning(event("standby log connection closed", reason=error))
         await socket.close(message=str(error).encode()[:100])
     return socket
 
 
 async def get_log(request: web.Request) -> web.StreamResponse:
-    """A file as it is now; it may be appended to."""
+    """Send the current content of a log file, which may still be growing."""
     services = request.app[SERVICES]
     path = await in_thread(services.pool, lambda: services.log.path(request.match_info["name"]))
     response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})

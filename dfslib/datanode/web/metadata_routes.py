@@ -1,4 +1,4 @@
-"""`/metadata`: copies of the namenode's metadata, in and out, by name."""
+"""`/metadata`: store, list, fetch and delete the files of the metadata archive."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from dfslib.wire.positions import parse_position
 
 
 async def list_metadata(request: web.Request) -> web.Response:
-    """All files that may be right, sorted by name."""
+    """List the files with a valid trailer, sorted by name."""
     services = request.app[SERVICES]
     files = await in_thread(services.pool, services.metadata.all)
     return answer_json(MetadataListBody([_body(file) for file in files]))
 
 
 async def put_metadata(request: web.Request) -> web.Response:
-    """201, or 200 where a file of that name was replaced; only once it is durable."""
+    """Store a file durably, then respond with 201, or 200 if it replaced another."""
     services = request.app[SERVICES]
     name = _name_of(request)
     expected = parse_crc32c(request.headers.get(routes.HEADER_CRC32C))
@@ -45,7 +45,7 @@ async def put_metadata(request: web.Request) -> web.Response:
 
 
 async def get_metadata(request: web.Request) -> web.StreamResponse:
-    """GET and HEAD. All of a file is read and checked before the first byte is sent, and again on the way."""
+    """Serve GET and HEAD. GET verifies the whole file before sending the first byte, and again while sending."""
     services = request.app[SERVICES]
     name = _name_of(request)
     checked = request.method == "GET"
@@ -64,17 +64,17 @@ async def get_metadata(request: web.Request) -> web.StreamResponse:
         content = opened.pieces()
         await send_file(services.pool, lambda: next(content, b""), response)
     finally:
-        services.pool.submit(opened.close)  # it may have to wait for a thread that reads
+        services.pool.submit(opened.close)  # may block on a thread that is still reading
     await response.write_eof()
     return response
 
 
 async def delete_metadata(request: web.Request) -> web.Response:
-    """204; durably."""
+    """Delete a file durably and respond with 204."""
     services = request.app[SERVICES]
     name = _name_of(request)
     if not await in_thread(services.pool, lambda: services.metadata.delete(name)):
-        raise NotFound("no such copy of metadata on this datanode", name)
+        raise NotFound("no such metadata archive file on this datanode", name)
     return web.Response(status=204)
 
 
@@ -83,7 +83,7 @@ async def _opened(services: Services, name: str, checked: bool) -> OpenMetadataF
     try:
         return await asyncio.wrap_future(opening)
     except asyncio.CancelledError:
-        opening.add_done_callback(_close_opened)  # the client has gone, and a thread may have it open by now
+        opening.add_done_callback(_close_opened)  # the client disconnected, but the thread may still open the file
         raise
 
 

@@ -1,4 +1,4 @@
-"""Answers that are a whole file of the disk, read a piece at a time by threads."""
+"""Stream a whole file as a response, reading chunks in worker threads."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dfslib.errors import InputOutput
 T = TypeVar("T")
 
 STALL_S: Final = 300
-"""A client that takes less than a piece in this time is cut off."""
+"""A client that does not accept a chunk within this time is disconnected."""
 
 
 async def in_thread(pool: ThreadPoolExecutor, function: Callable[[], T]) -> T:
@@ -22,11 +22,14 @@ async def in_thread(pool: ThreadPoolExecutor, function: Callable[[], T]) -> T:
 
 
 async def send_file(pool: ThreadPoolExecutor, read: Callable[[], bytes], response: web.StreamResponse) -> None:
-    """Send what `read` gives, in threads, until that is empty; it raises InputOutput. Raises ConnectionAbortedError:
-    once the headers are out, the end of the connection alone tells the client that something is missing."""
+    """Call `read` in `pool` and send each chunk, until it returns b"".
+
+    If `read` raises InputOutput or the client stalls, raise ConnectionAbortedError: after the headers are sent, only
+    closing the connection can signal an incomplete response.
+    """
     try:
         while piece := await in_thread(pool, read):
             async with asyncio.timeout(STALL_S):
                 await response.write(piece)
     except (InputOutput, TimeoutError) as error:
-        raise ConnectionAbortedError(f"the answer was cut off: {error or 'the client takes nothing'}") from error
+        raise ConnectionAbortedError(f"response aborted: {str(error) or 'the client stopped reading'}") from error

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.datanode.store.position import KeptPosition
+from dfslib.datanode.store.position import PositionMarker
 from dfslib.runtime.system import DISK, EXECUTOR
 from dfslib.wire.positions import Position
 
@@ -26,8 +26,8 @@ def root(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def opened(root: Path) -> KeptPosition:
-    return KeptPosition(root, root / "metadata", DISK, EXECUTOR)
+def opened(root: Path) -> PositionMarker:
+    return PositionMarker(root, root / "metadata", DISK, EXECUTOR)
 
 
 def stored(root: Path, name: str) -> None:
@@ -47,7 +47,7 @@ def test_the_newest_one_is_kept_over_restarts(root: Path) -> None:
     kept = opened(root)
     later = at(2, epoch=1)
     for told, newest in ((at(5), at(5)), (at(9), at(9)), (at(7), at(9)), (at(9), at(9)), (later, later)):
-        kept.brought(told)
+        kept.record(told)
         assert kept.value == newest == opened(root).value
         assert names(root) == [f"position-{newest}"]
     assert (root / "position-x").read_text() == "somebody's"
@@ -55,7 +55,7 @@ def test_the_newest_one_is_kept_over_restarts(root: Path) -> None:
 
 def test_it_outlives_the_copies(root: Path) -> None:
     (root / "metadata" / "journal").write_bytes(b"copy")
-    opened(root).brought(at(5))
+    opened(root).record(at(5))
     (root / "metadata" / "journal").unlink()
     (root / "metadata").rmdir()
     (root / "metadata").mkdir()
@@ -64,17 +64,17 @@ def test_it_outlives_the_copies(root: Path) -> None:
 
 def test_one_that_leads_to_nobody_knows_where_makes_it_unknown(root: Path) -> None:
     kept = opened(root)
-    kept.brought(at(5))
-    kept.brought("")
+    kept.record(at(5))
+    kept.record("")
     assert kept.value == opened(root).value == ""
-    kept.brought("")
+    kept.record("")
     assert names(root) == []
-    kept.brought(at(4))
+    kept.record(at(4))
     assert kept.value == opened(root).value == at(4)
 
 
 def test_a_copy_stored_without_it_by_another_release_makes_it_unknown(root: Path) -> None:
-    opened(root).brought(at(5))
+    opened(root).record(at(5))
     stored(root, "journal")
     assert opened(root).value == ""
     assert names(root) == []
@@ -83,15 +83,15 @@ def test_a_copy_stored_without_it_by_another_release_makes_it_unknown(root: Path
 def test_an_older_copy_that_comes_late_does_not(root: Path) -> None:
     """A checkpoint takes longer than the journals that go beyond it."""
     kept = opened(root)
-    kept.brought(at(9))
+    kept.record(at(9))
     os.utime(root / names(root)[0], ns=(1, 1))
     (root / "metadata" / "checkpoint").write_bytes(b"copy")
-    kept.brought(at(7))
+    kept.record(at(7))
     assert opened(root).value == at(9)
 
 
 def test_two_names_after_a_power_cut_are_the_newer_one(root: Path) -> None:
-    opened(root).brought(at(5))
+    opened(root).record(at(5))
     (root / f"position-{at(6)}").touch()
     assert opened(root).value == at(6)
     assert len(names(root)) == 1
@@ -99,7 +99,7 @@ def test_two_names_after_a_power_cut_are_the_newer_one(root: Path) -> None:
 
 def test_what_could_not_be_made_durable_is_not_said(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     kept = opened(root)
-    kept.brought(at(5))
+    kept.record(at(5))
 
     def full(_: object) -> None:
         raise OSError(28, "no space")
@@ -107,7 +107,7 @@ def test_what_could_not_be_made_durable_is_not_said(root: Path, monkeypatch: pyt
     monkeypatch.setattr(DISK, "sync_directory", full)
     for _ in range(2):
         with pytest.raises(OSError, match="no space"):
-            kept.brought(at(6))
+            kept.record(at(6))
     monkeypatch.undo()
-    kept.brought(at(6))
+    kept.record(at(6))
     assert kept.value == opened(root).value == at(6)

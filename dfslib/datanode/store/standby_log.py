@@ -1,10 +1,11 @@
-"""The namenode's latest commits, as it makes them: what no copy of its metadata has yet (metadata_files.py).
+"""The standby log: the namenode's latest commits, which are not yet in the metadata archive (metadata_files.py).
 
-The files lie below log/ of the volume, in the form of wire/log.py, and are only appended to. One connection of the
-namenode writes at a time, to files of its own; once it has written all that is needed, it has the others deleted.
+The append-only files are in log/ on the volume, in the format of wire/log.py. One namenode connection writes at a time,
+and only to files that it created. After writing everything that is still needed, it requests deletion of the other
+files.
 
-A file grows ahead of its records, so that most syncs have nothing to write but a record. What a torn write leaves
-stands behind all that was acknowledged, and stays the last: no connection goes on with another one's file.
+Files are padded ahead of their records, so most syncs need not update the file size. A torn write can only follow the
+acknowledged records, and it stays at the end of its file because no later connection appends to that file.
 """
 
 from __future__ import annotations
@@ -22,47 +23,50 @@ from dfslib.runtime.executor import Executor
 from dfslib.wire.log import FILLER, Append, Batch, log_frame, read_log
 
 _NAME: Final = re.compile(r"\d{6}-\d{20}-[0-9a-f]{8}", re.ASCII)
-_AHEAD_BYTES: Final = 256 << 10
-"""At most, and no more than a file has already: most files of a quiet cluster get a few records."""
-_SHORT_BYTES: Final = 32 << 10
-"""To write more than this twice takes longer than to let the file grow."""
+_PADDING_MAX_BYTES: Final = 256 << 10
+"""Maximum padding. It is also limited to the file's current size, since most files of a quiet cluster stay small."""
+_PADDED_APPEND_MAX_BYTES: Final = 32 << 10
+"""Larger appends add no padding: writing that much twice is slower than growing the file."""
 
 
 class _OpenFile:
-    """A new one. Each method raises OSError."""
+    """A newly created log file, open for appending. Every method may raise OSError."""
 
     def __init__(self, path: Path) -> None:
         self.fd: Final = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         self._end = 0
-        """Of the records."""
+        """Offset of the end of the last record."""
         self._size = 0
 
     def append(self, frames: bytes) -> None:
         at, self._end = self._end, self._end + len(frames)
         if self._end > self._size:
-            if len(frames) <= _SHORT_BYTES:
-                frames += FILLER * min(at, _AHEAD_BYTES)
+            if len(frames) <= _PADDED_APPEND_MAX_BYTES:
+                frames += FILLER * min(at, _PADDING_MAX_BYTES)
             self._size = at + len(frames)
         write_at(self.fd, frames, at)
 
 
-class SecondLog:
-    """For any thread; all of it waits for the disk."""
+class StandbyLog:
+    """The standby log files of one volume. Thread-safe; methods block on disk I/O."""
 
     def __init__(
         self, root: Path, require_space: Callable[[int], None], epoch: Callable[[], int], disk: Disk, executor: Executor
     ) -> None:
-        """`require_space` raises NoSpace unless so many more bytes fit; `epoch` is the latest one that this datanode
-        has met. Raises OSError."""
+        """Open the log. Raises OSError.
+
+        `require_space` raises NoSpace unless that many more bytes fit. `epoch` returns the highest epoch this datanode
+        has seen.
+        """
         self._disk = disk
         self._folder = root / "log"
         self._require_space = require_space
         self._epoch = epoch
-        self._turn = executor.lock()
+        self._lock = executor.lock()
         self._writer = 0
-        """Number of the connection that writes."""
+        """ID of the only connection that may write."""
         self._open: dict[str, _OpenFile] = {}
-        """Its files, by name."""
+        """The files that connection created, by name."""
         self._unsynced: set[str] = set()
         self._has_new_names = False
         self._folder.mkdir(exist_ok=True)
@@ -71,11 +75,11 @@ class SecondLog:
 
     @property
     def position(self) -> str:
-        """What the newest record that was ever here leads to (wire/positions.py); empty where there was none."""
+        """The position (wire/positions.py) of the newest record stored here, even if since deleted, or "" if none."""
         return self._position
 
     def names(self) -> list[str]:
-        """Sorted. Raises InputOutput."""
+        """Return the sorted names of the log files. Raises InputOutput."""
         with disk_errors():
             return self._names()
 
@@ -83,39 +87,41 @@ class SecondLog:
         return sorted(entry.name for entry in self._folder.iterdir() if _NAME.fullmatch(entry.name))
 
     def path(self, name: str) -> Path:
-        """Raises NotFound."""
+        """Return the path of a log file. Raises NotFound."""
         path = self._folder / name
         if not _NAME.fullmatch(name) or not path.is_file():
-            raise NotFound("no such file of the namenode's log on this datanode", name)
+            raise NotFound("no such standby log file on this datanode", name)
         return path
 
     def begin(self) -> int:
-        """Another connection writes from now on, and no earlier one; its number."""
-        with self._turn:
+        """Fence off all earlier writers and return the ID of the new one."""
+        with self._lock:
             self._close_files()
             self._writer += 1
             return self._writer
 
-    def take(self, writer: int, batch: Batch) -> None:
-        """All of it is on disk when this returns.
+    def apply(self, writer: int, batch: Batch) -> None:
+        """Apply a batch of appends and deletions. The appends are durable on return.
 
-        Raises Unavailable where this writer, or its namenode, was followed by another one; NoSpace or InputOutput:
-        then the connection is to end.
+        Raises Unavailable if a newer writer or a namenode with a higher epoch has taken over, NoSpace, or InputOutput.
+        After any error the caller must close the connection.
         """
         position = max((change.position for change in batch.changes if isinstance(change, Append)), default="")
-        with self._turn, disk_errors():
+        with self._lock, disk_errors():
             if writer != self._writer:
-                raise Unavailable("another connection writes the log on this datanode")
+                raise Unavailable("a newer connection has taken over the standby log on this datanode")
             if batch.epoch < self._epoch():
-                raise Unavailable(f"this datanode has met a namenode of epoch {self._epoch()}, after {batch.epoch}")
+                raise Unavailable(
+                    f"the namenode's epoch {batch.epoch} is stale: this datanode has seen epoch {self._epoch()}"
+                )
             appended = (len(data) for one in batch.changes if isinstance(one, Append) for data in one.records)
             self._require_space(sum(appended))
             for change in batch.changes:
                 if isinstance(change, Append):
                     self._append(change)
                 else:
-                    self._sync()  # what is deleted may be in what was appended, and nowhere else
-                    self._keep(change.names)
+                    self._sync()  # the new appends may be the only other copy of the records being deleted
+                    self._delete_all_except(change.names)
             self._sync()
             self._position = max(self._position, position)
 
@@ -144,7 +150,7 @@ class SecondLog:
             self._disk.sync_directory(self._folder)
             self._has_new_names = False
 
-    def _keep(self, names: Sequence[str]) -> None:
+    def _delete_all_except(self, names: Sequence[str]) -> None:
         for name in set(self._names()).difference(names):
             if name in self._open:
                 os.close(self._open.pop(name).fd)

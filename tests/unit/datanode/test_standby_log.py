@@ -11,7 +11,7 @@ from typing import Final
 
 import pytest
 
-from dfslib.datanode.store.second_log import SecondLog
+from dfslib.datanode.store.standby_log import StandbyLog
 from dfslib.runtime.system import EXECUTOR, SystemDisk
 from dfslib.wire.log import MESSAGE_MAX, Append, Batch, log_frame, read_log
 
@@ -28,8 +28,8 @@ class NotingDisk(SystemDisk):
         self.synced.append(Path(f"/proc/self/fd/{fd}").read_bytes())
 
 
-def opened(folder: Path, disk: NotingDisk) -> closing[SecondLog]:
-    return closing(SecondLog(folder, lambda _: None, lambda: 1, disk, EXECUTOR))
+def opened(folder: Path, disk: NotingDisk) -> closing[StandbyLog]:
+    return closing(StandbyLog(folder, lambda _: None, lambda: 1, disk, EXECUTOR))
 
 
 def keep(folder: Path, records: list[bytes]) -> list[bytes]:
@@ -38,7 +38,7 @@ def keep(folder: Path, records: list[bytes]) -> list[bytes]:
     with opened(folder, disk) as log:
         writer = log.begin()
         for number, record in enumerate(records):
-            log.take(writer, Batch(1, [Append(NAME, [record], f"{number:03}")]))
+            log.apply(writer, Batch(1, [Append(NAME, [record], f"{number:03}")]))
             assert len(disk.synced) == number + 1
     return disk.synced
 
