@@ -145,12 +145,12 @@ def test_connections_are_encrypted_as_it_is_written(checkout: Path) -> None:
 
 
 def test_make_up_on_a_clean_clone(tmp_path: Path) -> None:
-    """From nothing to a cluster that holds a file over a restart, as the README's first lines have it."""
+    """From nothing to a cluster that holds a file over a restart, with the output that docs/install.md shows."""
     clone = tmp_path / "clone"
     subprocess.run(["git", "clone", "-q", str(ROOT), str(clone)], check=True)
     port = free_ports(4)[0]
     url = f"http://127.0.0.1:{port}/"
-    shown_there = next(text for text in blocks(ROOT / "README.md", "") if "Ctrl-C stops" in text)
+    shown_there = next(text for text in blocks(ROOT / "docs" / "install.md", "") if "Ctrl-C stops" in text)
     told = {line.replace("8180", str(port)) for line in shown_there.splitlines() if not line.startswith("mounted:")}
 
     def said() -> set[str]:
@@ -159,7 +159,7 @@ def test_make_up_on_a_clean_clone(tmp_path: Path) -> None:
     for content in (b"first", b"second"):
         with running(["make", "up", f"PORT={port}"], clone):
             wait_until(lambda: alive_datanodes(url) == 3, "three datanodes are alive", 5 * DEADLINE_S)
-            wait_until(lambda: told <= said(), "it says what the README shows")
+            wait_until(lambda: told <= said(), "it prints what the manual shows")
             if content == b"second":
                 assert requests.get(f"{url}fs/kept", timeout=DEADLINE_S).content == b"first"
             assert call(url, "PUT", "/fs/kept", content).status in (200, 201)

@@ -58,7 +58,7 @@ def test_another_host_name_than_the_datanodes(driver, cluster, tmp_path, host):
 
 
 def test_a_proxy_with_a_path_prefix(driver, cluster, start, tmp_path):  # noqa: F811
-    location = (ROOT / "docs/web-page.md").read_text().split("```nginx\n")[1].split("```")[0]
+    location = (ROOT / "docs/web-page.md").read_text().split("```")[1]
     url = start("nginx", f"server {{ listen 80; {location} location = /healthz {{ return 204; }} }}")
     found = use_everything(fresh_page(driver, f"{url}dfs/"), cluster.admin, tmp_path)
     assert all(cookie["path"].startswith("/dfs/") for cookie in found)
