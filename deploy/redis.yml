@@ -1,5 +1,5 @@
 # Overlay: the metadata is in a Redis, and a second namenode stands by on another manager. The namenodes' volumes may be lost;
-# that of the Redis may not (docs/operations.md, "Metadata in a database").
+# that of the Redis may not (docs/high-availability.md, "Metadata in a database").
 #   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/redis.yml dfs
 version: "3.8"
 

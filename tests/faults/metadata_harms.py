@@ -2,7 +2,7 @@
 
 What was acknowledged in the last seconds is on the namenode's disk alone, so that whoever takes its folder away lets it
 end in order, or waits until it is copied. A folder that is only damaged has to give back all, whatever ended the
-namenode. An operator's part is done as docs/operations.md says.
+namenode. An operator's part is done as docs/backup.md says.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The limits that docs/operations.md tells of are those of the code."""
+"""The limits in docs/limits.md match the constants in the code."""
 
 from __future__ import annotations
 
@@ -12,6 +12,6 @@ ROOT = Path(__file__).resolve().parents[2]
 ROW = re.compile(r"\| [^|]+ \| ([\d,]+)[^|]* \| `([\w.]+)\.(\w+)` \|")
 
 
-@pytest.mark.parametrize(("told", "module", "name"), ROW.findall((ROOT / "docs" / "operations.md").read_text()))
-def test_the_limits_are_those_told(told: str, module: str, name: str) -> None:
-    assert getattr(importlib.import_module(f"dfslib.{module}"), name) == int(told.replace(",", ""))
+@pytest.mark.parametrize(("documented", "module", "name"), ROW.findall((ROOT / "docs" / "limits.md").read_text()))
+def test_documented_limit_matches_the_code(documented: str, module: str, name: str) -> None:
+    assert getattr(importlib.import_module(f"dfslib.{module}"), name) == int(documented.replace(",", ""))

@@ -521,5 +521,5 @@ class DatabaseLog:
 
 _HOW_TO_MEND: Final = (
     "the database has lost commits, or was put back. Start the namenode that has the most with DFS_LOG_BEGIN_ANEW=1 to "
-    "go on with what it has, or with what the datanodes have where its folder is empty (docs/operations.md)"
+    "go on with what it has, or with what the datanodes have where its folder is empty (docs/high-availability.md)"
 )
