@@ -21,7 +21,6 @@ from bench.blocks import COPIES, NODES, Loop, fill
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, NodeId
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.repair.balancer import Balancer
 from dfslib.namenode.repair.levels import Levels
@@ -30,6 +29,7 @@ from dfslib.namenode.repair.selection import Selection
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.throttle import Throttle
 from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.serving import tune_interpreter
 from dfslib.runtime.system import SYSTEM
 from dfslib.wire.messages import JoinRequest

@@ -26,14 +26,14 @@ from bench.load import Address
 from dfslib.model import BlockId, Extent, FileType
 from dfslib.namenode.files.parsing import answer_change, split_url
 from dfslib.namenode.metadata.engine import Txn, Writes
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.write_buffer import WriteBuffer
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.create import NewInode, make_root
 from dfslib.namenode.operations.contents import Deferred, Put
 from dfslib.namenode.operations.names import Create
 from dfslib.namenode.operations.operation import Operation
 from dfslib.namenode.operations.places import ByPath, file_or_new, name_itself
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.write_buffer import WriteBuffer
 from dfslib.runtime import serving
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import SYSTEM

@@ -26,12 +26,12 @@ from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.history import Lineage, Run
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import holders, keys
 from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.records import BlockRecord, IndexRecord, NodeRecord, encode
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 

@@ -21,12 +21,12 @@ import uvloop
 from aiohttp import web
 
 from dfslib.namenode.group.leading import agreeing
-from dfslib.namenode.group.raft.driver import RaftLog
-from dfslib.namenode.group.raft.log import begin
-from dfslib.namenode.group.raft.members import Peer
 from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.log.raft.driver import RaftLog
+from dfslib.namenode.log.raft.log import begin
+from dfslib.namenode.log.raft.members import Peer
 from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.cluster.real_cluster import free_ports

@@ -16,15 +16,15 @@ from pathlib import Path
 import requests
 
 from bench.scale import CONTENT, IN_DIRECTORY, fill
-from dfslib.namenode.checkpoint.backup import Backup, recover_from
-from dfslib.namenode.checkpoint.checking import check_file
-from dfslib.namenode.checkpoint.format import Header, name_of, read_header
-from dfslib.namenode.checkpoint.journal import Journal
-from dfslib.namenode.checkpoint.recent import Recent
-from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
+from dfslib.namenode.recovery.backup import Backup, recover_from
+from dfslib.namenode.recovery.journal import Journal
+from dfslib.namenode.recovery.recent import Recent
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_check import check_file
+from dfslib.namenode.store.checkpoint_format import Header, name_of, read_header
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime import serving
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.cluster.real_cluster import AT_ONCE, Cluster

@@ -10,8 +10,8 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
 
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.runtime.system import EXECUTOR
+from tests.fixtures.memory_engine import MemoryEngine
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -15,7 +15,7 @@ The format number stands in the cluster record, in the header of each checkpoint
 data has to be converted.
 
 A step names keys by their bytes and imports no schema, so it keeps working when the schema changes. The namenode runs
-the steps before it serves (namenode/checkpoint/migration.py).
+the steps before it serves (namenode/recovery/migration.py).
 """
 
 from __future__ import annotations

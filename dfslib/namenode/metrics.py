@@ -9,10 +9,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from dfslib.namenode.access.limits import BYTES, REQUESTS, SESSIONS
-from dfslib.namenode.checkpoint.shipper import Shipper
 from dfslib.namenode.group.metrics import GroupCollector
 from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.metrics import health_metrics
+from dfslib.namenode.recovery.shipper import Shipper
 from dfslib.namenode.sessions.metrics import DelegationsCollector, MountsCollector
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.traffic import Traffic

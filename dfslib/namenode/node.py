@@ -27,8 +27,6 @@ from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.app import make_app
-from dfslib.namenode.checkpoint.cluster import Cluster, State
-from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.files.held import free_for
 from dfslib.namenode.group.app import NamenodeRoutes
@@ -48,6 +46,8 @@ from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.files import Files
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.recovery.cluster import Cluster, State
+from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain

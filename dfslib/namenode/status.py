@@ -11,9 +11,6 @@ from typing import Final
 from dfslib.model import ROOT, InodeId, NodeId, format_block
 from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.placement import is_misplaced
-from dfslib.namenode.checkpoint.cluster import State
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.second_log import SecondLog
 from dfslib.namenode.exports.exporters import Exporters
 from dfslib.namenode.health.census import Reach
 from dfslib.namenode.membership.registry import Registry
@@ -24,8 +21,11 @@ from dfslib.namenode.namespace.copies import wanted_copies
 from dfslib.namenode.namespace.export_places import path_of
 from dfslib.namenode.namespace.exports import scan_exports
 from dfslib.namenode.namespace.records import Totals
+from dfslib.namenode.recovery.cluster import State
+from dfslib.namenode.recovery.guard import Guard
+from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.standby import SecondLog
 from dfslib.namenode.repair.worker import Repair
-from dfslib.namenode.verification.guard import Guard
 from dfslib.version import VERSION
 from dfslib.wire import routes
 from dfslib.wire.attributes import format_replication

@@ -45,7 +45,7 @@ COMPOSED_IN = {
     "export/node.py": {"SYSTEM"},
     "mount/running.py": {"SYSTEM"},
     "mount/volumes/serving.py": {"CLOCK", "DISK"},
-    "namenode/verification/child.py": {"DISK", "EXECUTOR"},
+    "namenode/store/check_process.py": {"DISK", "EXECUTOR"},
 }
 """Where a process begins, and which of the system's ports it hands on."""
 

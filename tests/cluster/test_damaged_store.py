@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 import pytest
 import requests
 
-from dfslib.namenode.verification.marker import Marker, write_marker
+from dfslib.namenode.store.marker import Marker, write_marker
 from dfslib.runtime.system import DISK
 from http_client import HttpNameNode
 from tests.cluster.plain_http import call, read_file

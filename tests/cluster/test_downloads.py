@@ -113,7 +113,7 @@ def test_what_a_checkout_imports_is_its_own(folder: Path, tmp_path: Path) -> Non
 def test_a_check_of_a_store(folder: Path) -> None:
     """A process of its own that a namenode starts."""
     script = folder / "dfslib" / "runtime" / "checkout.py"
-    command = [sys.executable, str(script), "dfslib.namenode.verification.child"]
+    command = [sys.executable, str(script), "dfslib.namenode.store.check_process"]
     done = subprocess.run(command, cwd=folder, env=environment(), input=b"no order\n", capture_output=True)
     assert b"DecodeError" in done.stderr
     orphan = subprocess.run(command, cwd=folder, env=environment(), input=b"", capture_output=True)

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 from tests.cluster.leave import leave
 from tests.cluster.plain_http import call, read_file

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 
 WRITERS = 8

@@ -9,15 +9,15 @@ from concurrent.futures import Future
 from pathlib import Path
 from types import TracebackType
 
-from dfslib.namenode.group.commits import encode_writes
-from dfslib.namenode.group.database import Database
-from dfslib.namenode.group.database_log import DatabaseLog
-from dfslib.namenode.group.port import Commit
-from dfslib.namenode.group.postgres_log import PostgresDatabase
-from dfslib.namenode.group.redis_log import RedisDatabase
 from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.log.database import Database
+from dfslib.namenode.log.database_log import DatabaseLog
+from dfslib.namenode.log.encoding import encode_writes
+from dfslib.namenode.log.port import Commit
+from dfslib.namenode.log.postgres_log import PostgresDatabase
+from dfslib.namenode.log.redis_log import RedisDatabase
 from dfslib.namenode.metadata.engine import KEY_MAX, Writes
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.cluster.real_cluster import wait_until
 

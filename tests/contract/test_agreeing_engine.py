@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from dfslib.errors import InvalidArgument, Unavailable
-from dfslib.namenode.group.commits import decode_writes, encode_writes
-from dfslib.namenode.group.port import Deposed
+from dfslib.namenode.log.encoding import decode_writes, encode_writes
+from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 
 

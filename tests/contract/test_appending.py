@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 
 from dfslib.errors import Unavailable
 from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, Follower, ReadTxn, Summed, Writes
-from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import LINEAGE, OWN_KEYS, RUNS, Digest, scan_digest
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_file import verify_at_rest
-from dfslib.namenode.metadata.lmdb_txn import APPENDED_KEYS, LmdbTxn
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import verify_at_rest
+from dfslib.namenode.store.lmdb_txn import APPENDED_KEYS, LmdbTxn
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 VALUE = bytes(100)

@@ -17,15 +17,15 @@ import pytest
 
 from dfslib.errors import NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedMetadata, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_file import verify_at_rest
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
-from dfslib.namenode.metadata.read_cache import ReadCache
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.namenode.metadata.write_buffer import WriteBuffer
 from dfslib.namenode.namespace.records import ClusterRecord, decode_cluster, put_cluster
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import verify_at_rest
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.namenode.store.read_cache import ReadCache
+from dfslib.namenode.store.repeated_store import RepeatedStore
+from dfslib.namenode.store.write_buffer import WriteBuffer
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 # Some pages of them, so that there is a page that leads to the others.
@@ -160,7 +160,7 @@ def test_no_bit_of_the_clusters_record_changes_unseen() -> None:
 def test_checksums_do_not_come_where_they_would_fill_the_disk(tmp_path: Path) -> None:
     with closing(LmdbEngine(tmp_path, SYSTEM)) as engine:
         commit(engine, {b"%d" % number: bytes(1000) for number in range(2000)})
-        little = patch("dfslib.namenode.metadata.lmdb_engine.free_bytes", return_value=2 << 20)
+        little = patch("dfslib.namenode.store.lmdb_engine.free_bytes", return_value=2 << 20)
         with little, pytest.raises(NoSpace):
             commit(engine, {CHECKSUMS: b""})
         commit(engine, {CHECKSUMS: b""})

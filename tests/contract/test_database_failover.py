@@ -13,9 +13,9 @@ from urllib.parse import urlsplit
 import pytest
 import redis
 
-from dfslib.namenode.group import database_log, redis_log
-from dfslib.namenode.group.postgres_log import PostgresDatabase
-from dfslib.namenode.group.redis_log import RedisDatabase
+from dfslib.namenode.log import database_log, redis_log
+from dfslib.namenode.log.postgres_log import PostgresDatabase
+from dfslib.namenode.log.redis_log import RedisDatabase
 from tests.contract.databases import PostgresServer, RedisServer
 from tests.contract.members import Member, keys, keys_of, put, until
 from tests.deadline import DEADLINE_S

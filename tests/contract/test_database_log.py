@@ -17,11 +17,11 @@ import pytest
 import redis
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.group import database_log
-from dfslib.namenode.group.database import Away, Checkpoint, Seat
-from dfslib.namenode.group.port import Deposed
-from dfslib.namenode.group.redis_log import RedisDatabase
 from dfslib.namenode.group.replica import ReadCommits
+from dfslib.namenode.log import database_log
+from dfslib.namenode.log.database import Away, Checkpoint, Seat
+from dfslib.namenode.log.port import Deposed
+from dfslib.namenode.log.redis_log import RedisDatabase
 from dfslib.runtime.checkout import command_of
 from tests.children import child
 from tests.cluster.real_cluster import free_ports

@@ -10,7 +10,7 @@ import lmdb
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM, SystemDisk
 
 

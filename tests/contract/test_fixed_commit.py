@@ -15,14 +15,14 @@ from typing import NamedTuple
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata import fixed_commit, lmdb_engine
 from dfslib.namenode.metadata.engine import KEY_MAX, Txn, Writes
-from dfslib.namenode.metadata.environment import DATA, Syncs
-from dfslib.namenode.metadata.fixed_commit import FIXED
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_file import verify_at_rest
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.store import fixed_commit, lmdb_engine
+from dfslib.namenode.store.environment import DATA, Syncs
+from dfslib.namenode.store.fixed_commit import FIXED
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import verify_at_rest
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from tests.children import child
 

@@ -7,10 +7,10 @@ import os
 
 import pytest
 
-from dfslib.namenode.group.raft.core import HardState, Write
-from dfslib.namenode.group.raft.entries import Entry
-from dfslib.namenode.group.raft.log import LogFiles, begin
-from dfslib.namenode.group.raft.members import Peer
+from dfslib.namenode.log.raft.core import HardState, Write
+from dfslib.namenode.log.raft.entries import Entry
+from dfslib.namenode.log.raft.log import LogFiles, begin
+from dfslib.namenode.log.raft.members import Peer
 from dfslib.runtime.system import DISK
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 

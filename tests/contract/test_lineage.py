@@ -16,7 +16,6 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata import lmdb_engine
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, MetadataEngine, Txn, Writes
 from dfslib.namenode.metadata.history import UNKNOWN_RUN, Kinship, place_of
 from dfslib.namenode.metadata.lineage import (
@@ -30,10 +29,11 @@ from dfslib.namenode.metadata.lineage import (
     runs_of,
     scan_digest,
 )
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.namenode.store import lmdb_engine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.runtime.system import EXECUTOR, SYSTEM
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine
 
 ENGINES: dict[str, Callable[[Path], MetadataEngine]] = {

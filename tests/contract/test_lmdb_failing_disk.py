@@ -12,8 +12,8 @@ import pytest
 
 from dfslib.errors import DfsError, NoSpace, Unavailable
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.local_log import LOG
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.local_log import LOG
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.cluster.sick_disk import AVAILABLE, SickDisk
 

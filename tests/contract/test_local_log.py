@@ -16,16 +16,16 @@ from typing import NamedTuple
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.metadata import lmdb_engine, local_log
 from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_file import reading
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
-from dfslib.namenode.metadata.local_log import LOG, find_logged
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.namenode.verification.store_check import check_store
+from dfslib.namenode.store import lmdb_engine, local_log
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import reading
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.namenode.store.local_log import LOG, find_logged
+from dfslib.namenode.store.repeated_store import RepeatedStore
+from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from tests import interleaving
 from tests.deadline import until
@@ -252,7 +252,7 @@ def test_with_a_full_disk_the_log_is_read_and_stays(tmp_path: Path, lagging: lis
     folder = left(tmp_path, last.store, last.log)
     engine = LmdbEngine(folder, SYSTEM, opened=False)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dfslib.namenode.metadata.map_size._map_bytes", lambda _: PAGE)  # LMDB takes the size of its file
+        patch.setattr("dfslib.namenode.store.map_size._map_bytes", lambda _: PAGE)  # LMDB takes the size of its file
         patch.setattr(LmdbTxn, "finish", lambda txn: txn.write(b"large", bytes(1 << 20)))
         engine.open()
         asyncio.run(until(lambda: engine._full))

@@ -9,10 +9,10 @@ from threading import Event
 import pytest
 
 from dfslib.namenode.events.kept import Kept
-from dfslib.namenode.metadata import map_size
-from dfslib.namenode.metadata.environment import DATA, Syncs
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.store import map_size
+from dfslib.namenode.store.environment import DATA, Syncs
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import SYSTEM
 from tests.deadline import DEADLINE_S
 
@@ -70,8 +70,9 @@ def test_growth_waits_for_a_reading_thread(tmp_path):
 CHILD = """
 import sys
 from pathlib import Path
-from dfslib.namenode.metadata import map_size, undo
-from dfslib.namenode.metadata.lmdb_file import reading
+from dfslib.namenode.store import map_size
+from dfslib.namenode.store import undo
+from dfslib.namenode.store.lmdb_file import reading
 map_size.SPARE_BYTES, undo.SNAPSHOT_KEYS = 1 << 20, 1
 with reading(Path(sys.argv[1]), int(sys.argv[2]), with_log=False) as txn:
     print(flush=True)

@@ -32,11 +32,11 @@ from dfslib.namenode.metadata.engine import (
     prefix_end,
 )
 from dfslib.namenode.metadata.lineage import OWN_KEYS
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_file import verify_at_rest
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.runtime.system import EXECUTOR, SYSTEM
 from tests.children import child
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine
 
 T = TypeVar("T")

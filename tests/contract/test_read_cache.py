@@ -13,10 +13,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
-from dfslib.namenode.metadata.read_cache import ReadCache
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.namenode.store.read_cache import ReadCache
 from dfslib.runtime.system import SYSTEM
 
 # Few, so that they meet the ends of gaps; some lie before and behind all keys of the store's own.

@@ -13,8 +13,8 @@ import pytest
 
 from dfslib.errors import NotFound
 from dfslib.namenode.metadata.engine import CHECKSUMS, ReadTxn, Txn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 Read = Callable[[Callable[[ReadTxn], NoReturn]], object]

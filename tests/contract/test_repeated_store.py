@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from dfslib.namenode.metadata.engine import Txn, Writes
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_file import verify_at_rest
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_file import verify_at_rest
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 
 CALLS = ["close", "fsync", "open", "rename", "unlink"]

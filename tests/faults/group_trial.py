@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 import requests
 
 from dfslib.namenode.metadata.history import Kinship, place_of_history
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.system import DISK, EXECUTOR
 from http_client import HttpNameNode
 from tests.cluster.group import Group

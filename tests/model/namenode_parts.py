@@ -31,7 +31,6 @@ from dfslib.namenode.files.receive import Receiver
 from dfslib.namenode.files.storing import Storing
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.operations.service import Service
@@ -49,6 +48,7 @@ from dfslib.runtime.system import CHANCE, EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.wire.messages import BlockBody, HeartbeatRequest, JoinRequest
+from tests.fixtures.memory_engine import MemoryEngine
 
 COPIES = 3
 _TURNS = 3

@@ -17,7 +17,6 @@ from dfslib.namenode.events.changes import Changes
 from dfslib.namenode.events.kept import LAST, EventCursor, Kept
 from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.attrs import AttrChange, note_access, set_attrs
 from dfslib.namenode.namespace.create import NewInode, create, make_root
@@ -25,6 +24,7 @@ from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, rmdir, unlink
 from dfslib.runtime.system import DISK, EXECUTOR
+from tests.fixtures.memory_engine import MemoryEngine
 
 NAMES = [b"a", b"b", b"c\n", b"\xff"]
 ROUNDS = 300

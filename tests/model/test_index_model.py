@@ -17,8 +17,6 @@ from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileT
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn, prefix_end
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import content, extents, holders, keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.copies import lacking, wanted_copies
@@ -27,7 +25,9 @@ from dfslib.namenode.namespace.records import NodeRecord
 from dfslib.namenode.namespace.unlink import unlink
 from dfslib.namenode.namespace.xattr import set_xattr
 from dfslib.namenode.repair.survey import Survey
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import EXECUTOR, SYSTEM
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 
 T = TypeVar("T")

@@ -20,7 +20,6 @@ from dfslib.model import ROOT, FileType, InodeId, User
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.permissions import LIST, READ, require
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode, make_root
@@ -36,6 +35,7 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import parse_target
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 
 STEPS: Final = 4000

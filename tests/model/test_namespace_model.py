@@ -30,7 +30,6 @@ from dfslib.model import (
     NodeId,
 )
 from dfslib.namenode.metadata.engine import ReadTxn, Txn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import content, extents, holders, keys, lookup, records
 from dfslib.namenode.namespace.attrs import AttrChange, set_attrs
 from dfslib.namenode.namespace.check import check
@@ -41,6 +40,7 @@ from dfslib.namenode.namespace.records import IndexRecord
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, free_orphans, reap, rmdir, unlink
 from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 from tests.model.reference_fs import Node, Path, ReferenceFs
 

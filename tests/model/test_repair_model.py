@@ -19,7 +19,6 @@ from dfslib.model import REPLICATION_ALL, ROOT, BlockId, BlockRef, Extent, FileT
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import NodeState, Registry
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import content, extents, holders, keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.copies import wanted_copies
@@ -32,6 +31,7 @@ from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 
 NODES = [NodeId(letter * 32) for letter in "abcdef"]

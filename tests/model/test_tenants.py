@@ -13,7 +13,6 @@ from dfslib.errors import AccessDenied, DfsError
 from dfslib.model import ROOT, Attr, FileType, InodeId, Rights
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.create import NewInode, make_root
@@ -38,6 +37,7 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.targets import AskedPath, parse_target
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance
 
 OPERATIONS = 10_000

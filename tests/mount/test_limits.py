@@ -8,8 +8,8 @@ from pathlib import Path
 
 from dfslib.model import ROOT, FileType
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.create import NewInode, create
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import SYSTEM
 from tests.children import peak_rss
 from tests.cluster.real_cluster import MakeCluster, wait_until

@@ -16,9 +16,9 @@ from typing import Final
 
 import msgspec
 
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.local_log import LOG
-from dfslib.namenode.verification import child
+from dfslib.namenode.store import check_process as child
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.local_log import LOG
 from tests.simulation import threads
 from tests.simulation.ports import DiskPort
 from tests.simulation.processes import CURRENT, Process

@@ -16,8 +16,8 @@ from itertools import count
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.fixed_commit import FIXED
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.fixed_commit import FIXED
 
 _PAGE: Final = 4096
 _BLOCKS: Final = "blocks/*/*"

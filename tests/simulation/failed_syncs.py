@@ -17,7 +17,7 @@ from random import Random
 from typing import Final
 from unittest.mock import patch
 
-from dfslib.namenode.group.raft import log
+from dfslib.namenode.log.raft import log
 from dfslib.runtime.disk import write_at
 from tests.simulation.clients import Broken, HttpFiles, Missing, Unknown
 from tests.simulation.cluster import World

@@ -23,10 +23,10 @@ from unittest.mock import patch
 
 from dfslib.errors import InvalidArgument
 from dfslib.namenode.group import replica
-from dfslib.namenode.group.raft import driver, log
-from dfslib.namenode.group.raft.core import Core
-from dfslib.namenode.metadata import fixed_commit
-from dfslib.namenode.verification.guard import SMALL_BYTES
+from dfslib.namenode.log.raft import driver, log
+from dfslib.namenode.log.raft.core import Core
+from dfslib.namenode.recovery.guard import SMALL_BYTES
+from dfslib.namenode.store import fixed_commit
 from dfslib.wire.frames import read_frames
 from tests.simulation.clients import HttpFiles, Missing, MountFiles, Unknown
 from tests.simulation.cluster import Cluster, Mount, Server

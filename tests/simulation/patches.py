@@ -71,12 +71,12 @@ def _patch_parts(chance: random.Random) -> None:
     from dfslib.datanode.web import sending
     from dfslib.namenode.blocks import tails
     from dfslib.namenode.events import feed
-    from dfslib.namenode.group.raft import log
-    from dfslib.namenode.metadata import fixed_commit, local_log
-    from dfslib.namenode.metadata.listeners import Listeners
-    from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+    from dfslib.namenode.log.raft import log
     from dfslib.namenode.parts import blocks
     from dfslib.namenode.repair import worker
+    from dfslib.namenode.store import fixed_commit, local_log
+    from dfslib.namenode.store.listeners import Listeners
+    from dfslib.namenode.store.lmdb_engine import LmdbEngine
 
     vars(sending)["_CHECK_HOLDS_S"] = _CHECK_HOLDS_S
     for module in (block_index, block_store, scrub):

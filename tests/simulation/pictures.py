@@ -15,12 +15,12 @@ from dfslib.model import ROOT, Attr, InodeId
 from dfslib.namenode.events.kept import LAST
 from dfslib.namenode.events.positions import Position, parse_position
 from dfslib.namenode.metadata.engine import Upcoming
-from dfslib.namenode.metadata.listeners import Listeners
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
-from dfslib.namenode.metadata.reader import Reader
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.namespace.records import decode_dentry
+from dfslib.namenode.store.listeners import Listeners
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.namenode.store.reader import Reader
 from dfslib.wire import messages
 from dfslib.wire.events import POSITION, RESET, EventBody, Message
 from dfslib.wire.messages import AttrBody

@@ -22,22 +22,22 @@ from dfslib.mount.session import SessionClient
 from dfslib.mount.writer import Writer
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.checkpoint import admission
-from dfslib.namenode.checkpoint.comparing import Comparing
-from dfslib.namenode.checkpoint.second_log import SecondLog
 from dfslib.namenode.events.changes import Changes
-from dfslib.namenode.group.raft import leading
-from dfslib.namenode.group.raft.driver import RaftLog
-from dfslib.namenode.group.raft.log import LogFiles
+from dfslib.namenode.log.raft import leading
+from dfslib.namenode.log.raft.driver import RaftLog
+from dfslib.namenode.log.raft.log import LogFiles
 from dfslib.namenode.membership import joining
 from dfslib.namenode.membership.incarnations import Admitted, Decision, Verdict
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.history import Kinship, Lineage
-from dfslib.namenode.metadata.local_log import LocalLog
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.requested import Follow
+from dfslib.namenode.recovery import admission
+from dfslib.namenode.recovery.comparing import Comparing
+from dfslib.namenode.recovery.standby import SecondLog
 from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.namenode.sessions.session import WAITED_S, Session
+from dfslib.namenode.store.local_log import LocalLog
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
 from dfslib.wire.messages import JoinRequest

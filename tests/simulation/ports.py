@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.store.environment import DATA
 from dfslib.runtime import disk as port
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.executor import Executor

@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 import pytest
 
-from dfslib.namenode.verification import guard
-from dfslib.namenode.verification.checking import Checker
-from dfslib.namenode.verification.store_check import Verdict
+from dfslib.namenode.recovery import guard
+from dfslib.namenode.store.checker import Checker
+from dfslib.namenode.store.store_check import Verdict
 from tests.cluster.store_harms import HARMS, Harm, hide_last_entries, lower_the_newer, raise_the_older
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario
@@ -302,7 +302,7 @@ async def test_a_store_that_cannot_be_opened_behind_its_check_ends_the_process(s
     await sleep(12)
     await scene.stop(scene.namenode)
     (scene.namenode.folder / "db" / "crash.txt").write_text("Fatal Python error: Bus error\n")
-    with patch("dfslib.namenode.metadata.lmdb_engine.open_durably", side_effect=OSError(errno.EIO, "the disk fails")):
+    with patch("dfslib.namenode.store.lmdb_engine.open_durably", side_effect=OSError(errno.EIO, "the disk fails")):
         scene.namenode.start()
         ended = asyncio.Event()
         scene.namenode.process.on_death.append(ended.set)

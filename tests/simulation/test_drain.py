@@ -11,10 +11,10 @@ from unittest.mock import patch
 from dfslib.errors import NoSpace
 from dfslib.mount.delivery import Delivery
 from dfslib.mount.grants import Grants
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.operations.contents import Write
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.repair.looking import Looking
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from tests.simulation.clients import MountFiles
 from tests.simulation.cluster import Mount, Server
 from tests.simulation.scenario import scenario

@@ -7,11 +7,11 @@ from asyncio import sleep
 from pathlib import Path
 from unittest.mock import patch
 
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.second_log import SecondLog
-from dfslib.namenode.checkpoint.shipper import Shipper
 from dfslib.namenode.membership.registry import Datanode
+from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.shipper import Shipper
+from dfslib.namenode.recovery.standby import SecondLog
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 from tests.simulation.test_second_log import followed, make

@@ -14,10 +14,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfslib.model import ROOT
-from dfslib.namenode.group.raft import driver
-from dfslib.namenode.group.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
-from dfslib.namenode.metadata import fixed_commit
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.log.raft import driver
+from dfslib.namenode.log.raft.timing import ALONE_S, GRACE_S, LEASE_S, SILENCE_MAX_S, SILENCE_S
+from dfslib.namenode.store import fixed_commit
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from tests.simulation.cluster import PORT, Mount, Server
 from tests.simulation.kernel import caller
 from tests.simulation.scenario import scenario

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import aiohttp
 
-from dfslib.namenode.metadata.local_log import LOG
+from dfslib.namenode.store.local_log import LOG
 from tests.simulation.scenario import scenario
 from tests.simulation.scene import Scene
 

@@ -12,8 +12,8 @@ from dfslib.model import ROOT
 from dfslib.mount.filesystem import AttrUpdate, LockOwner
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.metadata.engine import Writes
-from dfslib.namenode.metadata.listeners import Listeners
 from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.store.listeners import Listeners
 from dfslib.wire import session as wire
 from tests.simulation import threads
 from tests.simulation.clients import Missing, MountFiles, close

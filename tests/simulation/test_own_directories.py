@@ -12,8 +12,8 @@ import pytest
 from dfslib.errors import Exists, NoSpace
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from tests.simulation import threads
 from tests.simulation.cluster import Mount
 from tests.simulation.kernel import EXCHANGE, caller

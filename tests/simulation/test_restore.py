@@ -11,7 +11,7 @@ from unittest.mock import patch
 from dfslib.cli.status import lines
 from dfslib.client.results import status_of_body
 from dfslib.errors import NoSpace
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.wire.messages import MetadataBody
 from tests.simulation.cluster import Server
 from tests.simulation.scenario import scenario

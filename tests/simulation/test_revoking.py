@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from dfslib.namenode.blocks.confirming import Confirming
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 from tests.simulation import threads

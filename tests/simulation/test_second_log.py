@@ -18,11 +18,12 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT
 from dfslib.mount.vfs import VFS
-from dfslib.namenode.checkpoint import batches, fetching, journal, log_files, second_log, sender
-from dfslib.namenode.checkpoint.recent import Recent
 from dfslib.namenode.membership.hearing import Said
 from dfslib.namenode.membership.reporting import Reporting
-from dfslib.namenode.verification.guard import Guard
+from dfslib.namenode.recovery import batches, fetching, journal, log_files, sender
+from dfslib.namenode.recovery import standby as second_log
+from dfslib.namenode.recovery.guard import Guard
+from dfslib.namenode.recovery.recent import Recent
 from dfslib.transfer.log_connection import LogConnection
 from dfslib.transfer.metadata_files import get_log, list_files, put_file
 from dfslib.wire.frames import read_frames

@@ -17,12 +17,12 @@ from dfslib.namenode.access.admission import not_open, shown_token
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_path
 from dfslib.namenode.access.setup import USED, SetupCode
-from dfslib.namenode.checkpoint.cluster import Cluster, State
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace.create import make_directories
 from dfslib.namenode.namespace.lookup import TreePath, resolve
 from dfslib.namenode.namespace.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
 from dfslib.namenode.params import Params
+from dfslib.namenode.recovery.cluster import Cluster, State
 from dfslib.runtime.logs import event
 from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
 from dfslib.transfer.answers import answer_json

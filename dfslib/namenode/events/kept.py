@@ -25,9 +25,9 @@ from dfslib.model import InodeId
 from dfslib.namenode.events.changes import Commit
 from dfslib.namenode.events.names import Names, key_of
 from dfslib.namenode.events.telling import Event, tell
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.map_size import due_growth, grow, initial_map_bytes
-from dfslib.namenode.metadata.reader import Reader
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.map_size import due_growth, grow, initial_map_bytes
+from dfslib.namenode.store.reader import Reader
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 

@@ -16,13 +16,13 @@ from functools import partial
 from pathlib import Path
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.checkpoint.restoring import begin_epoch
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.leaving import give_up_log
-from dfslib.namenode.group.raft.log import begin
-from dfslib.namenode.group.raft.members import Peer
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.log.raft.log import begin
+from dfslib.namenode.log.raft.members import Peer
 from dfslib.namenode.namespace import records
+from dfslib.namenode.recovery.restoring import begin_epoch
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.wire.namenodes import PeerBody

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from dfslib.config import parse_peer
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.group.port import Members
+from dfslib.namenode.log.port import Members
 from dfslib.namenode.params import Params
 from dfslib.transfer.answers import answer_json
 from dfslib.wire import routes

@@ -13,12 +13,12 @@ from urllib.parse import unquote, urlsplit
 from dfslib.config import ConfigError
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.namenode.access.policy import OWN_NAME, Policy
-from dfslib.namenode.group.database import Database
-from dfslib.namenode.group.database_log import NOTE, DatabaseLog
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leaving import leave_group
-from dfslib.namenode.group.port import Commit
 from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.log.database import Database
+from dfslib.namenode.log.database_log import NOTE, DatabaseLog
+from dfslib.namenode.log.port import Commit
 from dfslib.runtime.own_address import Addresses, advertised_url
 from dfslib.runtime.ports import Ports
 from dfslib.transfer.http_errors import Handler
@@ -167,10 +167,10 @@ def _by_scheme(url: str) -> Database:
     kind = urlsplit(url).scheme
     try:
         if kind in ("postgresql", "postgres"):
-            from dfslib.namenode.group.postgres_log import PostgresDatabase
+            from dfslib.namenode.log.postgres_log import PostgresDatabase
 
             return PostgresDatabase(url)
-        from dfslib.namenode.group.redis_log import RedisDatabase
+        from dfslib.namenode.log.redis_log import RedisDatabase
 
         return RedisDatabase(url)
     except ImportError as error:

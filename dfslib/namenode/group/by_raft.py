@@ -18,12 +18,12 @@ from dfslib.namenode.group.forming import Forming
 from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leaving import require_no_database
 from dfslib.namenode.group.parting import Parting, require_wanted
-from dfslib.namenode.group.raft.driver import RaftLog
-from dfslib.namenode.group.raft.log import begin
-from dfslib.namenode.group.raft.members import Peer
-from dfslib.namenode.group.raft.sockets import Identity
 from dfslib.namenode.group.raft_members import STRANDED, RaftMembers
 from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.log.raft.driver import RaftLog
+from dfslib.namenode.log.raft.log import begin
+from dfslib.namenode.log.raft.members import Peer
+from dfslib.namenode.log.raft.sockets import Identity
 from dfslib.namenode.root_key import open_root
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports

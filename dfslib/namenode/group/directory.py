@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.group.raft.log import is_begun
-from dfslib.namenode.metadata.environment import DATA
+from dfslib.namenode.log.raft.log import is_begun
+from dfslib.namenode.store.environment import DATA
 from dfslib.runtime.disk import Disk
 from dfslib.wire.namenodes import PeerBody, State
 from dfslib.wire.undecodable import UNDECODABLE

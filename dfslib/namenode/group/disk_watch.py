@@ -17,8 +17,8 @@ import aiohttp
 from dfslib.errors import DfsError, Unavailable
 from dfslib.namenode.group.disk_probe import HANGS_S, DiskProbe
 from dfslib.namenode.group.handover import Handover
-from dfslib.namenode.group.port import Members, SharedLog
-from dfslib.namenode.metadata.failures import free_bytes
+from dfslib.namenode.log.port import Members, SharedLog
+from dfslib.namenode.store.failures import free_bytes
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.serving import StartAgain

@@ -9,12 +9,12 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import NamedTuple
 
-from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
 from dfslib.namenode.events.feed import FOLDER as EVENTS
-from dfslib.namenode.group.commits import encode_writes
 from dfslib.namenode.group.disk_watch import DiskWatch
-from dfslib.namenode.group.port import Commit, Deposed, Members, SharedLog
+from dfslib.namenode.log.encoding import encode_writes
+from dfslib.namenode.log.port import Commit, Deposed, Members, SharedLog
 from dfslib.namenode.metadata.engine import Writes
+from dfslib.namenode.recovery.recent import FOLDER as RECENT
 from dfslib.runtime.executor import Executor
 
 

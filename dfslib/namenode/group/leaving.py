@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.errors import InputOutput, InvalidArgument
-from dfslib.namenode.group.commits import decode_writes
-from dfslib.namenode.group.database_log import NOTE
 from dfslib.namenode.group.directory import LOG, Directory
-from dfslib.namenode.group.raft.entries import Entries
-from dfslib.namenode.group.raft.log import WITHOUT_LOG, LogFiles, is_begun
-from dfslib.namenode.group.raft.members import present
-from dfslib.namenode.metadata.environment import Syncs
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
+from dfslib.namenode.log.database_log import NOTE
+from dfslib.namenode.log.encoding import decode_writes
+from dfslib.namenode.log.raft.entries import Entries
+from dfslib.namenode.log.raft.log import WITHOUT_LOG, LogFiles, is_begun
+from dfslib.namenode.log.raft.members import present
+from dfslib.namenode.store.environment import Syncs
+from dfslib.namenode.store.repeated_store import RepeatedStore
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
 

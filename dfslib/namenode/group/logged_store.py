@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from dfslib.namenode.group.commits import decode_writes
-from dfslib.namenode.group.port import Commit, Members
 from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.log.encoding import decode_writes
+from dfslib.namenode.log.port import Commit, Members
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.memtable import Overlay
+from dfslib.namenode.store.memtable import Overlay
 
 T = TypeVar("T")
 

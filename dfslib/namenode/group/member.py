@@ -26,7 +26,6 @@ from dfslib.namenode.access.admission import Authenticator, name_of, shown_token
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.cookies import log_out
 from dfslib.namenode.access.policy import Policy
-from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.credentials import Credentials
 from dfslib.namenode.group.arrivals import within_lease
 from dfslib.namenode.group.disk_watch import DiskWatch
@@ -34,12 +33,13 @@ from dfslib.namenode.group.handover import Handover
 from dfslib.namenode.group.leading import Leadership
 from dfslib.namenode.group.logged_store import LoggedStore
 from dfslib.namenode.group.metrics import text_of_follower
-from dfslib.namenode.group.port import Deposed, Members, SharedLog
 from dfslib.namenode.group.relay import Relay, known_again
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.group.unled import Unled, answer_waiting
+from dfslib.namenode.log.port import Deposed, Members, SharedLog
 from dfslib.namenode.metadata.engine import DamagedMetadata
 from dfslib.namenode.page.app import static_handler
+from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.root_key import open_root
 from dfslib.runtime.hangup import Rereads
 from dfslib.runtime.ports import Ports

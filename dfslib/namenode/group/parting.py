@@ -16,8 +16,8 @@ from aiohttp import web
 
 from dfslib.errors import InputOutput, Unavailable, Unproven
 from dfslib.namenode.group.directory import Directory
-from dfslib.namenode.group.raft.members import Peer
-from dfslib.namenode.group.raft.sockets import Identity, accept, connect
+from dfslib.namenode.log.raft.members import Peer
+from dfslib.namenode.log.raft.sockets import Identity, accept, connect
 from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.http_errors import Handler

@@ -13,10 +13,10 @@ from dfslib.errors import DfsError, InvalidArgument, NotFound, Unavailable
 from dfslib.namenode.group.directory import Directory
 from dfslib.namenode.group.forming import Forming
 from dfslib.namenode.group.handover import Handover
-from dfslib.namenode.group.port import Commit, Deposed
-from dfslib.namenode.group.raft.driver import RaftLog
-from dfslib.namenode.group.raft.log import WITHOUT_LOG
-from dfslib.namenode.group.raft.members import Peer, Standing
+from dfslib.namenode.log.port import Commit, Deposed
+from dfslib.namenode.log.raft.driver import RaftLog
+from dfslib.namenode.log.raft.log import WITHOUT_LOG
+from dfslib.namenode.log.raft.members import Peer, Standing
 from dfslib.runtime.logs import event
 from dfslib.server_urls import with_scheme
 from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody

@@ -18,19 +18,19 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.group.commits import decode_writes
-from dfslib.namenode.group.port import Commit
+from dfslib.namenode.log.encoding import decode_writes
+from dfslib.namenode.log.port import Commit
 from dfslib.namenode.metadata.engine import DamagedMetadata, ReadTxn
-from dfslib.namenode.metadata.environment import DATA, Syncs
-from dfslib.namenode.metadata.fixed_commit import go_back
 from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.repeated_store import RepeatedStore
-from dfslib.namenode.verification.checking import Checker, CheckFailed
-from dfslib.namenode.verification.crashes import Crashes
-from dfslib.namenode.verification.guard import SMALL_BYTES
-from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
-from dfslib.namenode.verification.set_aside import set_aside
-from dfslib.namenode.verification.store_check import Verdict, check_store
+from dfslib.namenode.recovery.guard import SMALL_BYTES
+from dfslib.namenode.store.checker import Checker, CheckFailed
+from dfslib.namenode.store.crashes import Crashes
+from dfslib.namenode.store.environment import DATA, Syncs
+from dfslib.namenode.store.fixed_commit import go_back
+from dfslib.namenode.store.marker import Marker, read_marker, write_marker
+from dfslib.namenode.store.quarantine import set_aside
+from dfslib.namenode.store.repeated_store import RepeatedStore
+from dfslib.namenode.store.store_check import Verdict, check_store
 from dfslib.runtime.disk import NO_ROOM, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event

@@ -16,9 +16,9 @@ from dfslib.errors import DfsError, InvalidArgument
 from dfslib.namenode.access.admission import Authenticator, name_of
 from dfslib.namenode.access.app import LEADERLESS, answer_login
 from dfslib.namenode.group.logged_store import LoggedStore
-from dfslib.namenode.group.port import Members
 from dfslib.namenode.health.facts import Facts
 from dfslib.namenode.health.rules import assess
+from dfslib.namenode.log.port import Members
 from dfslib.namenode.metadata.lineage import lineage_of
 from dfslib.namenode.namespace import records
 from dfslib.namenode.params import Params

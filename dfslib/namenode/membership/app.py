@@ -14,8 +14,6 @@ from dfslib.errors import InvalidArgument, NotFound
 from dfslib.model import NodeId
 from dfslib.namenode.access.admission import Authenticator, who_asks
 from dfslib.namenode.blocks.in_flight import InFlight
-from dfslib.namenode.checkpoint.finding import Finder
-from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.membership.acceptance import LETTERS_MIN, Acceptance
 from dfslib.namenode.membership.hearing import MESSAGE_MAX, Said, hear
 from dfslib.namenode.membership.joining import Joining
@@ -26,6 +24,8 @@ from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace import holders
 from dfslib.namenode.params import Params
+from dfslib.namenode.recovery.finding import Finder
+from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.namenode.status import ClusterStatus

@@ -22,9 +22,6 @@ from dfslib.errors import (
     VersionMismatch,
 )
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint.cluster import State
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.opening import Joiner
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.hearing import Said
 from dfslib.namenode.membership.incarnations import Decision, Verdict, admit_new, decide
@@ -34,6 +31,9 @@ from dfslib.namenode.membership.trust import Signed, Trust
 from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import StandingRecord, put_standing
+from dfslib.namenode.recovery.cluster import State
+from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.opening import Joiner
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event
 from dfslib.server_urls import server_url

@@ -13,8 +13,6 @@ from dfslib.errors import InvalidArgument, UnknownNode
 from dfslib.model import NodeId
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, deletable, reconcile
-from dfslib.namenode.checkpoint.finding import Finder
-from dfslib.namenode.checkpoint.keeper import Keeper
 from dfslib.namenode.membership.acceptance import Acceptance
 from dfslib.namenode.membership.hearing import Said
 from dfslib.namenode.membership.orders import Orders
@@ -22,6 +20,8 @@ from dfslib.namenode.membership.readiness import Other, is_ready
 from dfslib.namenode.membership.registry import Datanode, Registry
 from dfslib.namenode.membership.trust import Trust
 from dfslib.namenode.metadata.engine import MetadataEngine
+from dfslib.namenode.recovery.finding import Finder
+from dfslib.namenode.recovery.keeper import Keeper
 from dfslib.namenode.repair.survey import Survey
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.logs import event

@@ -1,1 +1,1 @@
-"""An ordered key-value store with transactions, and its engines. Knows no file operation."""
+"""What a metadata transaction and a commit are: the port that the namespace, the log and the store share."""

@@ -15,8 +15,6 @@ from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.activity import EVERY_S as ACTIVITY_EVERY_S
 from dfslib.namenode.activity import Activity
-from dfslib.namenode.backup.app import BackupRoutes
-from dfslib.namenode.checkpoint.finding import Finder
 from dfslib.namenode.events.app import EventRoutes
 from dfslib.namenode.exports.app import ExporterRoutes
 from dfslib.namenode.exports.reach import why_unreached
@@ -32,6 +30,8 @@ from dfslib.namenode.parts.files import Files
 from dfslib.namenode.parts.monitor import Monitor
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.recovery.app import BackupRoutes
+from dfslib.namenode.recovery.finding import Finder
 from dfslib.namenode.repair.app import BalanceRoutes
 from dfslib.namenode.upgrade import UpgradeRoutes
 

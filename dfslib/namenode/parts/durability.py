@@ -5,27 +5,27 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dfslib.namenode.backup.files import FOLDER as BACKUPS
-from dfslib.namenode.backup.files import BackupFiles
-from dfslib.namenode.checkpoint.format import commit_of
-from dfslib.namenode.checkpoint.journal import Journal
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.migration import Migration
-from dfslib.namenode.checkpoint.recent import FOLDER as RECENT
-from dfslib.namenode.checkpoint.recent import Recent
-from dfslib.namenode.checkpoint.safe_mode import COUNT_EVERY_S
-from dfslib.namenode.checkpoint.second_log import SecondLog
-from dfslib.namenode.checkpoint.shipper import Shipper
 from dfslib.namenode.events.feed import FOLDER as EVENTS
 from dfslib.namenode.events.feed import Feed
-from dfslib.namenode.metadata.local_log import find_logged
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.standing import get_generation
 from dfslib.namenode.operations.once import last_stamp
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
-from dfslib.namenode.verification.guard import COPIES
+from dfslib.namenode.recovery.backup_files import FOLDER as BACKUPS
+from dfslib.namenode.recovery.backup_files import BackupFiles
+from dfslib.namenode.recovery.guard import COPIES
+from dfslib.namenode.recovery.journal import Journal
+from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.migration import Migration
+from dfslib.namenode.recovery.recent import FOLDER as RECENT
+from dfslib.namenode.recovery.recent import Recent
+from dfslib.namenode.recovery.safe_mode import COUNT_EVERY_S
+from dfslib.namenode.recovery.shipper import Shipper
+from dfslib.namenode.recovery.standby import SecondLog
+from dfslib.namenode.store.checkpoint_format import commit_of
+from dfslib.namenode.store.local_log import find_logged
 
 _EVENTS_EVERY_S: Final = 60
 

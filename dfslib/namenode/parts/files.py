@@ -10,7 +10,6 @@ from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.garbage import GarbageCollector
 from dfslib.namenode.blocks.reclaiming import ARRIVAL_S, Reclaiming
-from dfslib.namenode.checkpoint.cluster import State
 from dfslib.namenode.exports.asking import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.app import FileRoutes
@@ -30,6 +29,7 @@ from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
 from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
+from dfslib.namenode.recovery.cluster import State
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.delegated import Delegated

@@ -13,7 +13,6 @@ from dfslib.namenode.health.census import Census
 from dfslib.namenode.health.facts import Facts, Skew, Space
 from dfslib.namenode.health.follower_clocks import FollowerClocks
 from dfslib.namenode.health.rules import assess
-from dfslib.namenode.metadata.failures import FULL_BYTES
 from dfslib.namenode.parts.blocks import Blocks
 from dfslib.namenode.parts.context import NodeContext, PeriodicTask
 from dfslib.namenode.parts.durability import Durability
@@ -21,6 +20,7 @@ from dfslib.namenode.parts.peers import Peers
 from dfslib.namenode.parts.store import Store
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.namenode.store.failures import FULL_BYTES
 from dfslib.wire.group import GroupBody
 from dfslib.wire.messages import ClusterBody, MetadataBody
 

@@ -7,13 +7,13 @@ from typing import Final
 
 from dfslib.namenode.group.disk_watch import DiskWatch
 from dfslib.namenode.group.leading import agreeing, giving_way
-from dfslib.namenode.group.port import Deposed
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
+from dfslib.namenode.log.port import Deposed
 from dfslib.namenode.namespace import records
 from dfslib.namenode.parts.context import NodeContext
-from dfslib.namenode.verification.checking import Checker
-from dfslib.namenode.verification.crashes import Crashes
-from dfslib.namenode.verification.guard import Guard
+from dfslib.namenode.recovery.guard import Guard
+from dfslib.namenode.store.checker import Checker
+from dfslib.namenode.store.crashes import Crashes
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.version import FORMAT_VERSION
 
 

@@ -24,9 +24,9 @@ from dfslib.errors import (
 from dfslib.model import NAME_MAX, InodeId
 from dfslib.namenode.access.admission import payer_of, who_asks
 from dfslib.namenode.access.limits import Limits
-from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.metadata.engine import Undecided
 from dfslib.namenode.params import Params
+from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lock_waits import UNLOCK
 from dfslib.namenode.sessions.mounts import mounts_of

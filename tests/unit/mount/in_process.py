@@ -20,14 +20,13 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.access.receipts import Receipts
 from dfslib.namenode.blocks.deferral import Admission
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import content, records
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.deferred import find_deferred
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.delegated import Delegated
@@ -42,6 +41,7 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.security.keys import root_of
 from dfslib.wire import routes
 from tests.deadline import DEADLINE_S
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.unit.namenode.no_limits import NO_LIMITS
 
 

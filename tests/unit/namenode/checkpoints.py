@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import BinaryIO
 
-from dfslib.namenode.checkpoint.format import PackedFrames, Record, records_in, unpacked
+from dfslib.namenode.store.checkpoint_format import PackedFrames, Record, records_in, unpacked
 
 
 def read_records(file: BinaryIO) -> Iterator[list[Record]]:

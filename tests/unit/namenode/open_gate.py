@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfslib.namenode.checkpoint.format import FileName
-from dfslib.namenode.verification.guard import Remnant
+from dfslib.namenode.recovery.guard import Remnant
+from dfslib.namenode.store.checkpoint_format import FileName
 
 
 class OpenGate:

@@ -13,21 +13,21 @@ import pytest
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, BlockId, FileType, NodeId
-from dfslib.namenode.checkpoint import comparing
-from dfslib.namenode.checkpoint.cluster import State
-from dfslib.namenode.checkpoint.format import Encoder, Header, name_of
-from dfslib.namenode.checkpoint.journal import Journal
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.recent import Recent, last_kept
-from dfslib.namenode.checkpoint.snapshot import write_snapshot
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import holders, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.namespace.records import BlockRecord, ClusterRecord, NodeRecord
+from dfslib.namenode.recovery import comparing
+from dfslib.namenode.recovery.cluster import State
+from dfslib.namenode.recovery.journal import Journal
+from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.recent import Recent, last_kept
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.version import FORMAT_VERSION

@@ -11,20 +11,20 @@ from msgspec.structs import replace
 
 from dfslib.errors import IncompleteBody, InputOutput, InvalidArgument, Unavailable
 from dfslib.model import NodeId
-from dfslib.namenode.backup import files as files_module
-from dfslib.namenode.backup.files import AT_ONCE, BackupFiles
-from dfslib.namenode.checkpoint import batches, restoring
-from dfslib.namenode.checkpoint.backup import Backup, examine, lacking
-from dfslib.namenode.checkpoint.branches import Branch
-from dfslib.namenode.checkpoint.cluster import State
-from dfslib.namenode.checkpoint.format import HEADER_BYTES, Header
-from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
 from dfslib.namenode.namespace.records import AdmittedRecord
-from dfslib.namenode.verification.checking import CheckFailed
-from dfslib.namenode.verification.guard import Written
+from dfslib.namenode.recovery import backup_files as files_module
+from dfslib.namenode.recovery import batches, restoring
+from dfslib.namenode.recovery.backup import Backup, examine, lacking
+from dfslib.namenode.recovery.backup_files import AT_ONCE, BackupFiles
+from dfslib.namenode.recovery.branches import Branch
+from dfslib.namenode.recovery.cluster import State
+from dfslib.namenode.recovery.guard import Written
+from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.store.checker import CheckFailed
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_format import HEADER_BYTES, Header
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CLOCK, DISK, SYSTEM
 from dfslib.wire.positions import Position
 from tests.unit.namenode.test_checkpoint_restoring import (
@@ -100,7 +100,7 @@ def test_the_epoch_is_later_than_all_that_datanodes_have_met(
     async def no_copies(*_: object) -> list[Branch]:
         return []
 
-    monkeypatch.setattr("dfslib.namenode.checkpoint.keeper.survey", no_copies)
+    monkeypatch.setattr("dfslib.namenode.recovery.keeper.survey", no_copies)
     engine = LmdbEngine(tmp_path / "store", SYSTEM)
     keeper = keeper_of(engine, tmp_path / "store")
     position = str(Position(met, 9, bytes(8), bytes(16)))

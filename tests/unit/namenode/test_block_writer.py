@@ -13,11 +13,11 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.runtime.system import EXECUTOR
 from dfslib.runtime.tasks import Tasks
 from dfslib.transfer.fan_out import FanOutResult
 from dfslib.wire.messages import JoinRequest
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.unit.namenode.nobody import NOBODY
 
 NODE = NodeId("a")

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.metadata.engine import ReadTxn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.create import make_directories, make_root
 from dfslib.namenode.namespace.lookup import TreePath, find
 from dfslib.runtime.system import EXECUTOR
+from tests.fixtures.memory_engine import MemoryEngine
 
 DEPTH = 1000
 

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint.branches import branches, is_past, joins
-from dfslib.namenode.checkpoint.format import Header
+from dfslib.namenode.recovery.branches import branches, is_past, joins
+from dfslib.namenode.store.checkpoint_format import Header
 from tests.unit.namenode.test_history import Store
 
 

@@ -12,31 +12,31 @@ import lmdb
 import msgspec
 import pytest
 
-from dfslib.namenode.verification.child import Order
+from dfslib.namenode.store.check_process import Order
 from tests.children import child, pidfd_open
 from tests.cluster.real_cluster import ROOT
 from tests.deadline import DEADLINE_S
 
 WITH_A_THREAD_THAT_GETS_NO_TURN = """
-from dfslib.namenode.verification import child
+from dfslib.namenode.store import check_process as child
 child._end_with_the_parent = lambda: None
 child.main()
 """
 WITH_ENDLESS_WORK = """
 import os, signal
-from dfslib.namenode.verification import child
+from dfslib.namenode.store import check_process as child
 child.answer = lambda *_: (print(os.getpid(), flush=True), signal.pause())
 child.main()
 """
 WITH_RESTS_THAT_ARE_TOLD = """
 import sys, types
-from dfslib.namenode.verification import child
+from dfslib.namenode.store import check_process as child
 child.EXECUTOR.event = lambda: types.SimpleNamespace(wait=lambda seconds: print(seconds, file=sys.stderr))
 child.main()
 """
 WITH_FEW_DESCRIPTORS = """
 import contextlib, os, pathlib, resource, sys, uvloop
-from dfslib.namenode.verification.checking import Checker, CheckFailed
+from dfslib.namenode.store.checker import Checker, CheckFailed
 
 def take_all():
     with contextlib.suppress(OSError):

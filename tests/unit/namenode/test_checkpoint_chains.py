@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfslib.namenode.checkpoint.chains import best_chain
-from dfslib.namenode.checkpoint.format import FileName
+from dfslib.namenode.recovery.chains import best_chain
+from dfslib.namenode.store.checkpoint_format import FileName
 
 NUMBER = st.integers(1, 12)
 CHECKPOINTS = st.builds(lambda epoch, last: FileName("checkpoint", epoch, 0, last), st.integers(0, 1), NUMBER)

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import BLOCK_SIZE, BlockId, Extent
-from dfslib.namenode.checkpoint import format as checkpoint_format
-from dfslib.namenode.checkpoint.checking import check
-from dfslib.namenode.checkpoint.format import (
+from dfslib.namenode.store import checkpoint_format as checkpoint_format
+from dfslib.namenode.store.checkpoint_check import check
+from dfslib.namenode.store.checkpoint_format import (
     Commit,
     Damaged,
     Encoder,

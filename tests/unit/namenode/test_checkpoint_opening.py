@@ -7,9 +7,8 @@ from collections.abc import Collection, Sequence
 import pytest
 
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint.branches import Branch
-from dfslib.namenode.checkpoint.format import Header
-from dfslib.namenode.checkpoint.opening import (
+from dfslib.namenode.recovery.branches import Branch
+from dfslib.namenode.recovery.opening import (
     GATHER_S,
     NEW_S,
     SETTLE_S,
@@ -21,6 +20,7 @@ from dfslib.namenode.checkpoint.opening import (
     Survey,
     Wait,
 )
+from dfslib.namenode.store.checkpoint_format import Header
 
 
 def joiner(name: str, cluster: str = "", epoch: int = 0) -> Joiner:

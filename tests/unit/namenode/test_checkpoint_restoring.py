@@ -12,12 +12,24 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import ROOT, FileType, NodeId
-from dfslib.namenode.checkpoint import batches, restoring
-from dfslib.namenode.checkpoint import recovery as recovery_module
-from dfslib.namenode.checkpoint.chains import Chain
-from dfslib.namenode.checkpoint.cluster import State
-from dfslib.namenode.checkpoint.fetching import Fetched
-from dfslib.namenode.checkpoint.format import (
+from dfslib.namenode.membership.registry import Registry
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Follower, Journal, MetadataEngine, ReadTxn, Txn, Watch
+from dfslib.namenode.metadata.history import History
+from dfslib.namenode.metadata.lineage import OWN_KEYS
+from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.check import check
+from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.records import ClusterRecord
+from dfslib.namenode.recovery import batches, restoring
+from dfslib.namenode.recovery import recovery as recovery_module
+from dfslib.namenode.recovery.chains import Chain
+from dfslib.namenode.recovery.cluster import State
+from dfslib.namenode.recovery.fetching import Fetched
+from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.restoring import apply, clear, mark, unfinished
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_format import (
     Commit,
     Encoder,
     FileName,
@@ -27,19 +39,7 @@ from dfslib.namenode.checkpoint.format import (
     name_of,
     read_header,
 )
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.restoring import apply, clear, mark, unfinished
-from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, Follower, Journal, MetadataEngine, ReadTxn, Txn, Watch
-from dfslib.namenode.metadata.history import History
-from dfslib.namenode.metadata.lineage import OWN_KEYS
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.check import check
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.records import ClusterRecord
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.version import FORMAT_VERSION
 from tests.deadline import DEADLINE_S

@@ -15,24 +15,24 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint import journal as journal_module
-from dfslib.namenode.checkpoint import sender as sender_module
-from dfslib.namenode.checkpoint import shipper as shipper_module
-from dfslib.namenode.checkpoint.chains import best_chain
-from dfslib.namenode.checkpoint.checking import check
-from dfslib.namenode.checkpoint.cluster import Cluster
-from dfslib.namenode.checkpoint.format import Header, parse_name, read_commits, read_header
-from dfslib.namenode.checkpoint.generations import AGES_NS, HOUR_NS
-from dfslib.namenode.checkpoint.journal import Journal
-from dfslib.namenode.checkpoint.recent import Recent
-from dfslib.namenode.checkpoint.shipper import Shipper
-from dfslib.namenode.checkpoint.snapshot import write_snapshot
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import Digest
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
+from dfslib.namenode.recovery import journal as journal_module
+from dfslib.namenode.recovery import sender as sender_module
+from dfslib.namenode.recovery import shipper as shipper_module
+from dfslib.namenode.recovery.chains import best_chain
+from dfslib.namenode.recovery.cluster import Cluster
+from dfslib.namenode.recovery.generations import AGES_NS, HOUR_NS
+from dfslib.namenode.recovery.journal import Journal
+from dfslib.namenode.recovery.recent import Recent
+from dfslib.namenode.recovery.shipper import Shipper
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_check import check
+from dfslib.namenode.store.checkpoint_format import Header, parse_name, read_commits, read_header
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.version import FORMAT_VERSION

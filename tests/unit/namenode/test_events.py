@@ -15,15 +15,15 @@ import pytest
 
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import ROOT, FileType, InodeId
-from dfslib.namenode.checkpoint.restoring import clear, mark
 from dfslib.namenode.events import app, changes, feed, kept
 from dfslib.namenode.events.feed import Feed
 from dfslib.namenode.events.kept import LAST, EventCursor
 from dfslib.namenode.events.positions import parse_position, position_of
 from dfslib.namenode.events.telling import Event, Kind
 from dfslib.namenode.metadata.engine import Upcoming
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.recovery.restoring import clear, mark
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.deadline import DEADLINE_S
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.namenode.checkpoint.fetching import address_here, path_here
+from dfslib.namenode.recovery.fetching import address_here, path_here
 
 
 @pytest.mark.parametrize("name", [b"store/a", b"a b%20?x#y", "größe".encode(), b"\xff"])

@@ -9,13 +9,13 @@ import pytest
 
 from dfslib.errors import InputOutput, NoSpace
 from dfslib.model import BlockId, InodeId, NodeId, Origin
-from dfslib.namenode.checkpoint import finding
-from dfslib.namenode.checkpoint.finding import Finder
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.create import make_root
+from dfslib.namenode.recovery import finding
+from dfslib.namenode.recovery.finding import Finder
 from dfslib.runtime.system import EXECUTOR
 from dfslib.transfer.block_source import BlockDescription
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, run
 from tests.unit.namenode.nobody import NOBODY
 

@@ -12,21 +12,21 @@ import pytest
 from dfslib.errors import Unavailable
 from dfslib.migrations import FIRST_FORMAT
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint import keeper
-from dfslib.namenode.checkpoint.backup import examine
-from dfslib.namenode.checkpoint.cluster import State
-from dfslib.namenode.checkpoint.format import Encoder, Header, commit_of, name_of, read_header
-from dfslib.namenode.checkpoint.keeper import Keeper
-from dfslib.namenode.checkpoint.migration import Migration
-from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.snapshot import write_snapshot
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import CHECKSUMS, Txn
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.check import check
 from dfslib.namenode.namespace.create import make_root
 from dfslib.namenode.namespace.records import ClusterRecord
+from dfslib.namenode.recovery import keeper
+from dfslib.namenode.recovery.backup import examine
+from dfslib.namenode.recovery.cluster import State
+from dfslib.namenode.recovery.keeper import Keeper
+from dfslib.namenode.recovery.migration import Migration
+from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_format import Encoder, Header, commit_of, name_of, read_header
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, CLOCK, DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.version import FORMAT_VERSION

@@ -17,17 +17,19 @@ import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.checkpoint import batches, checking, frame_sums
-from dfslib.namenode.checkpoint.backup import Backup, examine, recover_from
-from dfslib.namenode.checkpoint.checking import check_file, summed_frames
-from dfslib.namenode.checkpoint.format import Damaged, Encoder, Frame, Header, Record, name_of, unpacked
 from dfslib.namenode.metadata import lineage
 from dfslib.namenode.metadata.engine import CHECKSUMS, Summed
 from dfslib.namenode.metadata.history import Lineage
 from dfslib.namenode.metadata.lineage import LINEAGE, Digest, scan_digest
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.namespace.records import ClusterRecord, RestoringRecord, Totals, encode
+from dfslib.namenode.recovery import batches
+from dfslib.namenode.recovery.backup import Backup, examine, recover_from
+from dfslib.namenode.store import checkpoint_check as checking
+from dfslib.namenode.store import frame_sums
+from dfslib.namenode.store.checkpoint_check import check_file, summed_frames
+from dfslib.namenode.store.checkpoint_format import Damaged, Encoder, Frame, Header, Record, name_of, unpacked
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.system import SYSTEM
 from tests.deadline import DEADLINE_S

@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from dfslib.namenode.checkpoint.chains import best_chain
-from dfslib.namenode.checkpoint.format import FileName
-from dfslib.namenode.checkpoint.generations import AGES_NS, HOUR_NS, to_keep
+from dfslib.namenode.recovery.chains import best_chain
+from dfslib.namenode.recovery.generations import AGES_NS, HOUR_NS, to_keep
+from dfslib.namenode.store.checkpoint_format import FileName
 from tests.unit.namenode.test_checkpoint_chains import CHECKPOINTS, JOURNALS
 
 CHECKPOINTS_MAX = 2 + 2 * len(AGES_NS)

@@ -16,22 +16,22 @@ import pytest
 
 from dfslib.errors import Unavailable
 from dfslib.migrations import FIRST_FORMAT
-from dfslib.namenode.checkpoint.format import Encoder, Header, name_of
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.fixed_commit import LOCKS
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.local_log import LOG
 from dfslib.namenode.namespace import keys
 from dfslib.namenode.namespace.records import ClusterRecord, encode
-from dfslib.namenode.verification import guard as guards
-from dfslib.namenode.verification.checking import Checker, CheckFailed
-from dfslib.namenode.verification.crashes import NAME as CRASH
-from dfslib.namenode.verification.crashes import Crashes
-from dfslib.namenode.verification.guard import COPIES, Guard
-from dfslib.namenode.verification.marker import NAME as MARKER
-from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
-from dfslib.namenode.verification.set_aside import PREFIX, REASON
-from dfslib.namenode.verification.store_check import Verdict
+from dfslib.namenode.recovery import guard as guards
+from dfslib.namenode.recovery.guard import COPIES, Guard
+from dfslib.namenode.store.checker import Checker, CheckFailed
+from dfslib.namenode.store.checkpoint_format import Encoder, Header, name_of
+from dfslib.namenode.store.crashes import NAME as CRASH
+from dfslib.namenode.store.crashes import Crashes
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.fixed_commit import LOCKS
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.local_log import LOG
+from dfslib.namenode.store.marker import NAME as MARKER
+from dfslib.namenode.store.marker import Marker, read_marker, write_marker
+from dfslib.namenode.store.quarantine import PREFIX, REASON
+from dfslib.namenode.store.store_check import Verdict
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.version import FORMAT_VERSION
@@ -435,8 +435,8 @@ def test_a_store_that_is_behind_is_so_still_where_setting_it_aside_broke_off(
         raise OSError("the process ends")
 
     with monkeypatch.context() as patched:
-        patched.setattr("dfslib.namenode.verification.guard.last_kept", lambda *_: (0, 1 << 40))
-        patched.setattr("dfslib.namenode.verification.guard.set_aside", break_off)
+        patched.setattr("dfslib.namenode.recovery.guard.last_kept", lambda *_: (0, 1 << 40))
+        patched.setattr("dfslib.namenode.recovery.guard.set_aside", break_off)
         with pytest.raises(OSError, match="ends"):
             store.admit()
     require_set_aside(store, store.admit(), "was made")

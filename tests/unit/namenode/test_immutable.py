@@ -10,7 +10,6 @@ import pytest
 from dfslib.errors import InvalidArgument, NotPermitted
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.attrs import AttrChange, kill_privileges, note_access, set_attrs
 from dfslib.namenode.namespace.check import check
@@ -19,6 +18,7 @@ from dfslib.namenode.namespace.link import link
 from dfslib.namenode.namespace.rename import Name, exchange, rename
 from dfslib.namenode.namespace.unlink import detach, reap, unlink
 from dfslib.namenode.namespace.xattr import list_xattrs, remove_xattr, set_xattr
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import memory_engine
 
 NAME = b"trusted.dfs.immutable"

@@ -12,9 +12,9 @@ from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.reconcile import Page, reconcile
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.metadata.engine import MetadataEngine, Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import extents, records
 from dfslib.runtime.system import EXECUTOR
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
 
 BLOCK, NODE = BlockId(7), NodeId("n")

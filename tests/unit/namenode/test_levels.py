@@ -10,7 +10,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.model import REPLICATION_ALL, BlockId, NodeId
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import holders
 from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.levels import TOLERANCE, Levels
@@ -18,6 +17,7 @@ from dfslib.namenode.repair.planner import BlockState, Drop, Member, make_plan
 from dfslib.namenode.repair.selection import Selection
 from dfslib.namenode.repair.throttle import Throttle
 from dfslib.runtime.system import EXECUTOR
+from tests.fixtures.memory_engine import MemoryEngine
 
 BLOCK_MAX = 100
 SEEDS = st.integers(0, 2**32)

@@ -8,8 +8,8 @@ import random
 from collections.abc import Callable
 
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.runtime.system import EXECUTOR
+from tests.fixtures.memory_engine import MemoryEngine
 
 
 def trace(seed: int) -> list[str]:

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfslib.model import NodeId
-from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.quorum import Heard, Known, Outdated, Quorum, Serve, Undecided
 from dfslib.namenode.metadata.history import Kinship
+from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.quorum import Heard, Known, Outdated, Quorum, Serve, Undecided
 
 
 def known(count: int) -> list[Known]:

@@ -13,18 +13,19 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfslib.namenode.checkpoint import checking, journal
-from dfslib.namenode.checkpoint import format as files
-from dfslib.namenode.checkpoint import recent as recents
-from dfslib.namenode.checkpoint.chains import best_chain
-from dfslib.namenode.checkpoint.format import Commit, Header, commit_of
-from dfslib.namenode.checkpoint.journal import Journal
-from dfslib.namenode.checkpoint.log_queue import LogQueue
-from dfslib.namenode.checkpoint.recent import Recent, as_journals, last_kept
-from dfslib.namenode.checkpoint.restoring import mark
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
+from dfslib.namenode.recovery import journal
+from dfslib.namenode.recovery import recent as recents
+from dfslib.namenode.recovery.chains import best_chain
+from dfslib.namenode.recovery.journal import Journal
+from dfslib.namenode.recovery.log_queue import LogQueue
+from dfslib.namenode.recovery.recent import Recent, as_journals, last_kept
+from dfslib.namenode.recovery.restoring import mark
+from dfslib.namenode.store import checkpoint_check as checking
+from dfslib.namenode.store import checkpoint_format as files
+from dfslib.namenode.store.checkpoint_format import Commit, Header, commit_of
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from tests.unit.namenode.stores import CLUSTER, go_on
 

@@ -15,10 +15,20 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Unavailable
 from dfslib.model import ROOT, FileType, NodeId
-from dfslib.namenode.checkpoint import batches, checking
-from dfslib.namenode.checkpoint.branches import Branch
-from dfslib.namenode.checkpoint.fetching import survey
-from dfslib.namenode.checkpoint.format import (
+from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn
+from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
+from dfslib.namenode.namespace import keys, records
+from dfslib.namenode.namespace.check import check
+from dfslib.namenode.namespace.create import NewInode, create, make_root
+from dfslib.namenode.namespace.records import ClusterRecord
+from dfslib.namenode.recovery import batches
+from dfslib.namenode.recovery.branches import Branch
+from dfslib.namenode.recovery.fetching import survey
+from dfslib.namenode.recovery.opening import Joiner
+from dfslib.namenode.recovery.recovery import recover
+from dfslib.namenode.store import checkpoint_check as checking
+from dfslib.namenode.store.checkpoint import write_snapshot
+from dfslib.namenode.store.checkpoint_format import (
     RUNS_KEPT,
     Commit,
     Encoder,
@@ -33,17 +43,8 @@ from dfslib.namenode.checkpoint.format import (
     read_header,
     run_begun_in,
 )
-from dfslib.namenode.checkpoint.frame_sums import FrameSum, sum_of
-from dfslib.namenode.checkpoint.opening import Joiner
-from dfslib.namenode.checkpoint.recovery import recover
-from dfslib.namenode.checkpoint.snapshot import write_snapshot
-from dfslib.namenode.metadata.engine import CHECKSUMS, KEY_MAX, UNCOUNTED, ReadTxn, Txn
-from dfslib.namenode.metadata.lineage import OWN_KEYS, scan_digest
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.namespace import keys, records
-from dfslib.namenode.namespace.check import check
-from dfslib.namenode.namespace.create import NewInode, create, make_root
-from dfslib.namenode.namespace.records import ClusterRecord
+from dfslib.namenode.store.frame_sums import FrameSum, sum_of
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import DISK, SYSTEM
 from dfslib.transfer.peer_session import PeerSession, open_peer_session
 from dfslib.wire.positions import Position

@@ -9,12 +9,12 @@ from dfslib.model import BlockId, NodeId
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import holders
 from dfslib.namenode.namespace.records import BlockRecord
 from dfslib.namenode.repair.worker import Repair
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire.messages import JoinRequest
+from tests.fixtures.memory_engine import MemoryEngine
 
 HOLDER, TARGET = NodeId("holder"), NodeId("target")
 BLOCKS = [BlockId(number) for number in range(1, 1001)]

@@ -13,17 +13,17 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from dfslib.migrations import FIRST_FORMAT
-from dfslib.namenode.checkpoint import checking
-from dfslib.namenode.checkpoint import format as files
-from dfslib.namenode.checkpoint.format import Header, name_of
 from dfslib.namenode.metadata.engine import UNCOUNTED, Txn
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.fixed_commit import LOCKS
 from dfslib.namenode.metadata.lineage import LINEAGE, RUNS, decode_lineage
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.records import RestoringRecord, Totals
-from dfslib.namenode.verification.store_check import check_store
+from dfslib.namenode.store import checkpoint_check as checking
+from dfslib.namenode.store import checkpoint_format as files
+from dfslib.namenode.store.checkpoint_format import Header, name_of
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.fixed_commit import LOCKS
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import DISK
 from dfslib.version import FORMAT_VERSION
 from tests.cluster.store_harms import meta_numbers

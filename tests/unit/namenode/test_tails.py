@@ -9,10 +9,10 @@ import pytest
 from dfslib.model import ROOT, SHORT_EXTENT_BYTES, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.blocks.tails import _PIECES_MIN, _worth_moving, tail_of
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import content, extents, keys
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.runtime.system import EXECUTOR
+from tests.fixtures.memory_engine import MemoryEngine
 
 
 def merge(short: list[int]) -> tuple[list[int], int]:

@@ -14,14 +14,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfslib.errors import DfsError
-from dfslib.namenode.metadata import lmdb_engine, undo
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn, Writes
-from dfslib.namenode.metadata.environment import DATA
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.lmdb_txn import LmdbTxn
 from dfslib.namenode.namespace.records import RestoringRecord, put_restoring
-from dfslib.namenode.verification.checking import Checker
-from dfslib.namenode.verification.store_check import PROGRESS_KEYS, Verdict
+from dfslib.namenode.store import lmdb_engine, undo
+from dfslib.namenode.store.checker import Checker
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.lmdb_txn import LmdbTxn
+from dfslib.namenode.store.store_check import PROGRESS_KEYS, Verdict
 from dfslib.runtime.system import SYSTEM
 from tests.unit.namenode.stores import CLUSTER, everything
 

@@ -12,15 +12,15 @@ import pytest
 
 from dfslib.namenode.group import alone
 from dfslib.namenode.group.alone import go_on_alone
-from dfslib.namenode.group.commits import encode_writes
 from dfslib.namenode.group.directory import Directory
-from dfslib.namenode.group.raft.core import HardState, Write
-from dfslib.namenode.group.raft.entries import Entry
-from dfslib.namenode.group.raft.log import LogFiles, begin
-from dfslib.namenode.group.raft.members import Peer
+from dfslib.namenode.log.encoding import encode_writes
+from dfslib.namenode.log.raft.core import HardState, Write
+from dfslib.namenode.log.raft.entries import Entry
+from dfslib.namenode.log.raft.log import LogFiles, begin
+from dfslib.namenode.log.raft.members import Peer
 from dfslib.namenode.metadata.engine import Txn, Writes
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
 from dfslib.namenode.namespace import records
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.runtime.system import CHANCE, DISK, SYSTEM
 from dfslib.wire.namenodes import PeerBody
 

@@ -14,19 +14,19 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import InputOutput, Unavailable
-from dfslib.namenode.group.commits import decode_writes, encode_writes
-from dfslib.namenode.group.port import Commit
 from dfslib.namenode.group.replica import StoreReplica
+from dfslib.namenode.log.encoding import decode_writes, encode_writes
+from dfslib.namenode.log.port import Commit
 from dfslib.namenode.metadata import lineage
 from dfslib.namenode.metadata.engine import KEY_MAX, DamagedMetadata, Txn, Writes
-from dfslib.namenode.metadata.environment import DATA
 from dfslib.namenode.metadata.history import Lineage
-from dfslib.namenode.metadata.lmdb_engine import LmdbEngine
-from dfslib.namenode.metadata.local_log import LOG
-from dfslib.namenode.verification.checking import Checker
-from dfslib.namenode.verification.marker import Marker, read_marker, write_marker
-from dfslib.namenode.verification.set_aside import PREFIX
-from dfslib.namenode.verification.store_check import check_store
+from dfslib.namenode.store.checker import Checker
+from dfslib.namenode.store.environment import DATA
+from dfslib.namenode.store.lmdb_engine import LmdbEngine
+from dfslib.namenode.store.local_log import LOG
+from dfslib.namenode.store.marker import Marker, read_marker, write_marker
+from dfslib.namenode.store.quarantine import PREFIX
+from dfslib.namenode.store.store_check import check_store
 from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.version import FORMAT_VERSION
 from tests.unit.namenode.stores import make_store

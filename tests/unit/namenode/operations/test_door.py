@@ -13,7 +13,6 @@ from dfslib.errors import NoSpace, NotPermitted, Unavailable
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.metadata.engine import KEY_MAX, ReadTxn, Txn
 from dfslib.namenode.metadata.lineage import OWN_KEYS
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace.attrs import AttrChange
 from dfslib.namenode.namespace.content import Range
 from dfslib.namenode.namespace.create import NewInode, make_root
@@ -36,6 +35,7 @@ from dfslib.namenode.operations.uploads import AbortUpload, BeginUpload, CommitU
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
 from dfslib.wire import trees
+from tests.fixtures.memory_engine import MemoryEngine
 
 T = TypeVar("T")
 FILE = NewInode(type=FileType.FILE, mode=0o644)

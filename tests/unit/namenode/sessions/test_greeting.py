@@ -17,9 +17,8 @@ from msgspec.structs import replace
 
 from dfslib.model import InodeId
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.membership.registry import Registry
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
+from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.requests import Requests
 from dfslib.namenode.sessions.session import Session
@@ -42,6 +41,7 @@ from dfslib.wire.session import (
     decode_from_namenode,
     encode,
 )
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.unit.namenode.no_limits import NO_LIMITS
 
 NEW = Hello(PROTOCOL_VERSION, "new:/mnt", version=VERSION)

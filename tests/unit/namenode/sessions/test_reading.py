@@ -10,7 +10,6 @@ from unittest.mock import Mock, patch
 from dfslib.model import REPLICATION_MAX, ROOT, BlockId, BlockRef, Extent, FileType, NodeId
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.metadata.engine import Txn
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import content, extents, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
@@ -20,6 +19,7 @@ from dfslib.namenode.status import ClusterStatus
 from dfslib.namenode.steps import Steps
 from dfslib.runtime.system import EXECUTOR
 from dfslib.wire import session as wire
+from tests.fixtures.memory_engine import MemoryEngine
 
 BLOCKS = 64
 NODES = tuple(NodeId(f"{number:032x}") for number in range(REPLICATION_MAX))

@@ -21,15 +21,14 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.blocks.discarding import Discarding
 from dfslib.namenode.blocks.in_flight import InFlight
 from dfslib.namenode.blocks.write import BlockWriter
-from dfslib.namenode.checkpoint.cluster import Cluster
 from dfslib.namenode.files.entries import Entries
 from dfslib.namenode.membership.orders import Orders
 from dfslib.namenode.membership.registry import Registry
 from dfslib.namenode.metadata.engine import T, Txn, prefix_end
-from dfslib.namenode.metadata.memory_engine import MemoryEngine
 from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.create import NewInode, create, make_root
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.recovery.cluster import Cluster
 from dfslib.namenode.sessions.app import SessionRoutes
 from dfslib.namenode.sessions.asking import Asking
 from dfslib.namenode.sessions.connection import Connection
@@ -47,6 +46,7 @@ from dfslib.security.keys import root_of
 from dfslib.wire import session as wire
 from dfslib.wire.messages import JoinRequest
 from tests.deadline import DEADLINE_S
+from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
 from tests.unit.namenode.no_limits import NO_LIMITS
 from tests.unit.namenode.nobody import NOBODY

@@ -11,14 +11,14 @@ import pytest
 from aiohttp import web
 
 from dfslib.errors import InvalidArgument
-from dfslib.namenode.group.port import Commit, Deposed
-from dfslib.namenode.group.raft import driver, log
-from dfslib.namenode.group.raft.core import Stage
-from dfslib.namenode.group.raft.driver import RaftLog
-from dfslib.namenode.group.raft.entries import Entry
-from dfslib.namenode.group.raft.log import begin
-from dfslib.namenode.group.raft.members import Peer
-from dfslib.namenode.group.raft.messages import Append
+from dfslib.namenode.log.port import Commit, Deposed
+from dfslib.namenode.log.raft import driver, log
+from dfslib.namenode.log.raft.core import Stage
+from dfslib.namenode.log.raft.driver import RaftLog
+from dfslib.namenode.log.raft.entries import Entry
+from dfslib.namenode.log.raft.log import begin
+from dfslib.namenode.log.raft.members import Peer
+from dfslib.namenode.log.raft.messages import Append
 from dfslib.runtime.system import DISK, SYSTEM
 from tests.deadline import DEADLINE_S, until
 from tests.unit.namenode.group.raft.memory_replica import MemoryReplica

@@ -9,11 +9,11 @@ import msgspec
 import pytest
 
 from dfslib.errors import InputOutput
-from dfslib.namenode.group.raft import log as log_module
-from dfslib.namenode.group.raft.core import HardState, Write
-from dfslib.namenode.group.raft.entries import Base, Entry
-from dfslib.namenode.group.raft.log import LogFiles, begin, is_begun
-from dfslib.namenode.group.raft.members import Peer
+from dfslib.namenode.log.raft import log as log_module
+from dfslib.namenode.log.raft.core import HardState, Write
+from dfslib.namenode.log.raft.entries import Base, Entry
+from dfslib.namenode.log.raft.log import LogFiles, begin, is_begun
+from dfslib.namenode.log.raft.members import Peer
 from dfslib.runtime.system import DISK
 from dfslib.wire.frames import frame, read_frames
 

@@ -30,11 +30,11 @@ from pathlib import Path
 
 import pytest
 
-from dfslib.namenode.group.raft.core import Core, Write
-from dfslib.namenode.group.raft.entries import Entry
-from dfslib.namenode.group.raft.members import with_peer, without
-from dfslib.namenode.group.raft.messages import AnyMessage, Beat, Heard, described
-from dfslib.namenode.group.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
+from dfslib.namenode.log.raft.core import Core, Write
+from dfslib.namenode.log.raft.entries import Entry
+from dfslib.namenode.log.raft.members import with_peer, without
+from dfslib.namenode.log.raft.messages import AnyMessage, Beat, Heard, described
+from dfslib.namenode.log.raft.timing import BEAT_S, SILENCE_MAX_S, SILENCE_S
 from tests.unit.namenode.group.raft.members import Disk, group_of, member
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))

@@ -1,1 +1,0 @@
-"""Backups of the metadata: given to operators, and taken back."""

@@ -1,1 +1,0 @@
-"""The metadata's copies on the datanodes: made, kept, and restored from."""

@@ -1,0 +1,111 @@
+"""A member's store beside its log: it gets what is there for ever, until this member leads and an engine has it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import InputOutput, Unavailable
+from dfslib.namenode.log.port import Commit, Replica
+from dfslib.namenode.log.raft.core import Core
+from dfslib.namenode.log.raft.entries import Base
+from dfslib.runtime.logs import event
+
+log = logging.getLogger("dfs.group")
+
+_APPLIED_BYTES: Final = 8 << 20
+"""At a time."""
+_REST_S: Final = 0.05
+"""Commits come into the store of who follows this much later, several together: nobody reads them there, and the next
+entry for the log would have to wait for its turn."""
+
+
+class Store:
+    def __init__(self, core: Core, replica: Replica) -> None:
+        self._core = core
+        self._replica = replica
+        self._turn = asyncio.Lock()
+        self.applied = 0
+        """Up to here the replica has the log; changed by who has `_turn`."""
+        self._has_news = asyncio.Event()
+        self._later: asyncio.TimerHandle | None = None
+        self.is_given = asyncio.Event()
+        """Set once it is the engine's."""
+        self.fixed = 0
+        """The last commit that the engine has for good."""
+
+    def look(self) -> None:
+        """Raises InputOutput where the store lacks commits that nobody else can have."""
+        entries = self._core.log
+        # A group that began with a namenode's metadata has commits before its first one that no base tells of.
+        first = next((one.number for one in entries.commits_behind(0)), 0)
+        if self._replica.number < max(entries.base.number, first - 1):
+            # A damaged log may end before the others were added.
+            if entries.voters == [self._core.own] and not self._core.state.is_damaged:
+                raise InputOutput("the metadata is older than the log of its group, which has no other member")
+            self._core.lacks_store = True
+        if self._core.state.is_damaged and not entries.members:  # the log has lost its beginning
+            self._core.lacks_store = True
+        self.applied = entries.base.index
+
+    def notice(self) -> None:
+        """To be called with every turn of the core."""
+        if self._core.leading is not None:
+            self._has_news.set()
+        elif self._core.settled > self.applied and self._later is None:
+            self._later = asyncio.get_running_loop().call_later(_REST_S, self._notice_later)
+
+    def _notice_later(self) -> None:
+        self._later = None
+        self._has_news.set()
+
+    async def keep(self) -> None:
+        """Until it is the engine's. Raises InputOutput."""
+        while not self.is_given.is_set():
+            await self._has_news.wait()
+            self._has_news.clear()
+            async with self._turn:
+                await self._apply()
+
+    async def _apply(self) -> None:
+        core = self._core
+        while not core.lacks_store and (entries := core.log.after(self.applied, _APPLIED_BYTES, core.settled)):
+            here = self._replica.number
+            commits = [Commit(one.number, one.data) for one in entries if one.number > here]
+            if commits:
+                await self._replica.apply(commits)
+            self.applied = entries[-1].index
+        if core.leading is not None and core.leading.has_begun and self.applied >= core.log.committed:
+            self.fixed = self._replica.fixed
+            self.is_given.set()
+
+    async def install(self, path: Path, base: Base, now_s: float) -> None:
+        """A snapshot. Raises InputOutput, OSError."""
+        async with self._turn:
+            if self.is_given.is_set():
+                return
+            if self._replica.number < base.number:
+                await self._replica.install(path, base.number)
+                log.info(event("snapshot taken", commit=base.number))
+            self._core.restored(base, now_s)
+            self.applied = max(base.index, self._core.log.base.index)
+
+    async def write_snapshot(self, path: Path) -> Base:
+        """How far it goes. Raises DfsError, OSError."""
+        number = await self._replica.write_snapshot(path)
+        entries = self._core.log
+        index = entries.index_of(number, entries.committed)
+        if index is None:
+            raise Unavailable("the snapshot is older than the log")
+        return replace(entries.base_at(index), number=number)
+
+    @property
+    def kept(self) -> int:
+        """The last entry that is needed for this store no more, also if a power cut takes its last commits back."""
+        if self.is_given.is_set():
+            return self._core.log.index_of(self.fixed, self._core.settled) or 0
+        return self._core.log.index_of(self._replica.fixed, self.applied) or 0

@@ -1,0 +1,1 @@
+"""Start-up, the standby datanode, the archive on datanodes, restores and backups."""

@@ -1,0 +1,122 @@
+"""`/cluster/backup`: all of the metadata as one file (GET), and an empty namenode restored from it (POST)."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import BinaryIO
+
+from aiohttp import web
+
+from dfslib.errors import DfsError, InvalidArgument
+from dfslib.namenode.params import Params
+from dfslib.namenode.recovery.backup import Backup
+from dfslib.namenode.recovery.backup_files import PIECE_BYTES, PIECE_S, BackupFiles
+from dfslib.namenode.recovery.keeper import HOW_TO_GO_BACK, Keeper
+from dfslib.namenode.store.checkpoint_format import Header
+from dfslib.runtime.tasks import Tasks
+from dfslib.transfer.answers import answer_json
+from dfslib.transfer.body import pieces
+from dfslib.wire import messages, routes
+from dfslib.wire.api import allowed
+from dfslib.wire.messages import ClusterBody
+
+
+class BackupRoutes:
+    def __init__(
+        self,
+        files: BackupFiles,
+        keeper: Keeper,
+        describe: Callable[[], ClusterBody],
+        tasks: Tasks,
+        body_timeout_s: float,
+    ) -> None:
+        self._files = files
+        self._keeper = keeper
+        self._describe = describe
+        self._tasks = tasks
+        self._body_timeout_s = body_timeout_s
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(routes.CLUSTER_BACKUP, self.give, allow_head=False),  # to tell its size, it would have to be made
+            web.post(routes.CLUSTER_BACKUP, self.restore),
+            web.post(routes.CLUSTER_BACKUP_CHECK, self.check),
+        ]
+
+    async def give(self, request: web.Request) -> web.StreamResponse:
+        """Nothing is sent before all of the file was made and found to be right."""
+        Params(request.rel_url.raw_query_string, allowed("GET", routes.CLUSTER_BACKUP))
+        self._keeper.cluster.require_open()
+        async with self._files.made() as made:
+            about = _described(made.header, made.files, made.size)
+            response = web.StreamResponse(
+                headers={
+                    "Content-Type": "application/octet-stream",
+                    "Content-Length": str(made.size),
+                    routes.HEADER_DIGEST: f"sha-256=:{base64.b64encode(made.sha256).decode()}:",
+                    routes.HEADER_BACKUP: messages.encode_part(about).decode(),
+                }
+            )
+            await response.prepare(request)
+            await _send(made.file, response)
+        await response.write_eof()
+        return response
+
+    async def check(self, request: web.Request) -> web.Response:
+        """What a restore would bring, and what would be missing. Changes nothing."""
+        Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_BACKUP_CHECK))
+        async with self._taken(request) as backup:
+            newer = await self._keeper.lacking(backup.header)
+            return answer_json(_described(backup.header, backup.files, backup.size, newer))
+
+    async def restore(self, request: web.Request) -> web.Response:
+        older = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_BACKUP)).flag("older")
+        async with self._taken(request) as backup:
+            newer = await self._keeper.lacking(backup.header)
+            if newer and not older:
+                raise InvalidArgument(f"{newer}; `older=true` restores the backup all the same")
+            # To its end, also where the client goes: half of it would be followed by what the datanodes have.
+            restoring = self._tasks.spawn(self._restored(backup), "restore from a backup")
+            if (error := await _outcome(restoring)) is not None:
+                raise error
+        return answer_json(self._describe())
+
+    @asynccontextmanager
+    async def _taken(self, request: web.Request) -> AsyncIterator[Backup]:
+        self._keeper.require_empty(HOW_TO_GO_BACK)
+        async with self._files.taken(pieces(request, self._body_timeout_s)) as backup:
+            yield backup
+
+    async def _restored(self, backup: Backup) -> DfsError | None:
+        """What it failed with."""
+        try:
+            await self._keeper.restore_from(backup)
+        except DfsError as error:
+            return error
+        return None
+
+
+async def _outcome(restoring: asyncio.Task[DfsError | None]) -> DfsError | None:
+    """Once it has ended, also where this is cancelled meanwhile: the file is needed until then."""
+    try:
+        return await asyncio.shield(restoring)
+    except asyncio.CancelledError:
+        await asyncio.wait({restoring})
+        raise
+
+
+async def _send(file: BinaryIO, response: web.StreamResponse) -> None:
+    while piece := await asyncio.to_thread(file.read, PIECE_BYTES):
+        try:
+            async with asyncio.timeout(PIECE_S):
+                await response.write(piece)
+        except TimeoutError as error:
+            # The headers are out: an end before the announced length is what tells the client.
+            raise ConnectionAbortedError("the client takes too long") from error
+
+
+def _described(header: Header, files: int, size: int, newer: str = "") -> messages.BackupBody:
+    return messages.BackupBody(header.cluster_id, header.epoch, header.last, header.time_ns / 1e9, files, size, newer)
