@@ -1,1 +1,1 @@
-"""What `HttpNameNode`, `HttpDataNode` and the command line share. Knows the wire, and no server's insides."""
+"""The HTTP client behind `HttpNameNode`, `HttpDataNode` and the command line. Imports no server code."""

@@ -1,7 +1,7 @@
-"""The requests about the cluster rather than its files, one method each: its state, and what operators tell it.
+"""Administrative requests: read the cluster's state, and manage nodes, backups and tokens.
 
-Every method raises OSError, with the namenode's own words where they say more than the errno, and ConnectionError
-where the namenode does not answer in time.
+Methods raise OSError, with the namenode's message if it says more than the errno, and ConnectionError if the namenode
+does not respond in time.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ if TYPE_CHECKING:
 
 
 class Administration:
-    """What operators ask of the namenode behind `transport`."""
+    """The administrative methods of `HttpNameNode`."""
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
 
     def ping_alive(self) -> bool:
-        """Whether the namenode is able to serve, asked once; raises nothing."""
+        """Return whether a namenode can serve requests. Tries each URL once and never raises."""
         for server in self.transport.urls:
             with contextlib.suppress(DfsError, NoAnswer):
                 if self.transport.attempt(HttpRequest("GET", routes.HEALTHZ), server).status == 200:
@@ -54,37 +54,37 @@ class Administration:
         return False
 
     def status(self) -> ClusterStatus:
-        """The cluster and its datanodes."""
+        """Return the state of the cluster and its datanodes."""
         return self._cluster(HttpRequest("GET", routes.CLUSTER))
 
     def df(self) -> DiskUsage:
-        """Capacity and use of the cluster, in bytes."""
+        """Return the cluster's capacity and usage in bytes."""
         answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_DF))
         return usage_of_body(self.transport.decode(answer, messages.DfBody))
 
     def balance(self) -> Balance:
         """Return the plan and the progress of rebalancing, which runs by itself."""
-        from dfslib.client import balance  # few programs need it, as `backup`
+        from dfslib.client import balance  # imported on demand, for a fast start
 
         return balance.balance(self.transport)
 
     def fsck(self) -> Health:
-        """Verify the metadata and count the copies of every block."""
+        """Verify the metadata and count the replicas of every block."""
         answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_FSCK, answer_timeout_s=LONG_ANSWER_S))
         return health_of_body(self.transport.decode(answer, messages.FsckBody))
 
     def traffic(self) -> Traffic:
         """Return requests and bytes by token and by mount. Raises PermissionError for a scoped token."""
-        from dfslib.client import traffic  # few programs need it
+        from dfslib.client import traffic
 
         return traffic.traffic(self.transport)
 
     def mounts(self) -> list[MountInfo]:
-        """Who has the tree mounted or may come back: first mounts that have lost something, then those that are there.
+        """List connected mounts and those that may reconnect. Mounts that lost changes come first.
 
-        Raises PermissionError where the token is not for all of the tree.
+        Raises PermissionError if the token is limited to a subtree.
         """
-        from dfslib.client import mounts  # few programs need it, as `backup`
+        from dfslib.client import mounts
 
         return mounts.mounts(self.transport)
 
@@ -96,90 +96,101 @@ class Administration:
         self.transport.send(HttpRequest("POST", target, filename=mount, own_words=True, done_codes=done))
 
     def drain(self, node: str, cancel: bool = False) -> ClusterStatus:
-        """Have a datanode's blocks copied elsewhere, so that it can be taken away; with `cancel` take that back.
+        """Copy a datanode's blocks to other datanodes so that it can be removed. `cancel` stops a drain.
 
-        `node`: its id, the beginning of it, or its URL. In the answers its `to_move` falls to 0 when it can be
-        taken away. Raises FileNotFoundError for a datanode that is not known.
+        `node` is the datanode's id, an id prefix or its URL. It is safe to remove once its `to_move` in the status is
+        0. Raises FileNotFoundError for an unknown datanode.
         """
         target = f"{routes.CLUSTER_DRAIN}?{query(node=node, cancel=cancel)}"
         return self._cluster(HttpRequest("POST", target, filename=node, own_words=True))
 
     def forget(self, node: str) -> None:
-        """Strike a datanode that is gone for good. Raises FileNotFoundError, and OSError(EINVAL) where it is there."""
+        """Remove a permanently lost datanode from the cluster.
+
+        Raises FileNotFoundError if it is unknown, and OSError(EINVAL) if it is still running.
+        """
         target = f"{routes.CLUSTER_FORGET}?{query(node=node)}"
         done = frozenset({"ENOENT"})
         self.transport.send(HttpRequest("POST", target, filename=node, own_words=True, done_codes=done))
 
     def datanodes(self) -> list[MemberInfo]:
-        """All datanodes with their keys, those that wait to be let in, and those that are kept out."""
-        from dfslib.client import members  # few programs need it, as `backup`
+        """List all datanodes, including those that await approval and those that were revoked."""
+        from dfslib.client import members
 
         return members.members(self.transport)
 
     def approve(self, node: str) -> list[MemberInfo]:
-        """Let a datanode in that waits. `node`: its id, the beginning of it, or its address. Raises FileNotFoundError
-        where none waits."""
+        """Let a waiting datanode join the cluster.
+
+        `node` is its id, an id prefix or its address. Raises FileNotFoundError if no such datanode is waiting.
+        """
         from dfslib.client import members
 
         return members.approve(self.transport, node)
 
     def revoke(self, node: str, *, force: bool = False) -> list[MemberInfo]:
-        """Keep a datanode out from now on, whatever it has and though it runs. Its blocks are copied from others.
+        """Ban a datanode from the cluster, even if it is running. Its blocks are replicated from other datanodes.
 
-        Raises OSError(EINVAL) where it has the last copy of something, unless `force`; FileNotFoundError.
+        Raises OSError(EINVAL) if it holds the last replica of a block, unless `force`, and FileNotFoundError if it is
+        unknown.
         """
         from dfslib.client import members
 
         return members.revoke(self.transport, node, force=force)
 
     def namenodes(self) -> list[NamenodeInfo]:
-        """The namenodes of the group, with who leads and how far each is; none where there is a single one."""
+        """List the group's namenodes with their roles and log positions. Empty for a standalone namenode."""
         from dfslib.client import group
 
         return group.namenodes(self.transport)
 
     def add_namenode(self, number: int, url: str) -> list[NamenodeInfo]:
-        """Take a namenode into the group, which runs with an empty folder. `url`: where the others reach it.
+        """Add a namenode to the group. It must be running with an empty data directory, and reachable at `url`.
 
-        Raises OSError(EINVAL) where it cannot be added, ConnectionError where it does not answer."""
+        Raises OSError(EINVAL) if it cannot be added, and ConnectionError if it does not respond.
+        """
         from dfslib.client import group
 
         return group.add(self.transport, number, url)
 
     def remove_namenode(self, number: int) -> list[NamenodeInfo]:
-        """Have a namenode belong to the group no more: its process ends, if it runs. Returns the others; as they were
-        before, where this client's only address answers no more. Raises FileNotFoundError, OSError(EINVAL) where it is
-        the last one."""
+        """Remove a namenode from the group, which ends its process, and return the remaining ones.
+
+        If this client's only URL stops responding, the result shows their state before the removal. Raises
+        FileNotFoundError for an unknown number, and OSError(EINVAL) for the last namenode.
+        """
         from dfslib.client import group
 
         return group.remove(self.transport, number)
 
     def transfer_leadership(self, number: int) -> list[NamenodeInfo]:
-        """Have this namenode lead the group. Where the one that was asked has led, wait until it takes part again.
-        Raises OSError(EINVAL) where it is none that could."""
+        """Make namenode `number` the leader. If this client talks to the old leader, wait until it has rejoined.
+
+        Raises OSError(EINVAL) if that namenode cannot become the leader.
+        """
         from dfslib.client import group
 
         return group.transfer(self.transport, number)
 
     def release(self) -> ClusterStatus:
-        """End the time after a restore in which nothing is deleted from the datanodes."""
+        """Let datanodes delete unreferenced blocks again. Deletion is suspended after a restore."""
         return self._cluster(HttpRequest("POST", routes.CLUSTER_RELEASE, own_words=True))
 
     def backup(self, file: LocalFile, *, force: bool = False, progress: Progress | None = None) -> BackupInfo:
-        """Store all of the metadata, of one moment, as a file that `restore` takes: names, attributes, where the blocks
-        are. It holds no contents of files, but for small ones of the last second.
+        """Save a consistent snapshot of the metadata (names, attributes, block locations) for `restore`.
 
-        `file`: a local path, where it appears once it is whole and right, or a binary file to write it to. Raises
-        FileExistsError where there is something already, unless `force`.
+        The backup holds no file contents, except for small files written in the last second. `file` is a binary file,
+        or a local path at which the backup appears once it is complete and verified. Raises FileExistsError if the path
+        exists, unless `force`.
         """
-        from dfslib.client.backups import save  # few programs need it, and all begin with reading this file
+        from dfslib.client.backups import save
 
         return save(self.transport, file, progress, force=force)
 
     def check_backup(self, file: LocalFile) -> BackupInfo:
-        """What a restore of `file` would bring, and what it lacks of what the datanodes have. Changes nothing.
+        """Describe the backup `file`, and report newer changes on the datanodes that it lacks. Changes nothing.
 
-        Raises as `restore` does.
+        Raises the same errors as `restore`.
         """
         from dfslib.client.backups import send
 
@@ -189,17 +200,17 @@ class Administration:
     def restore(
         self, source: str | None = None, *, file: LocalFile | None = None, older: bool = False
     ) -> ClusterStatus:
-        """Have an empty namenode take over the metadata that datanodes keep, the latest, or that of `source` (a URL).
+        """Restore an empty namenode's metadata from the newest archive on the datanodes, or the one at URL `source`.
 
-        With `file`, a path or a binary file, it takes that backup: only with `older` also where datanodes were brought
-        changes that it lacks. Raises OSError(EINVAL), and changes nothing, where the namenode has metadata, or the file
-        is damaged or another cluster's.
+        With `file` (a path or a binary file), restore that backup instead. If the datanodes have newer changes, this
+        requires `older`. Raises OSError(EINVAL) and changes nothing if the namenode already has metadata, or if the
+        backup is damaged or belongs to another cluster.
 
-        What it was restored to, and that nothing is deleted before `release`, is in the answer's `metadata`.
+        The result's `metadata` shows the restore point. No blocks are deleted until `release` is called.
         """
         if file is not None:
             if source is not None:
-                raise ValueError("metadata is restored from a datanode or from a file, not from both")
+                raise ValueError("cannot restore from both a datanode and a file: pass either source or file")
             from dfslib.client.backups import send
 
             target = f"{routes.CLUSTER_BACKUP}?older=true" if older else routes.CLUSTER_BACKUP
@@ -214,22 +225,22 @@ class Administration:
         return self._cluster(request)
 
     def open_metadata(self, *, force: bool = False) -> ClusterStatus:
-        """Have a namenode that waits for datanodes serve the metadata that it has; does nothing where it does already.
+        """Make a namenode that is waiting for datanodes serve its metadata. Does nothing if it already does.
 
-        With `force` its metadata is taken for the newest whatever datanodes have. Without, raises ConnectionError where
-        half of them have not shown within the timeout that it is. Raises OSError(EINVAL) where there is none.
+        `force` declares its metadata the newest, whatever the datanodes hold. Without it, raises ConnectionError unless
+        half of the datanodes confirm that within the timeout. Raises OSError(EINVAL) if the namenode has no metadata.
         """
         target = f"{routes.CLUSTER_OPEN}?force=true" if force else routes.CLUSTER_OPEN
         return self._cluster(HttpRequest("POST", target, own_words=True))
 
     def upgrade_status(self) -> UpgradeStatus:
-        """Which version the namenode, each datanode and each mount runs."""
+        """Return the versions of the namenode, the datanodes and the mounts."""
         answer = self.transport.send(HttpRequest("GET", routes.CLUSTER_UPGRADE))
         return upgrade_of_body(self.transport.decode(answer, messages.UpgradeBody))
 
     def tokens(self) -> list[TokenInfo]:
-        """The tokens of the cluster's clients, without what they open."""
-        from dfslib.client import tokens  # few programs need it, as `backup`
+        """List the cluster's tokens, without their secrets."""
+        from dfslib.client import tokens
 
         return tokens.existing(self.transport)
 
@@ -237,22 +248,25 @@ class Administration:
         self, path: RemotePath = "/", rights: str = "rw", *, ttl_s: int | None = None, name: str = "",
         uid: int | None = None, gid: int | None = None, groups: Sequence[int] = (),
     ) -> NewToken:  # fmt: skip
-        """Make a token for the directory `path` and all below it: `ro` to read, `rw` to change files too, or `admin`
-        for everything. `ttl_s`: seconds for which it is good; None: until it is revoked. `uid`: the user as whom its
-        owner acts, for whom owners and modes hold; None: root. `gid`: his group, with the same number unless given.
+        """Create a token for the directory tree at `path`. Once a token exists, every client needs one.
 
-        From the first one on every client needs one.
+        `rights` is `ro` (read), `rw` (also change files) or `admin` (everything). `ttl_s` is the lifetime in seconds;
+        None means until revoked. With `uid`, the client acts as that user and file permissions apply; otherwise it acts
+        as root. `gid` defaults to `uid`.
         """
         from dfslib.client import tokens
 
         return tokens.create(self.transport, path, rights, ttl_s, name, uid, gid, groups)
 
     def revoke_token(self, token_id: str | None = None, *, path: RemotePath | None = None) -> list[TokenInfo]:
-        """Revoke a token by its id, or all for a directory; those that are left. Raises FileNotFoundError."""
+        """Revoke one token by id, or all tokens for the directory `path`, and return the remaining ones.
+
+        Raises FileNotFoundError if no token matches.
+        """
         from dfslib.client import tokens
 
         if (token_id is None) == (path is None):
-            raise ValueError("a token is revoked by its id, or all of a path are")
+            raise ValueError("pass exactly one of token_id and path")
         return tokens.revoke(self.transport, token_id, path)
 
     def _cluster(self, request: HttpRequest) -> ClusterStatus:

@@ -1,4 +1,4 @@
-"""The names that programs import: `from dfs import ...`, and `from http_client import ...` as in a checkout."""
+"""The public names, exported by both the `dfs` package and the `http_client` module."""
 
 from typing import Any
 
@@ -42,9 +42,9 @@ __all__ = [
 
 
 def later(name: str) -> Any:
-    """`AsyncNameNode`, for modules that have these names: what it imports, most programs have no use for."""
+    """Import `AsyncNameNode` on first use, for a module's `__getattr__`. Most programs do not need aiohttp."""
     if name != "AsyncNameNode":
-        raise AttributeError(f"there is no {name!r} in DFS's package")
+        raise AttributeError(f"the dfs package has no attribute {name!r}")
     from dfslib.client.async_namenode import AsyncNameNode
 
     return AsyncNameNode

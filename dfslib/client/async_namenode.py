@@ -1,4 +1,4 @@
-"""`AsyncNameNode`: `HttpNameNode` for programs with an event loop. Every method of that is one here, to be awaited."""
+"""`AsyncNameNode`: the asyncio version of `HttpNameNode`, with the same methods."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _ITERATORS: Final = frozenset({"read_many", "scandir", "walk"})
 _IN_THREADS: Final = frozenset(
     {"backup", "check_backup", "copy_tree", "copy_within", "cp", "download", "get", "put", "restore", "upload"}
 )
-"""These read and write local files, and most have threads of their own."""
+"""These methods do blocking local file I/O, and most start threads of their own."""
 _END: Final = object()
 
 
@@ -27,7 +27,7 @@ class _Core(HttpNameNode):
 
 
 class AsyncNameNode:
-    """A DFS cluster, by the URL of its namenode.
+    """An asyncio client for the DFS cluster whose namenode is at `url`.
 
         async with AsyncNameNode("http://localhost:8180/") as dfs:
             await dfs.write_text("/hello", "Hello, world!")
@@ -36,13 +36,13 @@ class AsyncNameNode:
             async with dfs.open("/hello") as file:
                 print(await file.read())
 
-    Methods, arguments, results and errors are those of `HttpNameNode`. Any number of calls may be under way at once.
+    Methods, arguments, results and errors are those of `HttpNameNode`. Any number of calls may run concurrently.
     """
 
     def __init__(
         self, url: str = "http://localhost:8180/", timeout_s: float = 30.0, token: TokenSource | None = None
     ) -> None:
-        """As `HttpNameNode`. Connects to nothing yet."""
+        """Take the same arguments as `HttpNameNode`. Does not connect yet."""
         self._core = _Core(url, timeout_s, token=token)
         transport = self._core.transport
         assert isinstance(transport, AsyncTransport)
@@ -65,17 +65,19 @@ class AsyncNameNode:
 
     @property
     def url(self) -> str:
-        """Of the namenode that is asked now."""
+        """The URL of the namenode currently in use."""
         return self._core.url
 
     def open(self, path: Any, mode: str = "r", **how: Any) -> Opening:
-        """As `HttpNameNode.open`: `async with dfs.open(path) as file`, or `file = await dfs.open(path)`."""
+        """Open a file like `HttpNameNode.open`: `async with dfs.open(path) as file`, or `await dfs.open(path)`."""
         self._transport.begin()
         return Opening(partial(self._core.open, path, mode, **how))
 
     def watch(self, path: Any = "/", after: str | None = None) -> AsyncWatch:
-        """As `HttpNameNode.watch`, for `async for`. It begins with the first event that is waited for, or where it is
-        entered: `async with dfs.watch(path) as events`."""
+        """Watch a path like `HttpNameNode.watch`, for use with `async for`.
+
+        Watching starts when the first event is awaited, or on entering `async with dfs.watch(path) as events`.
+        """
         self._transport.begin()
         return AsyncWatch(Watch(self._transport, path, after))
 
@@ -99,7 +101,7 @@ class AsyncNameNode:
 
 
 class Opening:
-    """A file that is opened when it is awaited, or entered."""
+    """The result of `AsyncNameNode.open`. Opens the file when it is awaited or used in `async with`."""
 
     def __init__(self, open_file: Callable[[], IO[Any]]) -> None:
         self._open = open_file
@@ -118,20 +120,20 @@ class Opening:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """What was written appears, or after an exception does not."""
+        """Store what was written, or discard it if the block raised."""
         assert self._file is not None
         await run(self._file.__exit__, kind, error, trace)
 
 
 class AsyncWatch(AsyncIterator[Event]):
-    """Events as they come, without an end."""
+    """An endless async iterator over change events."""
 
     def __init__(self, watch: Watch) -> None:
         self._watch = watch
 
     @property
     def position(self) -> str:
-        """Behind all events that were given."""
+        """The position after the last event returned. Pass it to `watch` as `after` to resume."""
         return self._watch.position
 
     async def __aenter__(self) -> Self:
@@ -154,7 +156,7 @@ class AsyncWatch(AsyncIterator[Event]):
 
 
 class AsyncFile:
-    """A file object whose methods are awaited; `async for` gives its lines."""
+    """A file object with awaitable methods. `async for` yields its lines."""
 
     def __init__(self, file: IO[Any]) -> None:
         self._file = file

@@ -1,4 +1,4 @@
-"""`Transport` over aiohttp: what it sends, the running event loop sends (suspending.py)."""
+"""A `Transport` that sends through aiohttp in the running event loop (see suspending.py)."""
 
 from __future__ import annotations
 
@@ -22,26 +22,26 @@ from dfslib.transfer.peer_session import tls_error_of, why_no_answer
 from dfslib.wire.versions import Role
 
 _KEPT_S: Final = 2.0
-"""An idle connection leads to the machine that it led to, and behind a balancer others may answer by now."""
+"""How long idle connections are kept. Short, because the servers behind a load balancer may change."""
 
 
 class _Raw:
-    """The body of an answer, as urllib3 has it."""
+    """An aiohttp response body with urllib3's interface."""
 
     def __init__(self, response: aiohttp.ClientResponse, loop: asyncio.AbstractEventLoop) -> None:
         self._response = response
         self._loop = loop
 
     def read(self, count: int = -1, decode_content: bool = False) -> bytes:
-        """Raises OSError where it breaks off."""
+        """Read up to `count` bytes. Raises OSError if the connection breaks."""
         assert not decode_content
         try:
             return wait(self._response.content.read(count), self._loop)
         except aiohttp.ClientError as error:
-            raise ConnectionResetError(errno.ECONNRESET, str(error) or "the answer broke off") from error
+            raise ConnectionResetError(errno.ECONNRESET, str(error) or "the response ended early") from error
 
     def stream(self, count: int, decode_content: bool = False) -> Iterator[bytes]:
-        """Pieces as they come."""
+        """Yield chunks as they arrive."""
         while piece := self.read(count, decode_content):
             yield piece
 
@@ -50,7 +50,7 @@ class _Raw:
 
 
 class _Sent(aiohttp.AsyncIterablePayload):
-    """The body of a request."""
+    """A streamed request body whose transfer can be aborted."""
 
     _transport: asyncio.Transport | None = None
 
@@ -59,13 +59,16 @@ class _Sent(aiohttp.AsyncIterablePayload):
         await super().write_with_length(writer, content_length)
 
     def give_up(self) -> None:
-        """In the event loop. aiohttp keeps the connection until all is sent, and a server that hangs takes nothing."""
+        """Drop the connection if data is still buffered. Call this in the event loop.
+
+        aiohttp keeps a connection open until its buffer is sent, which never happens if the server hangs.
+        """
         if self._transport is not None and self._transport.get_write_buffer_size():
             self._transport.abort()
 
 
 class AsyncTransport(Transport):
-    """For one event loop: the one that runs when it sends first."""
+    """A transport bound to the event loop in which `begin` was last called."""
 
     def __init__(
         self,
@@ -81,7 +84,7 @@ class AsyncTransport(Transport):
         self._connections: aiohttp.ClientSession | None = None
 
     def begin(self) -> None:
-        """Called in the event loop before anything is sent."""
+        """Bind to the running event loop. Must be called before anything is sent."""
         loop = asyncio.get_running_loop()
         if self._loop is not loop or self._connections is None or self._connections.closed:
             self._loop = loop
@@ -96,7 +99,7 @@ class AsyncTransport(Transport):
             await self._connections.close()
 
     def renew_connections(self) -> None:
-        """Those that are idle end by themselves."""
+        """Do nothing: idle connections expire quickly by themselves."""
 
     def _blocking(self, function: Callable[[], T]) -> T:
         assert self._loop is not None
@@ -108,7 +111,7 @@ class AsyncTransport(Transport):
 
     def result(self, future: Future[T]) -> T:
         async def outcome() -> T:
-            return await asyncio.shield(asyncio.wrap_future(future))  # others still set and read it
+            return await asyncio.shield(asyncio.wrap_future(future))  # cancelling must not affect its other users
 
         assert self._loop is not None
         return wait(outcome(), self._loop)
@@ -145,7 +148,7 @@ class AsyncTransport(Transport):
         return Response(answer.status, answer.headers, _Raw(answer, self._loop))
 
     async def _while_alive(self, request: Awaitable[aiohttp.ClientResponse], server: str) -> aiohttp.ClientResponse:
-        """Raises what the request does; TimeoutError once the server gives no sign of life."""
+        """Await `request`. Raises TimeoutError as soon as `server` fails a health check."""
         sending = asyncio.ensure_future(request)
         try:
             while not (await asyncio.wait([sending], timeout=QUIET_S))[0]:
@@ -153,7 +156,7 @@ class AsyncTransport(Transport):
                     raise TimeoutError
             return sending.result()
         finally:
-            if sending.cancel():  # and waited for: it reads the body, which is going to be sent again
+            if sending.cancel():  # wait for it: it still reads the body, which a retry will send again
                 await asyncio.wait([sending])
 
 

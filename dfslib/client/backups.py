@@ -1,5 +1,4 @@
-"""Backups of the metadata: from the namenode to a local file, whole, right and durable there, or not there at all; and
-back."""
+"""Download and upload metadata backups. A local backup file is either complete, verified and durable, or absent."""
 # Names are kept exactly as given; Path rewrites them.
 # ruff: noqa: PTH105, PTH108, PTH112, PTH120
 
@@ -43,14 +42,14 @@ _PIECE_BYTES: Final = 1 << 20
 
 
 def save(transport: Transport, target: LocalFile, progress: Progress | None, *, force: bool) -> BackupInfo:
-    """Have a backup made, and store it; see `Administration.backup`."""
+    """Download a new backup to `target`; see `Administration.backup`."""
     if not isinstance(target, (str, os.PathLike)):
-        return _pass_on(transport, target, progress)
+        return _save_to_stream(transport, target, progress)
     name = os.fspath(target)
     place = special_files.resolved(name)
     if special_files.is_special(place):
         with special_files.open_special(place, "wb") as special:
-            return _pass_on(transport, special, progress)
+            return _save_to_stream(transport, special, progress)
     with naming(name):
         _require_free(place, force)
     folder = os.path.dirname(place) or "."
@@ -70,8 +69,8 @@ def save(transport: Transport, target: LocalFile, progress: Progress | None, *, 
     return found
 
 
-def _pass_on(transport: Transport, sink: BinaryIO, progress: Progress | None) -> BackupInfo:
-    """What goes into a pipe cannot be taken back: it is all here and right before."""
+def _save_to_stream(transport: Transport, sink: BinaryIO, progress: Progress | None) -> BackupInfo:
+    """Write a backup to a stream. It is verified in a temporary file first, since a pipe cannot be rewound."""
     with tempfile.TemporaryFile() as file:
         found = _fetch(transport, file, None, progress)
         file.seek(0)
@@ -82,7 +81,7 @@ def _pass_on(transport: Transport, sink: BinaryIO, progress: Progress | None) ->
 
 
 def send(transport: Transport, target: str, source: LocalFile, repeat: Repeat) -> HttpAnswer:
-    """Send a backup to the namenode, which says what it thinks of it. Raises OSError."""
+    """POST a backup file to the namenode's route `target` and return the response. Raises OSError."""
     with contextlib.ExitStack() as stack:
         if isinstance(source, (str, os.PathLike)):
             source = stack.enter_context(open(source, "rb"))  # noqa: PTH123
@@ -100,7 +99,7 @@ def _require_free(place: str, force: bool) -> None:
 
 
 def _fetch(transport: Transport, file: BinaryIO, name: str | None, progress: Progress | None) -> BackupInfo:
-    """Fill an empty file, from its beginning again where that breaks off."""
+    """Download a backup into an empty file, restarting from the beginning after a failure."""
     retries = transport.retries()
     while True:
         try:
@@ -120,7 +119,7 @@ def _fetch(transport: Transport, file: BinaryIO, name: str | None, progress: Pro
 
 
 def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progress | None) -> BackupInfo:
-    """Raises NoAnswer, also where other bytes arrive than were announced, and DfsError."""
+    """Try one download. Raises DfsError, or NoAnswer, which includes a wrong size or digest."""
     url = transport.url[:-1] + routes.CLUSTER_BACKUP
     response = transport.ask("GET", url, {}, answer_timeout_s=LONG_ANSWER_S)
     try:
@@ -134,9 +133,9 @@ def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progr
             size += len(piece)
             if progress is not None:
                 progress(size, about.bytes, name)
-        told = f"sha-256=:{base64.b64encode(digest.digest()).decode()}:"
-        if size != about.bytes or told != response.headers.get(routes.HEADER_DIGEST):
-            raise NoAnswer(url, "the backup did not arrive as it was sent", never_sent=False, number=errno.EBADMSG)
+        received = f"sha-256=:{base64.b64encode(digest.digest()).decode()}:"
+        if size != about.bytes or received != response.headers.get(routes.HEADER_DIGEST):
+            raise NoAnswer(url, "the backup was corrupted in transit", never_sent=False, number=errno.EBADMSG)
         return backup_of_body(about)
     finally:
         response.close()

@@ -1,4 +1,4 @@
-"""Many small files with few requests: the bytes come as one archive, in the order in which they were asked for."""
+"""Read many small files with few requests. Each response is a tar archive in the order requested."""
 
 from __future__ import annotations
 
@@ -19,12 +19,15 @@ from dfslib.wire import messages, routes, tar
 from dfslib.wire.paths import encode_path
 
 _FILES: Final = 1000
-"""In one request: enough that requests cost little, few enough that a failure repeats little."""
+"""Files per request: enough to amortise the request, few enough that a retry is cheap."""
 _PIECE_BYTES: Final = 1 << 20
 
 
 def read_many(transport: Transport, paths: Iterable[RemotePath]) -> Iterator[tuple[RemotePath, bytes]]:
-    """Each path with its content. Raises the OSError of the first that cannot be read, before others of its request."""
+    """Yield each path with its content.
+
+    Raises OSError for the first unreadable path, before yielding any file of the same request.
+    """
     waiting = iter(paths)
     while some := list(islice(waiting, _FILES)):
         retries = transport.retries()
@@ -36,7 +39,7 @@ def read_many(transport: Transport, paths: Iterable[RemotePath]) -> Iterator[tup
             except NoAnswer as failure:
                 if not retries.pause(str(failure)):
                     raise failure.as_os_error() from failure
-            except Exported:  # each of them has its own place then
+            except Exported:  # files in exports have to be read one by one
                 while some:
                     data = b"".join(RemoteContent(transport, some[0]).pieces())
                     yield some.pop(0), data
@@ -46,7 +49,7 @@ def read_many(transport: Transport, paths: Iterable[RemotePath]) -> Iterator[tup
 
 
 def _read(transport: Transport, paths: list[RemotePath]) -> Iterator[bytes]:
-    """The contents, until one attempt ends. Raises NoAnswer, DfsError."""
+    """Yield the files' contents from a single attempt. Raises NoAnswer or DfsError."""
     wanted = [messages.BatchPart(encode_path(remote_paths.to_bytes(path))) for path in paths]
     server = transport.url
     url = server[:-1] + routes.BATCH
@@ -60,14 +63,14 @@ def _read(transport: Transport, paths: list[RemotePath]) -> Iterator[bytes]:
         if answer.status_code != 200:
             raise error_of(answer, read_all(answer, url), url)
         archive: BinaryIO = io.BufferedReader(_Bytes(answer.raw, url), _PIECE_BYTES)
-        for _ in wanted:  # `paths` becomes shorter while these are taken
+        for _ in wanted:  # not `paths`, which the caller shortens meanwhile
             yield _next_file(archive, url)
     finally:
         answer.close()
 
 
 class _Bytes(io.RawIOBase):
-    """An answer's body."""
+    """A response body as a raw stream. Read errors become NoAnswer."""
 
     def __init__(self, raw: Any, url: str) -> None:
         self._raw = raw
@@ -86,7 +89,7 @@ class _Bytes(io.RawIOBase):
 
 
 def _next_file(archive: BinaryIO, url: str) -> bytes:
-    """Its content: what stands before its header, as a long name does, is passed over."""
+    """Return the content of the archive's next file, skipping extension records such as long names."""
     while True:
         try:
             is_file, size = tar.size_after(_exactly(archive, tar.BLOCK, url))
@@ -100,5 +103,5 @@ def _next_file(archive: BinaryIO, url: str) -> bytes:
 def _exactly(archive: BinaryIO, count: int, url: str) -> bytes:
     data = archive.read(count)
     if len(data) != count:
-        raise NoAnswer(url, "the batch broke off", never_sent=False, number=errno.ECONNRESET)
+        raise NoAnswer(url, "the batch response ended early", never_sent=False, number=errno.ECONNRESET)
     return data

@@ -1,7 +1,7 @@
-"""Bodies of requests: bytes or binary files, sent in pieces, and sent again where that is possible.
+"""Request bodies: bytes or binary files that are streamed, and rewound for a retry if possible.
 
-A failure to read the source is told apart from a failure of the connection: it must neither be retried
-nor end the body as if it were whole.
+A failure to read the source differs from a connection failure: it must not be retried, and the truncated body must not
+look complete.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Sent = Callable[[int], None]
 
 
 class SourceFailed(Exception):
-    """The source could not be read. Not an OSError, which the HTTP library would take for the connection's."""
+    """Reading the source failed. Not an OSError, which the HTTP library would treat as a connection failure."""
 
     def __init__(self, error: BaseException) -> None:
         self.error = error
@@ -35,7 +35,7 @@ class SourceFailed(Exception):
 
 
 class Payload(Protocol):
-    """What a transport needs of a request's body; see Body."""
+    """The interface of a request body; see `Body`."""
 
     @property
     def size(self) -> int | None: ...
@@ -54,10 +54,10 @@ class Span(NamedTuple):
 
 
 class Body:
-    """`data` from its present position on. `size` is None where it cannot be known before the end.
+    """A request body that streams `data` from its current position. `size` is None if it is unknown.
 
-    `sent(n)` is called with the number of bytes of each piece that was handed over, and with a negative
-    number when the body starts over. Raises TypeError for text.
+    `sent(n)` is called with the size of each chunk sent, and with a negative number when the body is rewound. Raises
+    TypeError for text.
 
     `ranges`: the sorted (start, end) offsets of the data in a sparse source, which must be able to seek. The rest are
     holes, which an upload in parts skips and does not report to `sent`. Each range takes at least one request.
@@ -80,9 +80,9 @@ class Body:
         self._file: BinaryIO | None = None
         self._start: int | None = None
         self._kept: bytearray | None = None
-        """All that was read of a file that cannot seek, while that is no more than KEPT_BYTES."""
+        """Everything read so far from an unseekable file, or None once that exceeds KEPT_BYTES."""
         self._has_ended = False
-        """The file has told its end. A terminal does that once."""
+        """Whether the file has returned EOF. A terminal does so only once."""
         if isinstance(data, (bytes, bytearray, memoryview)):
             self._view = memoryview(data).cast("B") if len(data) else memoryview(b"")
             self.size: int | None = len(self._view)
@@ -161,7 +161,7 @@ class Body:
         raise SourceFailed(OSError(errno.EIO, f"the source ended after {offset} of its {self.size} bytes"))
 
     def rewind(self) -> bool:
-        """Go back to the start. False where bytes are gone for good."""
+        """Go back to the start. Return False if that is impossible, because the source cannot seek."""
         if self._started and self._file is not None and self._kept is None:
             if self._start is None:
                 return False
@@ -214,7 +214,7 @@ class Body:
         if piece is None:
             raise SourceFailed(BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN)))
         if not isinstance(piece, (bytes, bytearray, memoryview)):
-            raise SourceFailed(TypeError(f"a binary file is required; read() gave {type(piece).__name__!r}"))
+            raise SourceFailed(TypeError(f"a binary file is required; read() returned {type(piece).__name__!r}"))
         return bytes(piece) if isinstance(piece, bytearray) else piece
 
 

@@ -1,6 +1,6 @@
-"""Every copy of a file's blocks is read, each at the datanode that has it, which checks all bytes against their sums.
+"""Verify files by reading every replica of their blocks. Each datanode checks the bytes against their checksums.
 
-What a datanode finds damaged it tells the namenode, which has it replaced. Changes nothing itself.
+This module changes nothing. A datanode that finds damage reports it to the namenode, which replaces the replica.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from dfslib.wire import messages, routes
 
 _PIECE_BYTES: Final = 1 << 20
 _CHANGES_MAX: Final = 5
-"""A file that changes faster than it is read is not checked."""
+"""Attempts before giving up on a file that changes faster than it can be read."""
 
 
 @dataclass(frozen=True, slots=True)
 class Copies:
-    """`blocks` of a file, the fewest good copies that any of them has, and what is wrong, a line each."""
+    """The result of checking a file. `copies` is the lowest number of good replicas among its blocks."""
 
     blocks: int
     copies: int
@@ -43,7 +43,7 @@ class _Block:
 
 
 class Checker:
-    """Reads a block once, in however many files it is. May be used by several threads."""
+    """Verifies files, reading a block that several files share only once. Thread-safe."""
 
     def __init__(self, operations: Operations) -> None:
         self._operations = operations
@@ -52,7 +52,10 @@ class Checker:
         self._lock = threading.Lock()
 
     def check(self, path: str, info: FileInfo) -> Copies:
-        """`info`: what `path` was when it was listed. Raises OSError where the file is gone or changes all the time."""
+        """Read all replicas of the file at `path`, whose attributes were `info` when it was listed.
+
+        Raises OSError if the file no longer exists or keeps changing.
+        """
         for _ in range(_CHANGES_MAX):
             where = self._copies(path, info)
             found = [self._block(BlockId(one.block), one.urls, where.reading) for one in where.blocks]
@@ -61,9 +64,9 @@ class Checker:
             now = self._operations.attributes(path, follow=False)
             if now.etag == info.etag:
                 break
-            info = now  # its blocks may have been given up meanwhile
+            info = now  # the old version's blocks may have been deleted meanwhile
         else:
-            raise OSError(errno.EBUSY, "not checked, it changes all the time", path)
+            raise OSError(errno.EBUSY, "not checked because it keeps changing", path)
         return Copies(
             blocks=len(found),
             copies=min((block.copies for block in found), default=0),
@@ -75,23 +78,23 @@ class Checker:
         answer = self._transport.send(HttpRequest("GET", routes.copies(InodeId(info.ino)), filename=path))
         return self._transport.decode(answer, messages.CopiesBody)
 
-    def _block(self, block: BlockId, urls: Sequence[str], shown: str) -> _Block:
+    def _block(self, block: BlockId, urls: Sequence[str], access_token: str) -> _Block:
         with self._lock:
             known = self._known.get(block)
         if known is None:
-            known = self._read_copies(block, urls, shown)
+            known = self._read_copies(block, urls, access_token)
             with self._lock:
                 self._known[block] = known
         return known
 
-    def _read_copies(self, block: BlockId, urls: Sequence[str], shown: str) -> _Block:
+    def _read_copies(self, block: BlockId, urls: Sequence[str], access_token: str) -> _Block:
         name = f"block {format_block(block)}"
-        problems = [] if urls else [f"{name} is on no datanode that can be asked"]
+        problems = [] if urls else [f"{name} is not on any reachable datanode"]
         sums: set[str] = set()
         copies = size = 0
         for url in urls:
             try:
-                checksum, length = self._read(f"{url.rstrip('/')}{routes.block(block)}?local=true", shown)
+                checksum, length = self._read(f"{url.rstrip('/')}{routes.block(block)}?local=true", access_token)
             except (NoAnswer, DfsError) as error:
                 reason = "has no good copy" if isinstance(error, NotFound) else f"cannot be read: {error}"
                 problems.append(f"{name} at {url} {reason}")
@@ -103,9 +106,9 @@ class Checker:
             problems.append(f"{name} has copies that differ")
         return _Block(copies, size, tuple(problems))
 
-    def _read(self, url: str, shown: str) -> tuple[str, int]:
-        """The checksum and the size of one copy. `shown`: the pass for it."""
-        response = self._transport.stream("GET", url, {routes.HEADER_PASS: shown})
+    def _read(self, url: str, access_token: str) -> tuple[str, int]:
+        """Read one replica, using an access token, and return its checksum and size."""
+        response = self._transport.stream("GET", url, {routes.HEADER_PASS: access_token})
         try:
             if response.status_code != 200:
                 raise error_of(response, read_all(response, url), url)
@@ -116,6 +119,6 @@ class Checker:
             raise failure_of(error, url) from error
         finally:
             response.close()
-        if str(length) != response.headers.get("Content-Length"):  # so it ends at the first byte that is not right
+        if str(length) != response.headers.get("Content-Length"):  # the datanode stops at the first corrupt byte
             raise NotFound
         return response.headers.get(routes.HEADER_CRC32C, ""), length

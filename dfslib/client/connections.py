@@ -48,19 +48,19 @@ def guarded(pool: Any, is_alive: Callable[[], bool] | None) -> Iterator[None]:
 
 
 class Response(msgspec.Struct, frozen=True):
-    """An answer whose body is unread. `raw` has urllib3's `read(count, decode_content=False)` and `close()`."""
+    """A response with an unread body. `raw` has urllib3's `read(count, decode_content=False)` and `close()`."""
 
     status_code: int
     headers: Mapping[str, str]
     raw: Any
 
     def close(self) -> None:
-        """The connection is kept where all was read."""
+        """Release the connection. It is reused only if the whole body was read."""
         self.raw.close()
 
 
 class _Lines:
-    """The lines of an answer's head; that it ends before the empty one is an error."""
+    """A reader of response headers that raises if the connection ends before the blank line."""
 
     def __init__(self, stream: Any) -> None:
         self._stream = stream
@@ -69,7 +69,7 @@ class _Lines:
     def readline(self, limit: int = -1) -> bytes:
         line: bytes = self._stream.readline(limit)
         if not line.endswith(b"\n") and (line or self._any) and len(line) != limit:
-            raise http.client.RemoteDisconnected("the connection ended in the head of the answer")
+            raise http.client.RemoteDisconnected("the connection closed inside the response headers")
         self._any = True
         return line
 
@@ -78,7 +78,7 @@ class _Lines:
 
 
 class _Watched(io.RawIOBase):
-    """In the place of a socket's `file`, which reads nothing more after one timeout."""
+    """A socket reader that checks the server's health while waiting. `socket.makefile` fails after one timeout."""
 
     def __init__(self, socket: Any, file: Any) -> None:
         self._socket = socket
@@ -143,7 +143,7 @@ def _send(socket: Any, data: Any, send_all: Callable[[Any], None]) -> None:
 
 
 def _while_alive(socket: Any, call: Callable[[], int], timeout_s: float) -> int:
-    """What a call of the socket gives. Raises TimeoutError after that time, or once there is no sign of life."""
+    """Run the socket operation `call`. Raises TimeoutError after `timeout_s` or a failed health check."""
     is_alive = _IS_ALIVE.get()
     while is_alive is not None and timeout_s > QUIET_S:
         socket.settimeout(QUIET_S)

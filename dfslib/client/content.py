@@ -1,7 +1,7 @@
-"""The content of one file, read from whichever datanode the namenode names, with failures bridged.
+"""Stream a file's content from the datanode that the namenode names, with failover.
 
-A read that breaks off is taken up at the byte where it broke, at another datanode, and only of the same
-content (`If-Range`). Does not store anything and keeps no more than a piece in memory.
+An interrupted read resumes at the same byte on another datanode, and only for the same version (`If-Range`). At most
+one chunk is held in memory.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ from dfslib.errors import RangeNotSatisfiable
 
 PIECE_BYTES: Final = 256 << 10
 STALL_S: Final = 10.0
-"""A datanode that sends nothing for so long is left for another one: it hangs, or its disk does."""
+"""Switch to another datanode after this long without data: the process or its disk hangs."""
 _REFUSALS_MAX: Final = 3
-"""A datanode may refuse because the file was replaced since the namenode named it; not time and again."""
+"""Retries after a permanent error. A datanode may return one because the file was replaced after the redirect."""
 _CONTENT_RANGE: Final = re.compile(r"bytes (?:(\d+)-(\d+)|\*)/(\d+|\*)", re.ASCII | re.IGNORECASE)
 
 
 class ContentChanged(OSError):
-    """The file has other content now than where reading began. errno is ESTALE."""
+    """The file's content changed after reading began. The errno is ESTALE."""
 
     def __init__(self, filename: str | bytes) -> None:
         super().__init__(errno.ESTALE, "the content changed while it was read", filename)
 
 
 class RemoteContent:
-    """One file's content at one time. `etag` and `size` (bytes) are known from the first piece on.
+    """A reader for one version of a file. `etag` and `size` are known once the first chunk has arrived.
 
-    `etag`, where given, is the content that is meant: other content raises ContentChanged.
+    If `etag` is given, reading any other version raises ContentChanged.
     """
 
     def __init__(self, transport: Transport, path: RemotePath, etag: str = "") -> None:
@@ -61,9 +61,9 @@ class RemoteContent:
                     raise failure.as_os_error(self._filename) from failure
 
     def pieces(self, start: int = 0, end: int | None = None) -> Iterator[bytes]:
-        """The bytes from `start` up to `end` or the end of the file, in pieces.
+        """Yield the bytes from `start` up to `end` (default: the end of the file) in chunks.
 
-        Raises ContentChanged, the OSError of the answer, and ConnectionError where nobody answers in time.
+        Raises ContentChanged, the OSError that a server reports, or ConnectionError if none responds in time.
         """
         retries = self._transport.retries()
         position = start
@@ -84,7 +84,7 @@ class RemoteContent:
                     raise failure.as_os_error(self._filename) from failure
 
     def _once(self, start: int, end: int | None) -> Iterator[bytes]:
-        """What one datanode gives. Raises Interrupted where another one should be asked."""
+        """Yield chunks from one datanode. Raises Interrupted if another one should be tried."""
         headers = {}
         if start or end is not None:
             headers["Range"] = f"bytes={start}-{'' if end is None else end - 1}"
@@ -104,7 +104,7 @@ class RemoteContent:
             response.close()
 
     def _examine(self, response: Response, url: str, start: int, end: int | None) -> int | None:
-        """Where the bytes that this answer brings end; None where there are none at `start`."""
+        """Validate a response and return the offset at which its data ends, or None if `start` is past EOF."""
         status = response.status_code
         if status >= 400 and status != 416:
             raise _refusal(response, url)
@@ -123,7 +123,7 @@ class RemoteContent:
             raise ContentChanged(self._filename)
         if status == 206:
             if not found or found[1] is None or int(found[1]) != start or found[3] == "*":
-                raise Interrupted(_malformed(url, "a part that was not asked for"))
+                raise Interrupted(_malformed(url, "a range that was not requested"))
             size, stop = int(found[3]), int(found[2]) + 1
         elif status == 200 and response.headers.get("Content-Length", "").isdigit():
             size = int(response.headers["Content-Length"])
@@ -135,7 +135,7 @@ class RemoteContent:
 
 
 def _refusal(response: Response, url: str) -> Interrupted:
-    """What a datanode's answer from 400 on means: another one, or a newer version's place, may do better."""
+    """Convert a datanode's error response to Interrupted: another datanode or a fresh redirect may succeed."""
     try:
         return Interrupted(error_of(response, read_all(response, url), url))
     except NoAnswer as failure:
@@ -147,7 +147,7 @@ def _malformed(url: str, what: str) -> NoAnswer:
 
 
 def _read(response: Response, url: str, count: int) -> bytes:
-    """Between 1 and `count` bytes of an answer. Raises Interrupted where it breaks off."""
+    """Read 1 to `count` bytes of a response. Raises Interrupted if the body ends early."""
     try:
         piece = bytes(response.raw.read(count, decode_content=False))
     except (urllib3.exceptions.HTTPError, OSError) as error:

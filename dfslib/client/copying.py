@@ -23,12 +23,13 @@ def copy_file(
     moved: Sent | None = None,
     info: FileInfo | None = None,
 ) -> FileInfo:
-    """Have `destination` be a file with the content of `source`: on the same blocks, or where one of the two lies on
-    the disk of another machine, read and written. `moved` is called with the sizes of such pieces. `info`: of the
-    source, where it is known.
+    """Copy a file within the cluster. The copy shares the source's blocks, unless either path is in an export.
 
-    The namenode fetches a short file of an export itself. A long one goes through here: the namenode would be silent
-    until it has all of it, and nobody could tell that from one that hangs, or hold it to a rate.
+    In that case the data is read and written, and `moved` is called with the size of each chunk. `info` is the source's
+    attributes, if known.
+
+    The namenode fetches a small exported file itself. A large one passes through this client, because the namenode
+    would be silent until it finished: that looks like a hang, and cannot be rate-limited.
     """
     info = info or operations.attributes(source)
     is_exported = info.is_file and info.ino >= FIRST_EXPORT_INODE
@@ -48,7 +49,7 @@ def copy_file(
 def _read_and_write(
     operations: Operations, source: RemotePath, destination: RemotePath, info: FileInfo, moved: Sent | None
 ) -> FileInfo:
-    """As with the namenode's copies, a new file gets mode and owner of the source, and one that was there keeps its."""
+    """Copy through this client. A new file gets the source's mode and owner; a replaced file keeps its own."""
     is_new = True
     with suppress(FileNotFoundError):
         operations.attributes(destination)
@@ -57,13 +58,13 @@ def _read_and_write(
         body = Body(cast(BinaryIO, file), moved)
         made = operations.write(destination, body, WriteOptions(mode=info.mode if is_new else None))
     if is_new and (made.uid, made.gid) != (info.uid, info.gid):
-        with suppress(PermissionError):  # only root gives files away: the copy stays the caller's
+        with suppress(PermissionError):  # only root may chown, so the caller keeps the copy
             made = operations.set_attributes(destination, AttributeChange(uid=info.uid, gid=info.gid))
     return made
 
 
 def check_not_inside(source: bytes, destination: bytes) -> None:
-    """Raises OSError where a tree would be copied into itself."""
+    """Raise OSError(EINVAL) if `destination` is `source` or lies inside it."""
     inside = remote_paths.absolute(destination).rstrip(b"/") + b"/"
     if inside.startswith(remote_paths.absolute(source).rstrip(b"/") + b"/"):
         raise OSError(

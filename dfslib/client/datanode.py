@@ -1,4 +1,4 @@
-"""`HttpDataNode`: one datanode, for tools and tests that look at blocks. Files are HttpNameNode's."""
+"""`HttpDataNode`: block-level access to one datanode, for tools and tests. Use `HttpNameNode` for files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from dfslib.wire.versions import Role
 
 
 class HttpDataNode:
-    """A datanode, by its URL. Methods raise OSError, and ConnectionError where it does not answer."""
+    """A client for one datanode. Methods raise OSError, or ConnectionError if it does not respond."""
 
     def __init__(
         self,
@@ -29,10 +29,12 @@ class HttpDataNode:
         timing: Timing | None = None,
         volume: str | os.PathLike[str] | None = None,
     ):
-        """`url`: such as http://host:8181/. `volume`: the datanode's folder, whose key opens all that has to do with
-        blocks; without it, only `ping_alive` works, and `metrics` in an open cluster. Where it asks for a certificate,
-        too, it is shown that of DFS_TLS_CERT and DFS_TLS_KEY. Raises ValueError where `url` is none. Connects to
-        nothing yet."""
+        """Create a client for the datanode at `url`, such as http://host:8181/. Does not connect yet.
+
+        `volume` is the datanode's data directory, whose key authorises block operations. Without it only `ping_alive`
+        works, and `metrics` if the cluster needs no tokens. If the datanode requires a client certificate, DFS_TLS_CERT
+        and DFS_TLS_KEY supply it. Raises ValueError for an invalid URL.
+        """
         self._transport = Transport(url, timeout_s, timing, Role.DATANODE)
         self._volume = volume
 
@@ -48,29 +50,29 @@ class HttpDataNode:
         self.close()
 
     def close(self) -> None:
-        """Close the connections that are kept for later calls."""
+        """Close idle connections."""
         self._transport.close()
 
     @property
     def url(self) -> str:
         return self._transport.url
 
-    def _shown(self) -> dict[str, str]:
-        """The header that says that we may. Raises OSError where the volume's key cannot be read."""
+    def _auth_headers(self) -> dict[str, str]:
+        """Return the header with an access token signed by the volume's key. Raises OSError if that is unreadable."""
         if self._volume is None:
             return {}
         keys = decode_keys((Path(self._volume) / NAME).read_bytes()).keys
         return {routes.HEADER_PASS: make_pass(keys[-1].bytes, EVERYTHING, time.time())} if keys else {}
 
     def ping_alive(self) -> bool:
-        """Whether the datanode is able to serve, asked once; raises nothing."""
+        """Return whether the datanode can serve requests. Tries once and never raises."""
         try:
             return self._transport.attempt(HttpRequest("GET", routes.HEALTHZ)).status == 200
         except (DfsError, NoAnswer):
             return False
 
     def has_block(self, block: BlockId) -> bool:
-        """Whether a block can be had here."""
+        """Return whether this datanode can serve the block."""
         try:
             self.block_size(block)
         except FileNotFoundError:
@@ -78,22 +80,22 @@ class HttpDataNode:
         return True
 
     def block_size(self, block: BlockId) -> int:
-        """Bytes in a block. Raises FileNotFoundError."""
+        """Return the block's size in bytes. Raises FileNotFoundError."""
         answer = self._transport.send(
-            HttpRequest("HEAD", routes.block(block), headers=self._shown(), filename=routes.block(block))
+            HttpRequest("HEAD", routes.block(block), headers=self._auth_headers(), filename=routes.block(block))
         )
         return int(answer.headers.get("Content-Length", "0"))
 
     def read_block(self, block: BlockId, offset: int = 0, length: int | None = None) -> bytes:
-        """`length` bytes of a block from `offset` on, checked against their checksums by the datanode.
+        """Read `length` bytes of a block, starting at `offset`. The datanode verifies their checksums.
 
-        Raises FileNotFoundError, and ValueError for a negative offset or length.
+        Raises FileNotFoundError, or ValueError for a negative offset or length.
         """
         if offset < 0 or (length is not None and length < 0):
             raise ValueError("offset and length must not be negative")
         if length == 0:
             return b""
-        headers = self._shown()
+        headers = self._auth_headers()
         if offset or length is not None:
             headers["Range"] = f"bytes={offset}-{'' if length is None else offset + length - 1}"
         return self._transport.send(
@@ -101,11 +103,11 @@ class HttpDataNode:
         ).data
 
     def write_block(self, block: BlockId, data: Data, crc32c: int | None = None) -> int:
-        """Store a block durably; its size. Refused (OSError EBADMSG) where `crc32c` does not match.
+        """Store a block durably and return its size. Raises OSError(EBADMSG) if `crc32c` does not match.
 
-        Blocks are immutable: raises FileExistsError for one that is there with other content.
+        Blocks are immutable: raises FileExistsError if the block exists with different content.
         """
-        headers = self._shown() | ({} if crc32c is None else {routes.HEADER_CRC32C: f"{crc32c:08x}"})
+        headers = self._auth_headers() | ({} if crc32c is None else {routes.HEADER_CRC32C: f"{crc32c:08x}"})
         target = routes.block(block)
         answer = self._transport.send(HttpRequest("PUT", target, Body(data), headers, filename=target))
         return messages.decode(answer.data, messages.BlockBody).size
@@ -114,10 +116,12 @@ class HttpDataNode:
         """Remove a block. Raises FileNotFoundError."""
         target = routes.block(block)
         self._transport.send(
-            HttpRequest("DELETE", target, headers=self._shown(), filename=target, done_codes=frozenset({"ENOENT"}))
+            HttpRequest(
+                "DELETE", target, headers=self._auth_headers(), filename=target, done_codes=frozenset({"ENOENT"})
+            )
         )
 
     def metrics(self) -> str:
-        """The datanode's metrics, as Prometheus reads them. In a closed cluster this needs `volume`."""
-        request = HttpRequest("GET", routes.METRICS, headers=self._shown(), repeat=Repeat.ALWAYS)
+        """Return the datanode's metrics in Prometheus format. Needs `volume` if the cluster requires tokens."""
+        request = HttpRequest("GET", routes.METRICS, headers=self._auth_headers(), repeat=Repeat.ALWAYS)
         return self._transport.send(request).data.decode()

@@ -1,6 +1,6 @@
-"""An entry of a directory as `ls` gives it: its full path as a path object, and its attributes. No I/O.
+"""`Entry`: a directory entry as returned by `ls`, with its full path and its attributes. No I/O.
 
-What is done to it is done to that file, and to no other one of its name.
+Passing an entry to a client method always addresses that file, never another file of the same name.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from dfslib.client.results import FileInfo
 
 
 class BareName(str):
-    """What `str(entry)` gives: text like any other, but that the client does not take it for a path. It would lead to
-    the root's file of that name, and not to the one in `parent`."""
+    """The result of `str(entry)`: a string that the client refuses as a path.
+
+    As a path it would mean the file of that name in the root directory, not the one in `parent`.
+    """
 
     __slots__ = ("parent",)
     parent: str
@@ -25,7 +27,7 @@ class BareName(str):
 
 
 class Flag(int):
-    """True or False, also when it is called: an entry is asked `entry.is_dir`, and as os.DirEntry `entry.is_dir()`."""
+    """A boolean that can also be called, so that both `entry.is_dir` and `entry.is_dir()` work."""
 
     __slots__ = ()
 
@@ -37,12 +39,11 @@ class Flag(int):
 
 
 class Entry(msgspec.Struct, frozen=True, eq=False):
-    """A directory's entry: its name, which is also its `str`, its attributes, and the directory it is in. It has what
-    os.DirEntry has, of the entry itself: a link is a link, wherever it leads.
+    """A directory entry, with the interface of `os.DirEntry`, except that it never follows symbolic links.
 
-    As a path object (`os.fspath`) it is its full path. Two are equal, and hash alike, where their paths are; they sort
-    by their paths, component by component and byte by byte, as listings do. `parent` is the directory as it was
-    asked for, with its leading slash; `..` in it is the namenode's to resolve.
+    `str(entry)` is its name and `os.fspath(entry)` its full path. Entries compare and hash by path, and sort by the
+    bytes of each component, like listings. `parent` is the directory as it was requested, with a leading slash; any
+    `..` in it is left for the namenode to resolve.
     """
 
     name: str
@@ -85,7 +86,7 @@ class Entry(msgspec.Struct, frozen=True, eq=False):
         return hash(self.path)
 
     def stat(self) -> FileInfo:
-        """The attributes as they were listed, a symbolic link's own; `HttpNameNode.stat(entry)` asks and follows."""
+        """Return the attributes from the listing. `HttpNameNode.stat(entry)` fetches fresh ones and follows links."""
         return self.info
 
     def inode(self) -> int:
@@ -121,7 +122,7 @@ def _components(entry: Entry) -> list[bytes]:
 
 
 def local_path(path: str | os.PathLike[str]) -> str:
-    """The text of a local path. Raises TypeError for a path of DFS, which names nothing on a local disk."""
+    """Return a local path as a string. Raises TypeError for an `Entry` or `DfsPath`, which are not local."""
     if isinstance(path, (Entry, DfsPath)):
-        raise TypeError(f"a local path is required, and {os.fspath(path)!r} is one of DFS: say which with its name")
+        raise TypeError(f"a local path is required, but {os.fspath(path)!r} is a DFS path: pass a string instead")
     return os.fspath(path)

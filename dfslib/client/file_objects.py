@@ -1,9 +1,9 @@
-"""Files of DFS as Python's file objects: `open_file` is `open()` for them.
+"""Python file objects for DFS files; `open_file` is the equivalent of `open()`.
 
-Reading asks for growing windows with Range requests, so that a program which reads on gets few large ones
-and one which jumps about gets small ones. Writing collects in a temporary file; at close the content appears
-at once, and on an exception inside `with`, or when the object is dropped unclosed, nothing is written. Nor is anything
-after a write that failed, whether or not the caller heeded it: what it left behind is no content that was meant.
+Reads use Range requests with a growing window, so sequential reads make few large requests and random reads make small
+ones. Writes collect in a temporary file, and the content appears atomically at close. Nothing is stored after an
+exception inside `with`, if the object is dropped unclosed, or after a failed write, even if the caller ignored the
+error: the temporary file may then be incomplete.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from dfslib.client.operations import Operations, WriteOptions
 from dfslib.client.remote_paths import RemotePath
 
 WINDOW_MIN_BYTES: Final = PIECE_BYTES
-"""One piece: a whole answer is read at once, and its connection is free for the next jump."""
+"""One chunk, so that the whole response is read at once and its connection can be reused after a seek."""
 WINDOW_MAX_BYTES: Final = 64 << 20
 BUFFER_BYTES: Final = 64 << 10
 SPOOL_MEMORY_BYTES: Final = 8 << 20
@@ -40,7 +40,7 @@ def open_file(
     errors: str | None = None,
     newline: str | None = None,
 ) -> IO[Any]:
-    """`open()` for a file of DFS: modes r, w, x and a, each with b or t, and with +. See HttpNameNode.open."""
+    """Open a DFS file like `open()`, in mode r, w, x or a, optionally with b, t or +. See `HttpNameNode.open`."""
     kind, binary, updating = _parse_mode(mode)
     if binary and (encoding is not None or errors is not None or newline is not None):
         raise ValueError("binary mode takes no encoding, errors or newline argument")
@@ -54,7 +54,7 @@ def open_file(
 
 
 def _parse_mode(mode: str) -> tuple[str, bool, bool]:
-    """Which of r, w, x and a; whether binary; whether both read and written. Raises ValueError."""
+    """Split a mode into (one of "rwxa", has "b", has "+"). Raises ValueError if it is invalid."""
     kinds = [letter for letter in mode if letter in "rwxa"]
     if not set(mode) <= set("rwxabt+") or len(set(mode)) != len(mode) or len(kinds) != 1 or {"b", "t"} <= set(mode):
         raise ValueError(f"invalid mode: {mode!r}")
@@ -62,7 +62,7 @@ def _parse_mode(mode: str) -> tuple[str, bool, bool]:
 
 
 class RemoteReader(io.RawIOBase):
-    """A file's content, seekable. Always the same version: other content raises OSError(ESTALE)."""
+    """A seekable raw reader of one version of a file. Raises OSError(ESTALE) if the content changes."""
 
     def __init__(self, operations: Operations, path: RemotePath, etag: str = "") -> None:
         super().__init__()
@@ -126,7 +126,7 @@ class RemoteReader(io.RawIOBase):
         return self._content.size or 0
 
     def _fetch(self) -> bool:
-        """Have the piece that holds the position in `_ahead`. False at the end of the file."""
+        """Load the chunk at the current position into `_ahead`. Return False at the end of the file."""
         size = self._content.size
         if size is not None and self._position >= size:
             return False
@@ -180,9 +180,9 @@ class TextReader(io.TextIOWrapper):
 
 
 class RemoteWriter(io.BufferedIOBase):
-    """Content that is sent when it is closed. `kind`: w replaces, x makes a new file, a adds to the end.
+    """A writer that uploads its content at close. `kind` is w (replace), x (create) or a (append).
 
-    The first failure to collect it is raised by all that is called after it, `close` too, which then sends nothing.
+    After a failed write, every later call raises the same error, including `close`, which then uploads nothing.
     """
 
     def __init__(self, operations: Operations, path: RemotePath, kind: str) -> None:
@@ -210,7 +210,7 @@ class RemoteWriter(io.BufferedIOBase):
             return spool.write(data)
 
     def flush(self) -> None:
-        """Raise what failed before; nothing is sent before `close`."""
+        """Raise the error of an earlier failed write, if any. Nothing is uploaded before `close`."""
         if self._spool is not None:
             self._check_failure()
         super().flush()
@@ -222,18 +222,18 @@ class RemoteWriter(io.BufferedIOBase):
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
         with self._collecting() as spool:
             if self._kind == "a":
-                raise io.UnsupportedOperation("a file opened for appending is written at its end")
+                raise io.UnsupportedOperation("cannot seek in a file opened for appending")
             spool.seek(offset, whence)
             return spool.tell()
 
     def truncate(self, size: int | None = None) -> int:
         with self._collecting() as spool:
             if self._kind == "a":
-                raise io.UnsupportedOperation("a file opened for appending is not cut off")
+                raise io.UnsupportedOperation("cannot truncate a file opened for appending")
             position = spool.tell()
             size = position if size is None else size
             spool.truncate(size)
-            if spool.seek(0, io.SEEK_END) < size:  # in memory it does not grow by that
+            if spool.seek(0, io.SEEK_END) < size:  # truncate does not extend an in-memory file
                 spool.seek(size - 1)
                 spool.write(b"\0")
             spool.seek(position)
@@ -243,12 +243,12 @@ class RemoteWriter(io.BufferedIOBase):
         """Close without writing anything."""
         spool, self._spool = self._spool, None
         if spool is not None:
-            with contextlib.suppress(OSError):  # what its buffer could not write is not wanted any more
+            with contextlib.suppress(OSError):  # failing to flush discarded data is harmless
                 spool.close()
         super().close()
 
     def close(self) -> None:
-        """Send the content. Raises what sending, or a write before it, raised; the file is as before then."""
+        """Upload the content. If that or an earlier write failed, raise the error and leave the file unchanged."""
         if self.closed or self._spool is None:
             return
         try:
@@ -281,19 +281,19 @@ class RemoteWriter(io.BufferedIOBase):
 
     @contextlib.contextmanager
     def _collecting(self) -> Iterator[IO[bytes]]:
-        """The temporary file. Where what is done to it fails half-way, nothing is done to it any more."""
+        """Yield the temporary file. If the operation on it fails, record the error for all later calls."""
         if self._spool is None:
             raise ValueError("I/O operation on closed file")
         self._check_failure()
         try:
             yield self._spool
-        except (TypeError, ValueError):  # an argument that was refused: nothing has changed
+        except (TypeError, ValueError):  # an invalid argument; nothing has changed
             raise
         except BaseException as error:
             if isinstance(error, OSError) and error.errno is not None:
                 self._failure = OSError(error.errno, error.strerror, self.name)
             else:
-                self._failure = OSError(errno.EIO, f"a write before broke off: {error!r}", self.name)
+                self._failure = OSError(errno.EIO, f"an earlier write was interrupted: {error!r}", self.name)
             raise
 
     def _check_failure(self) -> None:
@@ -302,10 +302,10 @@ class RemoteWriter(io.BufferedIOBase):
 
 
 class RemoteUpdater(RemoteWriter):
-    """A file that is both read and written: r+, w+, x+ and a+.
+    """A file open for both reading and writing (r+, w+, x+ or a+).
 
-    What is there is fetched when it is opened, and sent at close where it was changed: `r+` then raises OSError(ESTALE)
-    where the file has other content than was fetched, and `a+` adds what was written, whatever was added meanwhile.
+    The content is downloaded at open and, if modified, uploaded at close. `r+` then raises OSError(ESTALE) if the
+    remote file changed meanwhile. `a+` appends only the new data, after anything that others have appended.
     """
 
     def __init__(self, operations: Operations, path: RemotePath, kind: str) -> None:
@@ -360,7 +360,7 @@ class RemoteUpdater(RemoteWriter):
             except FileNotFoundError:
                 if self._kind == "r":
                     raise
-                self._changed = True  # it is made, though nothing may be written
+                self._changed = True  # create the file even if nothing is written
             self._etag, self._fetched = content.etag, spool.tell()
             spool.seek(0, io.SEEK_END if self._kind == "a" else io.SEEK_SET)
 
@@ -378,7 +378,7 @@ class RemoteUpdater(RemoteWriter):
 
 
 class RemoteTextWriter(io.TextIOWrapper):
-    """Text on top of a RemoteWriter; an exception inside `with` reaches it."""
+    """A text layer over a RemoteWriter. An exception inside `with` discards the content."""
 
     def __init__(self, writer: RemoteWriter, encoding: str, errors: str | None, newline: str | None) -> None:
         super().__init__(cast(Any, writer), encoding, errors, newline)
@@ -393,14 +393,14 @@ class RemoteTextWriter(io.TextIOWrapper):
             self.close()
 
     def __del__(self) -> None:
-        # TextIOWrapper would close the writer, and so write what is there
+        # TextIOWrapper would close the writer, which would upload the partial content.
         if not self._writer.closed:
             self._writer.__del__()
 
 
 def append_or_create(operations: Operations, path: RemotePath, body: Body) -> None:
-    """Append, where the file is missing make it: as open(path, "a") does."""
-    if not body.replayable:  # there may be one attempt only
+    """Append `body` to a file, creating the file if it is missing, like open(path, "a")."""
+    if not body.replayable:  # the body can be sent only once, so create the file first
         with contextlib.suppress(FileExistsError):
             operations.write(path, Body(b""), WriteOptions(exclusive=True))
     while True:
@@ -413,13 +413,13 @@ def append_or_create(operations: Operations, path: RemotePath, body: Body) -> No
         try:
             operations.write(path, body, WriteOptions(exclusive=True))
             return
-        except FileExistsError:  # another client was quicker: there is something to append to now
+        except FileExistsError:  # another client created it first, so append after all
             if not body.rewind():
                 raise
 
 
 def _check_writable(operations: Operations, path: RemotePath, *, exclusive: bool) -> None:
-    """Raise now what a local open() would raise now, rather than at close."""
+    """Raise the errors that a local open() for writing would raise, so that they do not first appear at close."""
     filename = os.fspath(path)
     try:
         info = operations.attributes(path)

@@ -39,7 +39,7 @@ _NOTHING_THERE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 
 class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no types
-    """Files appear under their names when they are closed, whole. Errors are those of local files."""
+    """The fsspec file system for DFS. Written files appear atomically at close. Errors match those of local files."""
 
     protocol: ClassVar[str] = "dfs"
     root_marker: ClassVar[str] = "/"
@@ -52,8 +52,11 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         tls: bool = False,
         **options: Any,
     ) -> None:
-        """`host`: also several namenodes of a group, as `a:8180,b:8180`. `token`: as for `HttpNameNode`. `tls`: the
-        namenode speaks HTTPS. In `storage_options`, where a library takes these."""
+        """Create a file system. Libraries such as pandas pass these arguments from `storage_options`.
+
+        `host` may list the namenodes of a group, as `a:8180,b:8180`. `token` is as for `HttpNameNode`. `tls` selects
+        HTTPS.
+        """
         super().__init__(host=host, port=port, **options)
         scheme = "https" if tls else "http"
         several = [f"{scheme}://{place}/" for place in host.split(",")] if "," in host else []
@@ -244,7 +247,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         else:
             moves = list(zip(self._listed(path1), self._listed(path2), strict=True))
         if len({target for _, target in moves}) != len(moves):
-            raise ValueError("two sources would move to the same path: each needs a place of its own")
+            raise ValueError("two sources would move to the same path: give each a different target")
         moves = [(source, target) for source, target in moves if source != target]
         for source, target in moves:
             self._dfs.lstat(source)
@@ -339,7 +342,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         return datetime.datetime.fromtimestamp(self._dfs.stat(self._strip_protocol(path)).mtime, datetime.UTC)
 
     def ukey(self, path: str) -> str:
-        """Another one whenever the content is another one."""
+        """Return a key that changes whenever the file's content does."""
         info = self._dfs.stat(self._strip_protocol(path))
         return f"{info.ino}-{info.version}"
 

@@ -1,4 +1,4 @@
-"""Downloads of single files. Each appears at once under its name, keeps its holes, and resumes if it is large."""
+"""Download single files. Each appears atomically, keeps its holes, and can be resumed if it is large."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ SetMetadata = Callable[[int, FileInfo], object]
 
 
 class Downloader:
-    """The downloads of one call, from any number of threads."""
+    """Runs the downloads of one call and tracks their unfinished files. Thread-safe."""
 
     def __init__(self, tally: Tally) -> None:
         self._tally = tally
         self._parts: set[PartFile] = set()
         self._opening = 0
-        """Parts that may be on the disk, and are not in `_parts` yet."""
+        """The number of part files that may exist on disk but are not in `_parts` yet."""
         self._lock = threading.Condition()
 
     def discard_parts(self) -> None:

@@ -1,4 +1,4 @@
-"""The namenodes of a group: who there is, who joins, who goes, who leads."""
+"""Requests that list a group's namenodes, change its membership and transfer leadership."""
 
 from __future__ import annotations
 
@@ -43,9 +43,10 @@ def transfer(transport: Transport, number: int) -> list[NamenodeInfo]:
     """See `Administration.transfer_leadership`."""
     _change(transport, routes.CLUSTER_NAMENODES_TRANSFER, str(number))
     answer = transport.send(_LIST)
-    # The namenode that passed this on may have led. It begins anew then, and the next command may know no other one.
+    # The namenode that forwarded this request may be the old leader, which is restarting. Wait for it, because the next
+    # command may have no other address.
     if routes.HEADER_LEADER in answer.headers:
-        with suppress(OSError):  # the other one leads all the same
+        with suppress(OSError):  # the transfer has succeeded anyway
             transport.send(HttpRequest("GET", f"{routes.HEALTHZ}?{routes.READY}"))
             answer = transport.send(_LIST)
     return _listed(transport, answer)
@@ -56,9 +57,9 @@ def _listed(transport: Transport, answer: HttpAnswer) -> list[NamenodeInfo]:
 
 
 def _change(transport: Transport, path: str, namenode: str, done_codes: frozenset[str] = frozenset()) -> None:
-    """Each may be asked twice. The answer is empty: who has led before does not know how it stands behind it."""
+    """Send an idempotent change of the group. The response is empty: a former leader does not know the new state."""
     target = f"{path}?{query(namenode=namenode)}"
-    answer_s = max(transport.timeout_s, CHANGE_ANSWER_S)  # who leads finishes its uploads first
+    answer_s = max(transport.timeout_s, CHANGE_ANSWER_S)  # the leader finishes its uploads first
     transport.send(
         HttpRequest("POST", target, filename=namenode, own_words=True, done_codes=done_codes, answer_timeout_s=answer_s)
     )

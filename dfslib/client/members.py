@@ -1,4 +1,4 @@
-"""Who is a datanode of a cluster, who waits to be one, and who is kept out."""
+"""Requests that list, approve and revoke the datanodes of a cluster."""
 
 from __future__ import annotations
 
@@ -10,10 +10,15 @@ from dfslib.wire.members import MembersBody
 
 
 class MemberInfo(Result, frozen=True):
-    """A datanode, or who wants to be one. `state`: `alive`, `suspect`, `draining` or `dead`; `waiting`; `approved`,
-    until it has joined; `revoked`. `url`: of one that has never joined its address. `root`: from which root key its own
-    one comes, or "". `since`: when it showed that key, or came to this state; seconds since the epoch. `asks`: it waits
-    to be let in. `blocks`, `used` (in bytes): what it stores."""
+    """A datanode that belongs to the cluster or has asked to join.
+
+    - `state`: `alive`, `suspect`, `draining`, `dead`, `waiting`, `approved` (but not joined yet) or `revoked`.
+    - `url`: its URL, or its address if it has never joined.
+    - `root`: the name of the root key from which its key is derived, or "".
+    - `since`: when it presented that key or entered this state, in seconds since the epoch.
+    - `blocks`, `used`: the blocks and bytes that it stores.
+    - `asks`: whether it is waiting for approval.
+    """
 
     id: str
     url: str

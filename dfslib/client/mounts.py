@@ -1,4 +1,4 @@
-"""Who has a cluster's tree mounted."""
+"""The request that lists a cluster's mounts."""
 
 from __future__ import annotations
 
@@ -9,13 +9,19 @@ from dfslib.wire.mounts import MountsBody
 
 
 class MountInfo(Result, frozen=True):
-    """A mount. `connected`: else it may still come back. `locks`: how many its programs hold.
+    """The state of one mount.
 
-    Unless `-o meta=sync` is set it holds exclusive leases on directories, applies changes there locally and flushes
-    them later. `directories`: how many it holds now. `recalls`: how many others had it return, since it was mounted or
-    the namenode started; `fences`: how many were taken from it by eviction. `untold`: its unflushed changes, as it last
-    reported. `lost`: files with conflicts or errors that no program has been notified of. `blocking_s`: how long others
-    have been waiting for it, if that is unusually long. `evicted`: why it was evicted within the last day, or "".
+    Unless `-o meta=sync` is set, a mount holds exclusive leases on directories, applies changes there locally and
+    flushes them later.
+
+    - `connected`: if false, it may still reconnect.
+    - `locks`, `directories`: how many file locks and directory leases it holds.
+    - `recalls`: leases recalled for other clients since it was mounted or the namenode started.
+    - `fences`: leases taken from it by eviction.
+    - `untold`: its unflushed changes, as last reported.
+    - `lost`: files with conflicts or errors that no program has been notified of.
+    - `blocking_s`: how long other clients have been waiting for it, if that is unusually long.
+    - `evicted`: why it was evicted within the last day, or "".
     """
 
     name: str

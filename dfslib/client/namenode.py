@@ -1,6 +1,4 @@
-"""`HttpNameNode`: the file system for Python programs. Only turns what users write into `operations` and
-the functions beside them; knows no HTTP.
-"""
+"""`HttpNameNode`: the file system API for Python programs. The HTTP requests are in `operations`."""
 
 from __future__ import annotations
 
@@ -47,23 +45,22 @@ BinaryMode = Literal[
 TextMode = Literal["r", "w", "x", "a", "rt", "wt", "xt", "at", "r+", "w+", "x+", "a+"]
 
 _READ_AGAIN_MAX = 10
-"""How often `cat` starts over for a file that is replaced while it is read."""
+"""How often `cat` restarts if the file is replaced while it is being read."""
 
 
 class HttpNameNode(Administration):
-    """A DFS cluster, by the URL of its namenode.
+    """A client for the DFS cluster whose namenode is at `url`.
 
-    Paths are text, bytes or path objects, with or without their leading slash; text stands for bytes as in
-    `os.fsencode`. An `Entry` of `ls` is its full path; where a local path is meant it is refused (TypeError), as an
-    `os.DirEntry` is where one of DFS is meant. A path that begins with `..` is refused: OSError(EINVAL).
+    Paths are strings, bytes or path objects; the leading slash is optional, and strings are encoded with `os.fsencode`.
+    An `Entry` from `ls` stands for its full path. Passing an `Entry` as a local path, or an `os.DirEntry` as a DFS
+    path, raises TypeError. A path that begins with `..` raises OSError(EINVAL).
 
-    Every method raises the OSError that Python raises for a local file (FileNotFoundError, IsADirectoryError, ...
-    with `filename` set), and ConnectionError where the cluster does not answer. Calls that failed on the way are
-    repeated for up to `timeout_s` seconds; changes carry an id by which the namenode does them once. PermissionError
-    also tells of a namenode that asks for a token.
+    Methods raise the same OSError as for a local file (FileNotFoundError, IsADirectoryError and so on, with `filename`
+    set), PermissionError if a token is required, and ConnectionError if the cluster does not respond. Network failures
+    are retried for up to `timeout_s` seconds. Changes carry a request id, so a retry never applies them twice.
 
-    An object may be used by several threads, and as a context manager; it pickles, for a pool of processes, and
-    works on both sides of a fork. Without `session` it ignores the environment's proxies (`http_proxy`).
+    The client is thread-safe, fork-safe and picklable, and is a context manager. Without `session` it ignores proxy
+    variables such as `http_proxy`.
     """
 
     transport_kind: ClassVar[type[Transport]] = Transport
@@ -76,11 +73,14 @@ class HttpNameNode(Administration):
         token: TokenSource | None = None,
         session: requests.Session | None = None,
     ):
-        """`url`: such as http://host:8180/ or host:8180; of several, with commas between them, the first that answers
-        is used. `token`: what the namenode is shown, or a function that gives it; else it is what DFS_TOKEN holds, or
-        the file that DFS_TOKEN_FILE names. `session`: a `requests.Session` whose adapters, proxies, certificates,
-        headers and hooks are used; `close` leaves it open. Raises ValueError for an invalid URL or token. Does not
-        connect yet."""
+        """Create a client. Does not connect yet. Raises ValueError for an invalid URL or token.
+
+        - `url`: such as http://host:8180/ or host:8180. Of several comma-separated URLs, the first that responds is
+          used.
+        - `token`: a token, or a function that returns one. Default: DFS_TOKEN, or the file named by DFS_TOKEN_FILE.
+        - `session`: a `requests.Session` whose adapters, proxies, certificates, headers and hooks are used. `close`
+          leaves it open.
+        """
         super().__init__(self.transport_kind(url, timeout_s, timing, token=token, session=session))
         self._operations = Operations(self.transport)
 
@@ -96,12 +96,12 @@ class HttpNameNode(Administration):
         self.close()
 
     def close(self) -> None:
-        """Close the connections that are kept for later calls. The object stays usable."""
+        """Close idle connections. The client stays usable."""
         self._operations.transport.close()
 
     @property
     def url(self) -> str:
-        """Of the namenode that is asked now."""
+        """The URL of the namenode currently in use."""
         return self._operations.transport.url
 
     # The cluster
@@ -112,50 +112,52 @@ class HttpNameNode(Administration):
             self._operations.delete(remote_paths.join("/", entry.name), recursive=True)
 
     def checker(self) -> Checker:
-        """Reads every copy of the files that it is given."""
-        from dfslib.client.checking import Checker  # few programs check, and all begin with reading this file
+        """Return a `Checker`, which verifies files by reading all their replicas."""
+        from dfslib.client.checking import Checker  # imported on demand, for a fast start
 
         return Checker(self._operations)
 
     # Attributes and names
 
     def ls(self, path: RemotePath = "/") -> list[Entry]:
-        """The entries of a directory with their attributes, sorted by name. `str(entry)` is the name; as a path, for
-        every method here, an entry is the file itself (`entry.path`).
+        """Return a directory's entries with their attributes, sorted by name.
 
-        Raises NotADirectoryError for a file.
+        `str(entry)` is the name. Passed to a method as a path, an entry means `entry.path`. Raises NotADirectoryError
+        for a file.
         """
         return list(self._operations.entries(path))
 
     def scandir(self, path: RemotePath = "/", begin: str = "") -> walking.Scan:
-        """`os.scandir`: the entries one after the other, asked for as they are needed; a context manager as there.
-        They are sorted by the bytes of their names, and start with the first one that is not before `begin`."""
+        """Iterate over a directory like `os.scandir`, fetching entries as needed.
+
+        Entries are sorted by the bytes of their names, and start at the first name that is at least `begin`.
+        """
         return walking.Scan(self._operations.entries(path, begin))
 
     def stat(self, path: RemotePath) -> FileInfo:
-        """Attributes; of what a symbolic link points to."""
+        """Return a file's attributes, following symbolic links."""
         return self._operations.attributes(path)
 
     def lstat(self, path: RemotePath) -> FileInfo:
-        """Attributes; of a symbolic link itself."""
+        """Return a file's attributes, without following a final symbolic link."""
         return self._operations.attributes(path, follow=False)
 
     def exists(self, path: RemotePath) -> bool:
-        """Whether there is something; False for a broken symbolic link. Raises where that is not known."""
+        """Return whether `path` exists (False for a broken link). Other errors, such as an outage, are raised."""
         return self._found(path) is not None
 
     def isdir(self, path: RemotePath) -> bool:
-        """Whether it is a directory, or a symbolic link to one. Raises where that is not known."""
+        """Return whether `path` is a directory or a link to one. Raises if that cannot be determined."""
         info = self._found(path)
         return info is not None and info.is_dir
 
     def isfile(self, path: RemotePath) -> bool:
-        """Whether it is a regular file, or a symbolic link to one. Raises where that is not known."""
+        """Return whether `path` is a regular file or a link to one. Raises if that cannot be determined."""
         info = self._found(path)
         return info is not None and info.is_file
 
     def _found(self, path: RemotePath) -> FileInfo | None:
-        """The attributes, or None where nothing can be there."""
+        """Return the attributes of `path`, or None if it does not exist."""
         try:
             return self._operations.attributes(path)
         except OSError as error:
@@ -164,28 +166,28 @@ class HttpNameNode(Administration):
             raise
 
     def makedirs(self, path: RemotePath, mode: int | None = None, exist_ok: bool = False) -> None:
-        """Make a directory and those above it that are missing. Raises FileExistsError unless `exist_ok`."""
+        """Create a directory and any missing parents. Raises FileExistsError if it exists, unless `exist_ok`."""
         if not self._operations.make_directory(path, mode=mode, parents=True) and not exist_ok:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), os.fspath(path))
 
     def mkdir(self, path: RemotePath, parents: bool = False, mode: int | None = None) -> None:
-        """Make a directory. With `parents` missing ones above it too, and one that is there is no error.
+        """Create a directory. With `parents`, also create missing parents and accept an existing directory.
 
-        Raises FileExistsError, FileNotFoundError.
+        Raises FileExistsError or FileNotFoundError.
         """
         self._operations.make_directory(path, mode=mode, parents=parents)
 
     def rmdir(self, path: RemotePath, force: bool = False) -> None:
-        """Remove an empty directory, with `force` whatever is in it too.
+        """Remove an empty directory or, with `force`, a directory and its contents.
 
-        Raises NotADirectoryError, and OSError(ENOTEMPTY) without `force`.
+        Raises NotADirectoryError, or OSError(ENOTEMPTY) without `force`.
         """
         if not self._operations.attributes(path, follow=False).is_dir:
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), os.fspath(path))
         self._operations.delete(path, recursive=force)
 
     def rm(self, path: RemotePath, recursive: bool = False) -> None:
-        """Remove a file or a symbolic link, with `recursive` a directory and what is in it too.
+        """Remove a file or a symbolic link or, with `recursive`, a directory and its contents.
 
         Raises IsADirectoryError for a directory without `recursive`.
         """
@@ -194,9 +196,10 @@ class HttpNameNode(Administration):
         self._operations.delete(path, recursive=recursive)
 
     def unlink(self, path: RemotePath, missing_ok: bool = False, if_match: str = "") -> None:
-        """Remove a file or a symbolic link. Raises FileNotFoundError unless `missing_ok`, and IsADirectoryError.
+        """Remove a file or a symbolic link. Raises IsADirectoryError, or FileNotFoundError unless `missing_ok`.
 
-        `if_match`: the ETag that the content must have, else FileExistsError, and nothing is removed."""
+        With `if_match`, remove the file only if it has that ETag; otherwise raise FileExistsError.
+        """
         try:
             if if_match:
                 self._operations.delete(path, if_match=if_match)
@@ -207,11 +210,11 @@ class HttpNameNode(Administration):
                 raise
 
     def cp(self, src: RemotePath, dst: RemotePath, *, archive: bool = False) -> None:
-        """Copy a file, or a directory with all that is in it, within the cluster; no data moves.
+        """Copy a file or a directory tree within the cluster, without moving data.
 
-        Into `dst` where that is a directory, as cp(1) does; a file in the way is replaced. A symbolic link
-        named as `src` is followed where it leads to a file; below a directory links stay links.
-        `archive`: also keep times, hard links, extended attributes and special files, and follow no link.
+        If `dst` is a directory, copy into it, like cp(1). An existing file is replaced. If `src` is a symbolic link to
+        a file, it is followed; links inside a tree stay links. `archive` also keeps times, hard links, extended
+        attributes and special files, and follows no link.
         """
         destination = self._into(src, dst)
         if archive:
@@ -223,14 +226,14 @@ class HttpNameNode(Administration):
             self.copy_tree(src, destination)
 
     def mv(self, src: RemotePath, dst: RemotePath, replace: bool = True) -> FileInfo:
-        """Rename, atomically. Into `dst` where that is a directory, as mv(1) does.
+        """Rename `src` atomically. If `dst` is a directory, move it there, like mv(1).
 
-        A file in the way is replaced; without `replace` that is a FileExistsError.
+        An existing file is replaced, or raises FileExistsError if `replace` is false.
         """
         return self._operations.rename(src, self._into(src, dst), replace=replace)
 
     def ln(self, src: RemotePath, dst: RemotePath) -> FileInfo:
-        """Make `dst` one more name of the file `src` (a hard link). Raises FileExistsError."""
+        """Create `dst` as a hard link to the file `src`. Raises FileExistsError."""
         return self._operations.link(src, dst)
 
     def symlink(self, target: RemotePath, path: RemotePath) -> FileInfo:
@@ -238,14 +241,14 @@ class HttpNameNode(Administration):
         return self._operations.symlink(target, path)
 
     def readlink(self, path: RemotePath) -> str:
-        """Where a symbolic link points. Raises OSError(EINVAL) for anything else."""
+        """Return the target of a symbolic link. Raises OSError(EINVAL) if `path` is not a link."""
         info = self._operations.attributes(path, follow=False)
         if not info.is_symlink:
             raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), os.fspath(path))
         return info.target
 
     def touch(self, path: RemotePath) -> FileInfo:
-        """Make an empty file, or set the times of what is there to now."""
+        """Create an empty file, or set an existing file's times to now."""
         return self._operations.touch(path)
 
     def chmod(self, path: RemotePath, mode: int, follow_symlinks: bool = True) -> FileInfo:
@@ -253,7 +256,7 @@ class HttpNameNode(Administration):
         return self._operations.set_attributes(path, AttributeChange(mode=mode), follow=follow_symlinks)
 
     def chown(self, path: RemotePath, uid: int, gid: int, follow_symlinks: bool = True) -> FileInfo:
-        """Set owner and group, by number; -1 leaves one as it is."""
+        """Set the numeric owner and group. -1 leaves a value unchanged."""
         change = AttributeChange(uid=None if uid == -1 else uid, gid=None if gid == -1 else gid)
         return self._operations.set_attributes(path, change, follow=follow_symlinks)
 
@@ -265,7 +268,7 @@ class HttpNameNode(Administration):
         ns: tuple[int, int] | None = None,
         follow_symlinks: bool = True,
     ) -> FileInfo:
-        """Set the times of access and change: `times` in seconds or `ns` in nanoseconds; neither: to now."""
+        """Set the access and modification times to `times` (seconds), `ns` (nanoseconds) or, by default, now."""
         if times is not None and ns is not None:
             raise ValueError("utime: you may specify either 'times' or 'ns' but not both")
         if ns is None:
@@ -276,7 +279,7 @@ class HttpNameNode(Administration):
         return self._operations.set_attributes(path, change, follow=follow_symlinks)
 
     def getxattr(self, path: RemotePath, name: str) -> bytes:
-        """An extended attribute. Raises OSError(ENODATA) where it is not there."""
+        """Return the value of an extended attribute. Raises OSError(ENODATA) if it does not exist."""
         value = self._operations.extended_attributes(path).get(name)
         if value is None:
             raise OSError(errno.ENODATA, os.strerror(errno.ENODATA), os.fspath(path))
@@ -285,15 +288,15 @@ class HttpNameNode(Administration):
     def setxattr(
         self, path: RemotePath, name: str, value: bytes, *, create: bool = False, replace: bool = False
     ) -> None:
-        """Set an extended attribute; with `create` only a new one, with `replace` only one that is there."""
+        """Set an extended attribute. With `create` it must not exist yet; with `replace` it must exist."""
         self._operations.set_extended_attribute(path, name, value, create=create, replace=replace)
 
     def listxattr(self, path: RemotePath) -> list[str]:
-        """The names of the extended attributes, sorted."""
+        """Return the sorted names of a file's extended attributes."""
         return sorted(self._operations.extended_attributes(path))
 
     def removexattr(self, path: RemotePath, name: str) -> None:
-        """Remove an extended attribute. Raises OSError(ENODATA) where it is not there."""
+        """Remove an extended attribute. Raises OSError(ENODATA) if it does not exist."""
         self._operations.remove_extended_attribute(path, name)
 
     # Content
@@ -303,11 +306,10 @@ class HttpNameNode(Administration):
     @overload
     def cat(self, path: RemotePath, file: Sink, *, start: int = 0, end: int | None = None) -> int: ...
     def cat(self, path: RemotePath, file: Sink | None = None, *, start: int = 0, end: int | None = None) -> bytes | int:
-        """The content of a file, or its bytes from `start` up to `end`, counted as in `content[start:end]`; with `file`
-        it is written there, piece by piece, and counted.
+        """Return a file's content, sliced like `content[start:end]`. With `file`, stream it there and return the size.
 
-        Always one version's content: raises OSError(ESTALE) where another one came while `file` was
-        being filled.
+        The bytes always come from one version. Raises OSError(ESTALE) if the content changes while `file` is being
+        written.
         """
         if file is None:
             return self._read_whole(path, start, end)
@@ -339,16 +341,18 @@ class HttpNameNode(Administration):
         return content.pieces(start, end)
 
     def read_many(self, paths: Iterable[RemotePath]) -> Iterator[tuple[RemotePath, bytes]]:
-        """Each path with its file's content, in this order: for many small files, with few requests."""
+        """Yield each path with its content, in order. Reads many small files with few requests."""
         if isinstance(paths, str | bytes | os.PathLike):
-            raise TypeError("paths must be several paths, as a list has them, not one")
-        from dfslib.client.batches import read_many  # tarfile, which few programs need
+            raise TypeError("paths must be an iterable of paths, not a single path")
+        from dfslib.client.batches import read_many  # imported on demand: tarfile is slow to load
 
         return read_many(self.transport, paths)
 
     def checksum(self, path: RemotePath, algorithm: str = "sha256", moved: Sent | None = None) -> str:
-        """The checksum of a file's content in hexadecimal digits. `algorithm`: a name of `hashlib`. Reads all of it;
-        `moved` is called with the size of each piece, and may take its time."""
+        """Read a file and return its hex digest, using the `hashlib` algorithm of the given name.
+
+        `moved` is called with the size of each chunk, and may block to limit the rate.
+        """
         digest = hashlib.new(algorithm, usedforsecurity=False)
         for piece in self._pieces(path, 0, None):
             digest.update(piece)
@@ -357,21 +361,21 @@ class HttpNameNode(Administration):
         return digest.hexdigest()
 
     def read_bytes(self, path: RemotePath) -> bytes:
-        """The content of a file."""
+        """Return the content of a file."""
         return self._read_whole(path)
 
     def read_text(self, path: RemotePath, encoding: str = "utf-8", errors: str = "strict") -> str:
-        """The content of a file as text, with every end of line as `\\n`."""
+        """Return the content of a file as text, with universal newlines."""
         return io.TextIOWrapper(io.BytesIO(self._read_whole(path)), encoding, errors).read()
 
     def write_bytes(self, path: RemotePath, data: bytes) -> int:
-        """Make `data` the content of a file: at once, or not at all. The number of bytes."""
+        """Atomically create or replace a file with `data`. Return the number of bytes."""
         view = memoryview(data)
         self._operations.write(path, Body(view), WriteOptions())
         return view.nbytes
 
     def write_text(self, path: RemotePath, text: str, encoding: str = "utf-8", errors: str = "strict") -> int:
-        """Make `text` the content of a file: at once, or not at all. The number of characters."""
+        """Atomically create or replace a file with `text`. Return the number of characters."""
         if not isinstance(text, str):
             raise TypeError(f"text must be str, not {type(text).__name__}")
         self._operations.write(path, Body(text.encode(encoding, errors)), WriteOptions())
@@ -391,14 +395,19 @@ class HttpNameNode(Administration):
         gid: int | None = None,
         moved: Sent | None = None,
     ) -> FileInfo:
-        """Make `data`, bytes or a binary file, the content of a file: at once, or not at all.
+        """Atomically create or replace a file with `data`, which is bytes or a binary file.
 
-        `mode`: permission bits; `uid`, `gid`: the owner (default: root, or whose the file is that is replaced);
-        `parents`: make missing directories; `replication`: `all` or a number of copies; `exclusive`: raise
-        FileExistsError where there is a file; `if_match`: the ETag that the present content must have, else
-        FileExistsError. A file is streamed from its position on, in resumable parts if it is large. `moved`: as for
-        `checksum`, possibly from another thread; negative if bytes have to be sent again.
-        The answer's `replicas` tells how many datanodes hold the content; None where a first answer was lost.
+        A file is streamed from its current position, in resumable parts if it is large. The result's `replicas` is the
+        number of datanodes that hold the content, or None if the first response was lost and the request retried.
+
+        - `mode`: permission bits.
+        - `uid`, `gid`: the owner. Default: root, or the owner of the replaced file.
+        - `parents`: create missing directories.
+        - `replication`: `all` or a number of replicas.
+        - `exclusive`: raise FileExistsError if the file exists.
+        - `if_match`: raise FileExistsError unless the current content has this ETag.
+        - `moved`: called with the size of each chunk sent, possibly from another thread; negative if bytes must be
+          resent.
         """
         options = WriteOptions(
             mode=mode,
@@ -412,11 +421,11 @@ class HttpNameNode(Administration):
         return self._operations.write(path, Body(data, moved), options)
 
     def append(self, path: RemotePath, data: Data) -> None:
-        """Add `data`, bytes or a binary file, to the end of a file, atomically; a missing one is made."""
+        """Atomically append `data` (bytes or a binary file) to a file, creating the file if it is missing."""
         file_objects.append_or_create(self._operations, path, Body(data))
 
     def truncate(self, path: RemotePath, size: int) -> FileInfo:
-        """Cut a file off at `size` bytes, or lengthen it with zeros."""
+        """Set a file's length to `size` bytes, truncating it or extending it with zeros."""
         return self._operations.truncate(path, size)
 
     @overload
@@ -447,13 +456,14 @@ class HttpNameNode(Administration):
         errors: str | None = None,
         newline: str | None = None,
     ) -> IO[Any]:
-        """`open()` for a file of the cluster: r, w, x or a, with b or as text (UTF-8 by default).
+        """Open a file like `open()`, in mode r, w, x or a, as binary or as text (UTF-8 by default).
 
-        A file being read can seek, and stays the version that it was when opened: other content raises
-        OSError(ESTALE). What is written appears at close, all at once; after an exception inside `with`,
-        or without a close, nothing has changed. After a write that failed nothing is sent either: all that follows
-        raises its error, `close` too. With `+` a file is both read and written, in a temporary copy that is sent at
-        close where it was changed; `r+` raises OSError(ESTALE) then if the file has other content by now.
+        A reader can seek and reads one version of the file; it raises OSError(ESTALE) if the content changes. Written
+        data appears atomically at close. The file is left unchanged after an exception inside `with`, without a close,
+        or after a failed write, whose error every later call raises again, including `close`.
+
+        With `+`, reads and writes use a temporary copy, which is uploaded at close if it was modified. `r+` then raises
+        OSError(ESTALE) if the remote file changed meanwhile.
         """
         return file_objects.open_file(self._operations, path, mode, encoding, errors, newline)
 
@@ -467,16 +477,16 @@ class HttpNameNode(Administration):
         preserve: bool = False,
         archive: bool = False,
     ) -> None:
-        """Upload a local file, or a directory with all that is in it; times are kept.
+        """Upload a local file or directory tree, keeping modification times and holes.
 
-        What is put belongs to the user of this process. A directory's modes are kept, a single file's are its
-        permissions less the umask. `preserve`: as cp -p, its modes too, and for root the owners. `archive`: also
-        keep owners, hard links, extended attributes and special files. Holes always stay holes.
+        Uploaded files belong to this process's user. A tree keeps its modes; a single file gets its permissions less
+        the umask. `preserve` keeps modes and, for root, owners, like `cp -p`. `archive` also keeps owners, hard links,
+        extended attributes and special files.
 
-        A file goes into `path` where that is a directory; a directory becomes `path`, or is merged into it.
-        Each file appears at once; symbolic links stay links; without `archive`, special files raise
-        OSError(EOPNOTSUPP). `progress(bytes_done, bytes_total, path)` is called after each piece, for the
-        whole call. `skip_equal` leaves out files of equal size and time. The first error ends the call.
+        If `path` is a directory, a file is put into it and a tree is merged with it. Each file appears atomically, and
+        symbolic links stay links. Without `archive`, special files raise OSError(EOPNOTSUPP). `progress(bytes_done,
+        bytes_total, path)` is called after each chunk, with the totals of the whole call. `skip_equal` skips files with
+        the same size and time on both sides. The first error ends the call.
         """
         source = local_path(local)
         remote = remote_paths.to_bytes(path)
@@ -502,9 +512,9 @@ class HttpNameNode(Administration):
         skip_equal: bool = False,
         archive: bool = False,
     ) -> None:
-        """Download a file, or a directory with all that is in it; as `put` does, the other way.
+        """Download a file or directory tree. The options are those of `put`.
 
-        Each file appears at once. A large download that broke off is taken up again by the next call.
+        Each file appears atomically. The next call resumes a large download that was interrupted.
         """
         remote = remote_paths.to_bytes(path)
         destination = local_path(local)
@@ -533,12 +543,14 @@ class HttpNameNode(Administration):
         return RemoteSide(self.transport, os.fsdecode(remote_paths.to_bytes(path)), lists_xattrs=options.archive)
 
     def rename(self, src: RemotePath, dst: RemotePath, replace: bool = True) -> FileInfo:
-        """rename(2), atomic: `src` becomes exactly `dst`, as os.rename has it; see `mv` for into a directory."""
+        """Atomically rename `src` to exactly `dst`, like `os.rename`. Use `mv` to move into a directory."""
         return self._operations.rename(src, dst, replace=replace)
 
     def copy(self, src: RemotePath, dst: RemotePath, moved: Sent | None = None) -> FileInfo:
-        """Copy a file to exactly `dst`, a new one or one that is replaced. Raises IsADirectoryError. Bytes move only
-        from and to exports: then `moved` is called as by `checksum`."""
+        """Copy a file to exactly `dst`, replacing any file there. Raises IsADirectoryError.
+
+        Data is transferred only from and to exports; `moved` is then called with the size of each chunk.
+        """
         return copy_file(self._operations, src, dst, moved)
 
     def copy_tree(
@@ -552,8 +564,11 @@ class HttpNameNode(Administration):
         rate_bytes_s: int | None = None,
         archive: bool = False,
     ) -> None:
-        """Copy what is at `src` to exactly `dst`; `on_error` is called for what failed, before going on, and
-        `on_file(path, size)` for each file that was copied. The others are as in TransferOptions."""
+        """Copy the tree at `src` to exactly `dst`, within the cluster.
+
+        `on_error` is called for each failure, and the copy continues if it returns. `on_file(path, size)` is called for
+        each copied file. See `TransferOptions` for the other arguments.
+        """
         options = TransferOptions(
             jobs=jobs, rate_bytes_s=rate_bytes_s, on_error=on_error, on_file=on_file, archive=archive, keep_times=False
         )
@@ -562,8 +577,10 @@ class HttpNameNode(Administration):
     # Watching
 
     def watch(self, path: RemotePath = "/", after: str | None = None) -> Watch:
-        """What changes at `path` and below it from now on, or behind the position `after`, as events that are waited
-        for; `path` need not be there yet. A lost connection is taken up again where it broke off."""
+        """Return a blocking iterator over changes at and below `path`, starting now or after the position `after`.
+
+        `path` need not exist yet. If the connection is lost, the watch reconnects and resumes where it stopped.
+        """
         return Watch(self.transport, path, after).begin()
 
     # Searching
@@ -575,20 +592,20 @@ class HttpNameNode(Administration):
         onerror: Callable[[OSError], object] | None = None,
         followlinks: bool = False,
     ) -> Iterator[tuple[str, builtins.list[str], builtins.list[str]]]:
-        """`os.walk` for the cluster: (path, directories, files) for `path` and every directory below."""
+        """Yield (path, directories, files) for `path` and every directory below it, like `os.walk`."""
         return walking.walk(self._operations, path, topdown, onerror, followlinks)
 
     def glob(
         self, pattern: str, recursive: bool = False, include_hidden: bool = False, prefer_names: bool = False
     ) -> builtins.list[str]:
-        """`glob.glob` for the cluster: the paths that match; `**` with `recursive`. Relative to the root.
+        """Return the paths that match `pattern`, relative to the root, like `glob.glob`. `**` needs `recursive`.
 
-        `prefer_names`: where there is a file called `a[1]`, that one alone matches `a[1]`.
+        With `prefer_names`, an existing name such as `a[1]` matches only itself.
         """
         return walking.glob(self._operations, pattern, recursive, include_hidden, prefer_names)
 
     def _into(self, source: RemotePath, destination: RemotePath) -> str | bytes:
-        """`destination`, or the place for `source` in it where it is a directory."""
+        """Return `destination`, or `destination/<name of source>` if it is a directory."""
         target = os.fspath(destination)
         try:
             is_dir = self._operations.attributes(destination).is_dir
@@ -598,6 +615,6 @@ class HttpNameNode(Administration):
             return target
         name = remote_paths.last_name(source)
         if name in (b"", b".", b".."):
-            raise OSError(errno.EINVAL, "the source has no name to have in the directory", os.fspath(source))
+            raise OSError(errno.EINVAL, "the source has no file name: give the full target path", os.fspath(source))
         place = remote_paths.join(target, name)
         return place if isinstance(target, bytes) else os.fsdecode(place)

@@ -1,8 +1,7 @@
-"""The requests of the namenode about files, one method each. No policy: what `mv` does about an
-existing directory, or how a tree is copied, is decided by the callers.
+"""The namenode's file requests, one method each. Policy, such as how `mv` treats a directory, is left to callers.
 
-Every method raises the OSError that Python raises for a local file, ConnectionError where the namenode does
-not answer in time, ValueError for NUL in a path, and FileNotFoundError for an empty path.
+Methods raise the same OSError as for a local file, ConnectionError if the namenode does not respond in time, ValueError
+for NUL in a path, and FileNotFoundError for an empty path.
 """
 
 from __future__ import annotations
@@ -36,16 +35,19 @@ from dfslib.wire.attributes import attr_of_headers, name_of_body
 from dfslib.wire.paths import decode_component, encode_name, encode_path
 
 PAGE_ENTRIES: Final = 1000
-"""Entries asked for at once: some 500 KB of JSON, a few milliseconds."""
+"""Directory entries per request: about 500 KB of JSON, and a few milliseconds."""
 _NAME_MAX: Final = 255
 
 
 class WriteOptions(msgspec.Struct, frozen=True):
-    """How a file is written. None and False leave it to the namenode.
+    """Options for writing a file. None and False select the namenode's default.
 
-    `mode`: permission bits. `uid`, `gid`: the owner, also of a file that is replaced. `mtime_ns`: time of the
-    last change. `parents`: make missing directories. `replication`: `all` or a number of copies. `exclusive`:
-    only where nothing is there yet. `if_match`: only where the present content has this ETag.
+    - `mode`, `mtime_ns`: permission bits and modification time.
+    - `uid`, `gid`: the owner, applied to a replaced file too.
+    - `parents`: create missing directories.
+    - `replication`: `all` or a number of replicas.
+    - `exclusive`: fail if the path exists.
+    - `if_match`: fail unless the current content has this ETag.
     """
 
     mode: int | None = None
@@ -91,14 +93,14 @@ def format_mode(mode: int) -> str:
 
 
 def format_time(time_ns: int) -> str:
-    """Decimal seconds, exact to the nanosecond, before 1970 too; of times that no inode can have the nearest one."""
+    """Format a time as decimal seconds with nanosecond precision, clamped to the range that an inode can store."""
     time_ns = clamped_time(time_ns)
     sign, rest = ("-", -time_ns) if time_ns < 0 else ("", time_ns)
     return f"{sign}{rest // 1_000_000_000}.{rest % 1_000_000_000:09d}"
 
 
 def query(**parameters: str | int | bool | bytes | None) -> str:
-    """A query of those parameters that are not None or False; bytes are percent-encoded, slashes kept."""
+    """Build a query string, omitting None and False. Values are percent-encoded, except for slashes."""
     parts = []
     for key, value in parameters.items():
         if value is None or value is False:
@@ -115,15 +117,15 @@ def query(**parameters: str | int | bool | bytes | None) -> str:
 
 
 def _before(name: bytes) -> bytes | None:
-    """What stands behind every name that comes before this one. None where it may be the first."""
+    """Return the greatest possible name that sorts before `name`, or None to list from the start."""
     last = name[-1] - 1 if name else 0
-    if last == ord("/"):  # which is in no name
+    if last == ord("/"):  # no name contains a slash
         last -= 1
     return name[:-1] + bytes([last]) + b"\xff" * (_NAME_MAX - len(name)) if last > 0 else None
 
 
 class Operations:
-    """The namenode behind `transport`."""
+    """Sends file requests to the namenode through `transport`."""
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
@@ -132,7 +134,7 @@ class Operations:
     # Reading
 
     def attributes(self, path: RemotePath, *, follow: bool = True) -> FileInfo:
-        """Attributes of a file; of a final symbolic link itself where `follow` is false."""
+        """Return a file's attributes. If `follow` is false, a final symbolic link is not followed."""
         target = remote_paths.target(path, "" if follow else "follow=false")
         answer = self._send(HttpRequest("HEAD", target, filename=os.fspath(path)))
         try:
@@ -141,8 +143,7 @@ class Operations:
             raise os_error(error, os.fspath(path)) from error
 
     def entries(self, path: RemotePath, begin: str = "") -> Iterator[Entry]:
-        """The entries of a directory, sorted by the bytes of their names, asked for page by page; from the first one
-        on that is not before `begin`."""
+        """Yield a directory's entries in byte order, page by page, from the first name that is at least `begin`."""
         directory = remote_paths.plain(path)
         after = _before(os.fsencode(begin))
         while True:
@@ -167,7 +168,7 @@ class Operations:
     # Content
 
     def write(self, path: RemotePath, body: Body, options: WriteOptions) -> FileInfo:
-        """Make `body` the content of a file, atomically: on any error the old content stays, or nothing."""
+        """Atomically create or replace a file with `body`. On failure the old content stays."""
         target = remote_paths.target(path, options.query())
         request = HttpRequest("PUT", target, None, options.headers(), Repeat.ONCE, os.fspath(path))
         begin = query(parents=options.parents, replication=options.replication)
@@ -180,7 +181,7 @@ class Operations:
         return self._store(path, request, body, "append=true", "append=true")
 
     def _store(self, path: RemotePath, request: HttpRequest, body: Body, begin: str, commit: str) -> FileInfo:
-        """Send `body` with `request`, or else in parts, with these parameters to `begin` and `commit` the upload."""
+        """Send `body` with `request`, or in parts if it is large. `begin` and `commit` are queries for the latter."""
         if (answer := send_single(self.transport, self.limits, request, body)) is not None:
             return self._info(answer)
 
@@ -191,7 +192,7 @@ class Operations:
         try:
             upload.begin(begin, request.headers)
         except OSError as error:
-            if error.errno != errno.EXDEV:  # an export takes a file only whole
+            if error.errno != errno.EXDEV:  # exports do not support uploads in parts
                 raise
             return self._change(msgspec.structs.replace(request, body=body, answer_timeout_s=CHANGE_ANSWER_S))
         info = self._info(upload.finish(commit, request.headers))
@@ -200,8 +201,10 @@ class Operations:
     # Names
 
     def delete(self, path: RemotePath, *, recursive: bool = False, if_match: str = "") -> None:
-        """Remove a file, a link or a directory; one that is not empty only where `recursive`. `if_match`: only a file
-        of this ETag, else FileExistsError."""
+        """Remove a file, link or directory. A non-empty directory needs `recursive`.
+
+        With `if_match`, raises FileExistsError unless the file has that ETag.
+        """
         self._send(
             HttpRequest(
                 "DELETE",
@@ -213,8 +216,7 @@ class Operations:
         )
 
     def make_directory(self, path: RemotePath, *, mode: int | None = None, parents: bool = False) -> bool:
-        """Make a directory. Where `parents`, missing ones above it too, and one that is there already is no
-        error. True where it is new."""
+        """Create a directory and return True if it is new. `parents` works like `mkdir -p`."""
         text = query(op="mkdir", parents=parents, mode=None if mode is None else format_mode(mode))
         answer = self._send(
             HttpRequest(
@@ -227,15 +229,15 @@ class Operations:
         return answer.status == 201
 
     def rename(self, source: RemotePath, destination: RemotePath, *, replace: bool = True) -> FileInfo:
-        """rename(2): `destination` names the new place exactly, and is replaced unless `replace` is false."""
+        """Rename `source` to exactly `destination`, like rename(2), replacing it unless `replace` is false."""
         return self._two_paths(source, destination, query(op="rename", noreplace=not replace))
 
     def copy(self, source: RemotePath, destination: RemotePath, *, parents: bool = False) -> FileInfo:
-        """Copy on the server's side; the copy shares the blocks."""
+        """Copy a file on the server. The copy shares the source's blocks."""
         return self._two_paths(source, destination, query(op="copy", parents=parents))
 
     def link(self, source: RemotePath, destination: RemotePath) -> FileInfo:
-        """Make `destination` a second name of the file `source`."""
+        """Create `destination` as a hard link to the file `source`."""
         return self._two_paths(source, destination, query(op="link"))
 
     def symlink(self, target: RemotePath, path: RemotePath) -> FileInfo:
@@ -266,7 +268,7 @@ class Operations:
     # Attributes
 
     def set_attributes(self, path: RemotePath, change: AttributeChange, *, follow: bool = True) -> FileInfo:
-        """Change attributes, all or none."""
+        """Change a file's attributes atomically."""
         text = query(
             op="setattr",
             mode=None if change.mode is None else format_mode(change.mode),
@@ -280,11 +282,11 @@ class Operations:
         return self._change_path(path, text)
 
     def touch(self, path: RemotePath) -> FileInfo:
-        """Make an empty file, or set the times of the one that is there to now."""
+        """Create an empty file, or set an existing file's times to now."""
         return self._change_path(path, "op=touch")
 
     def truncate(self, path: RemotePath, size: int) -> FileInfo:
-        """Cut a file off at `size` bytes, or lengthen it with zeros."""
+        """Set a file's length to `size` bytes, truncating it or extending it with zeros."""
         text = query(op="truncate", size=size)
         return self._change_path(path, text)
 

@@ -1,4 +1,4 @@
-"""To whom what a program puts is to belong: to its user, as with cp(1)."""
+"""The owner and umask that uploads get by default: those of this process, as with cp(1)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Owner(NamedTuple):
-    """None leaves it to the namenode: what is new is root's, what is replaced stays whose it is."""
+    """A file's owner. None selects the default: root for a new file, and the old owner for a replaced one."""
 
     uid: int | None = None
     gid: int | None = None
@@ -19,14 +19,14 @@ class Owner(NamedTuple):
 
 
 def own_user() -> Owner:
-    """Whose this process is. Root's is left to the namenode, and so are those of systems that have none."""
+    """Return this process's uid and gid, or the default `Owner()` for root and on systems without uids."""
     if not hasattr(os, "geteuid") or os.geteuid() == 0:
         return Owner()
     return Owner(os.geteuid(), os.getegid())
 
 
 def own_umask() -> int:
-    """Read, where it can be: to ask umask(2) is to change it for every thread."""
+    """Return the umask, from /proc if possible: reading it with umask(2) briefly changes it for every thread."""
     try:
         lines = Path("/proc/self/status").read_bytes().split(b"\n")  # the program's name there may be any bytes
     except OSError:

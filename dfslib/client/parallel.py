@@ -1,4 +1,4 @@
-"""Several transfers at once, the count of their bytes, and how they are stopped together."""
+"""Run transfers in parallel, with shared progress reporting, rate limiting and cancellation."""
 
 from __future__ import annotations
 
@@ -10,42 +10,41 @@ from typing import Final, Self
 
 Task = Callable[[], None]
 Progress = Callable[[int, int, str], None]
-"""Called with (bytes done, bytes in all, path) of the whole call, after each piece, by one thread at a time."""
+"""Called after each chunk with (bytes done, total bytes, path) for the whole call, by one thread at a time."""
 
 _JOIN_S: Final = 2.0
-"""What all workers together have to notice a stop. One that waits for a dead server is left behind: it is a daemon."""
+"""How long to wait for all workers to stop. One that is stuck on a dead server is abandoned; it is a daemon thread."""
 
 
 class Stopped(Exception):
-    """The user, or an error elsewhere, ended all transfers. Not an error of this one."""
+    """This transfer was cancelled, by the user or because another transfer failed."""
 
 
 class Tally:
-    """Counts bytes for `progress`, holds all transfers together to `rate_bytes_s`, and carries the order to stop into
-    every one."""
+    """State shared by parallel transfers: the byte count for `progress`, the rate limit and the stop flag."""
 
     def __init__(self, progress: Progress | None, rate_bytes_s: int | None = None) -> None:
         self._progress = progress
         self._rate_bytes_s = rate_bytes_s
         self._free_at_s = 0.0
-        """When the bytes so far have had their time."""
+        """The monotonic time at which the rate limit allows more bytes."""
         self._lock = threading.Lock()
         self._done = 0
         self._total = 0
         self._stop = threading.Event()
 
     def expect(self, count: int) -> None:
-        """`count` more bytes are to come, or fewer where negative."""
+        """Add `count`, which may be negative, to the expected total."""
         with self._lock:
             self._total += count
 
     def add(self, count: int, path: str) -> None:
-        """`count` bytes of `path` are done; negative where they start over. Raises Stopped."""
+        """Record `count` bytes of `path` (negative on a restart) and apply the rate limit. Raises Stopped."""
         self.skip(count, path)
         self.pace(count)
 
     def skip(self, count: int, path: str) -> None:
-        """As `add`, for bytes that do not count against the rate, such as holes."""
+        """Record progress without applying the rate limit, for example for holes."""
         self.check()
         with self._lock:
             self._done += count
@@ -53,7 +52,7 @@ class Tally:
                 self._progress(self._done, self._total, path)
 
     def pace(self, count: int) -> None:
-        """As `add`, of bytes that count for the rate alone."""
+        """Wait as long as the rate limit requires for `count` bytes, without recording progress."""
         self.check()
         if self._rate_bytes_s is not None and count > 0:
             self._await_turn(count / self._rate_bytes_s)
@@ -67,7 +66,7 @@ class Tally:
         self.check()
 
     def check(self) -> None:
-        """Raise Stopped where that was ordered."""
+        """Raise Stopped if `stop` was called."""
         if self._stop.is_set():
             raise Stopped
 

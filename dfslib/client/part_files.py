@@ -1,7 +1,6 @@
-"""A download's local file: filled under the name `.NAME.dfs-part`, then renamed into place.
+"""The local file of a download: written as `.NAME.dfs-part`, then renamed into place. No network I/O.
 
-A large part that is left behind by a crash or a failure is taken up again, if it is known to be of the
-same content: its ETag lies beside it. Does not read from the network.
+A large part file left by a crash or failure is resumed if the ETag stored next to it shows the same version.
 """
 # Names are any bytes and are kept exactly as given; Path rewrites them.
 # ruff: noqa: PTH104, PTH108, PTH116, PTH118
@@ -21,15 +20,15 @@ from dfslib.model import NAME_MAX
 
 try:
     import fcntl
-except ImportError:  # Windows: nobody can tell there whether another process has the part, so each has its own
+except ImportError:  # Windows has no flock, so each process uses a part file of its own
     fcntl = None  # type: ignore[assignment]
 
 RESUME_FROM_BYTES: Final = 4 << 20
-"""Smaller files are sooner fetched anew than looked after."""
+"""Smaller files are not resumed: downloading them again is cheaper than the bookkeeping."""
 
 
 def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
-    """`.NAME.dfs-part`; a name too long for that is shortened and told apart by its hash."""
+    """Return `.NAME.dfs-part`. If that is too long, the name is shortened and made unique with its hash."""
     whole = b"." + name + suffix
     if len(whole) <= NAME_MAX:
         return whole
@@ -37,19 +36,21 @@ def part_name(name: bytes, suffix: bytes = b".dfs-part") -> bytes:
 
 
 def own_part(folder: bytes) -> bytes:
-    """The path of a part that nobody else has. Who knows it before the file is made can remove that at any moment."""
+    """Return a unique path for a part file. Choosing it before creating the file lets the caller always clean up."""
     return os.path.join(folder, part_name(secrets.token_hex(8).encode()))
 
 
 def create_part(path: bytes) -> int:
-    """The descriptor of a new file, which its owner alone reads. Raises OSError."""
+    """Create a new file with mode 0600 and return its descriptor. Raises OSError."""
     return os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0), 0o600)
 
 
 @contextlib.contextmanager
 def naming(path: str | bytes) -> Iterator[None]:
-    """An error of the part names the file that it is to become: the user has given no other name. One of the network,
-    or in our own words, stays as it is."""
+    """Make file errors in the block name `path`, since the user does not know the part file's name.
+
+    Network errors, and errors with a custom message and no file name, are left unchanged.
+    """
     try:
         yield
     except ConnectionError:
@@ -61,10 +62,10 @@ def naming(path: str | bytes) -> Iterator[None]:
 
 
 class PartFile:
-    """The part of `path`, locked for as long as it is open.
+    """The part file for a download to `path`, locked while it is open.
 
-    Where another process fills the same one, this is a file of its own that cannot be resumed. `offset`
-    is the number of bytes that are there already, of the content `etag`.
+    If another process holds the lock, a private part file is used, which cannot be resumed. `offset` is the number of
+    bytes of version `etag` that are already present.
     """
 
     def __init__(self, path: str, size: int, etag: str) -> None:
@@ -85,7 +86,7 @@ class PartFile:
 
     @property
     def resumable(self) -> bool:
-        """Whether the part is of use to a later attempt."""
+        """Whether a later attempt can resume from this part file."""
         return self._tag is not None
 
     def write(self, piece: bytes) -> None:
@@ -101,7 +102,7 @@ class PartFile:
             os.lseek(self._fd, offset, os.SEEK_SET)
 
     def restart(self) -> None:
-        """Forget what was written: it was other content, and the tag is that one's."""
+        """Discard the data and the stored ETag, because the remote file has changed."""
         self._forget_tag()
         self._tag = None
         os.ftruncate(self._fd, 0)
@@ -117,18 +118,18 @@ class PartFile:
         self.close()
 
     def remove(self) -> None:
-        """Leave nothing behind."""
+        """Delete and close the part file."""
         self.unlink()
         self.close()
 
     def unlink(self) -> None:
-        """Remove the part by its name alone: whoever still writes to it does no harm."""
+        """Delete the part file without closing it. Safe while another thread is still writing to it."""
         with contextlib.suppress(FileNotFoundError):
             os.unlink(self._part)
         self._forget_tag()
 
     def close(self) -> None:
-        """Let go of the part, and leave it as it is."""
+        """Close and unlock the part file, leaving it on disk."""
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
@@ -140,7 +141,7 @@ class PartFile:
         return self._descriptor
 
     def _lock_part(self) -> int | None:
-        """The part's descriptor, locked, or None where another process has it."""
+        """Open and lock the part file. Return its descriptor, or None if another process holds the lock."""
         if fcntl is None:
             return None
         while True:
@@ -152,7 +153,7 @@ class PartFile:
             except BlockingIOError:
                 os.close(descriptor)
                 return None
-            except FileNotFoundError:  # the one who held it has just renamed it
+            except FileNotFoundError:  # the previous holder has just renamed it
                 os.close(descriptor)
                 continue
             except BaseException:
@@ -168,7 +169,7 @@ class PartFile:
         tag = Path(os.fsdecode(self._tag))
         if not tag.is_symlink() and tag.is_file() and tag.read_text("ascii", "replace") == etag:
             return min(os.fstat(self._fd).st_size, size)
-        os.ftruncate(self._fd, 0)  # before the tag says that these bytes are of this content
+        os.ftruncate(self._fd, 0)  # first, so that the new ETag never describes old data
         tag.unlink(missing_ok=True)
         tag.write_text(etag, "ascii")
         return 0

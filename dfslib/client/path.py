@@ -1,6 +1,6 @@
-"""`DfsPath`: a path of a cluster as an object, with the names of `pathlib.Path`.
+"""`DfsPath`: a `pathlib.Path` lookalike for DFS.
 
-What concerns the path alone is `pathlib.PurePosixPath`'s; what asks the cluster is `HttpNameNode`'s.
+Pure path operations delegate to `pathlib.PurePosixPath`, and I/O to `HttpNameNode`.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ if TYPE_CHECKING:
 
 Segment = str | os.PathLike[str]
 _LINKS_MAX: Final = 40
-"""As path_resolution(7) has it."""
+"""The limit on symbolic links in one path, as in path_resolution(7)."""
 
 
 @functools.total_ordering
 class DfsPath:
-    """A path in the cluster behind `client`, always from the root.
+    """An absolute path in the cluster that `client` connects to.
 
         notes = DfsPath(HttpNameNode("http://localhost:8180/"), "/notes")
         (notes / "today.txt").write_text("The first line.\\n")
 
-    Two are equal where cluster and path are. As a path object (`os.fspath`) it is its text, for the methods of
-    `HttpNameNode`; those that want a local path refuse it. Errors are `HttpNameNode`'s.
+    Paths are equal if they have the same namenode URL and the same path. `HttpNameNode` methods accept a DfsPath as a
+    remote path, and refuse it as a local one. Errors are those of `HttpNameNode`.
     """
 
     __slots__ = ("_pure", "client")
@@ -43,7 +43,7 @@ class DfsPath:
     def _at(self, path: PurePosixPath) -> Self:
         return type(self)(self.client, path)
 
-    # The path itself
+    # Pure path operations
 
     def __fspath__(self) -> str:
         return str(self._pure)
@@ -131,7 +131,7 @@ class DfsPath:
     def absolute(self) -> Self:
         return self
 
-    # What is there
+    # Queries
 
     def stat(self, *, follow_symlinks: bool = True) -> FileInfo:
         return self.client.stat(self) if follow_symlinks else self.client.lstat(self)
@@ -161,7 +161,7 @@ class DfsPath:
         return PurePosixPath(self.client.readlink(self))
 
     def resolve(self, strict: bool = False) -> Self:
-        """The same without symbolic links and `..`. Raises OSError(ELOOP), and with `strict` where nothing is there."""
+        """Resolve symbolic links and `..`. Raises OSError(ELOOP) or, with `strict`, FileNotFoundError."""
         found, waiting, links = PurePosixPath("/"), [*reversed(self.parts[1:])], 0
         while waiting:
             name = waiting.pop()
@@ -185,11 +185,11 @@ class DfsPath:
         return self._at(found)
 
     def iterdir(self) -> Iterator[Self]:
-        """The entries of a directory, sorted by name. Raises at once where it is none."""
+        """Iterate over the directory's entries, sorted by name. Raises immediately if this is not a directory."""
         return iter([self / entry.name for entry in self.client.ls(self)])
 
     def glob(self, pattern: str) -> Iterator[Self]:
-        """What matches `pattern` below this directory; `**` is any number of directories."""
+        """Yield the paths below this directory that match `pattern`. `**` matches any number of directories."""
         if not pattern:
             raise ValueError(f"Unacceptable pattern: {pattern!r}")
         if pattern.startswith("/"):
@@ -226,7 +226,7 @@ class DfsPath:
     # Changes
 
     def mkdir(self, mode: int | None = None, parents: bool = False, exist_ok: bool = False) -> None:
-        """Make a directory. Raises FileExistsError unless `exist_ok` and it is one."""
+        """Create this directory. Raises FileExistsError, unless `exist_ok` and the path is a directory."""
         try:
             if parents:
                 self.client.makedirs(self, mode)
@@ -249,7 +249,7 @@ class DfsPath:
         self.client.rmdir(self)
 
     def rename(self, target: Segment) -> Self:
-        """Rename to exactly `target`, from the root, and replace a file in the way."""
+        """Rename to exactly `target`, which is relative to the root, replacing any file there."""
         self.client.rename(self, target)
         return type(self)(self.client, target)
 

@@ -1,10 +1,8 @@
-"""Paths of DFS as Python programs write them: text, bytes or path objects.
+"""Convert and validate DFS paths given as strings, bytes or path objects. No I/O.
 
-Text stands for bytes as in Python's own file functions (`os.fsencode`, surrogateescape). A path without a
-leading slash means the same as one with it: there is no working directory, and so one that begins with `..` is
-refused. Elsewhere `..` is sent as it is written; the namenode resolves it, after symbolic links as POSIX says, and
-never above the root. An `Entry` is its full path; its `str` and a local
-`os.DirEntry` are refused. Does no I/O.
+Strings are encoded with `os.fsencode`. DFS has no working directory, so the leading slash is optional and a path that
+begins with `..` is refused. Any other `..` is sent unchanged; the namenode resolves it after symbolic links, as POSIX
+requires, and never above the root. An `Entry` means its full path. `str(entry)` and a local `os.DirEntry` are refused.
 """
 
 from __future__ import annotations
@@ -19,12 +17,17 @@ RemotePath = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 
 
 def to_bytes(path: RemotePath) -> bytes:
-    """The bytes of a path. Raises FileNotFoundError for an empty one and ValueError for NUL, as open() does, and
-    TypeError for an entry of a local directory, and for the bare name of one of DFS."""
+    """Encode a path as bytes.
+
+    Like open(), raises FileNotFoundError for an empty path and ValueError for NUL. Raises TypeError for a local
+    `os.DirEntry` and for `str(entry)`.
+    """
     if isinstance(path, os.DirEntry):
-        raise TypeError(f"a path of DFS is required, and {path.path!r} is an entry of a local directory")
+        raise TypeError(f"a DFS path is required, but {path.path!r} is an entry of a local directory")
     if isinstance(path, BareName):
-        raise TypeError(f"a path is required, and {str(path)!r} is a name in {path.parent!r}: give the entry itself")
+        raise TypeError(
+            f"a path is required, but {str(path)!r} is only a name in {path.parent!r}: pass the entry itself"
+        )
     raw = os.fsencode(path)
     if not raw:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), os.fspath(path))
@@ -34,49 +37,49 @@ def to_bytes(path: RemotePath) -> bytes:
 
 
 def target(path: RemotePath, query: str = "", route: str = routes.FS) -> str:
-    """`/fs/PATH`, percent-encoded, with its query."""
+    """Return the percent-encoded request target `/fs/PATH?query`."""
     url = routes.fs(_rooted(path), route)
     return f"{url}?{query}" if query else url
 
 
 def absolute(path: RemotePath) -> bytes:
-    """The path with its leading slash, as it stands in parameters."""
+    """Return the path with one leading slash, for use in a query parameter."""
     return b"/" + _rooted(path).lstrip(b"/")
 
 
 def plain(path: RemotePath) -> str:
-    """The path with its leading slash, and without slashes and dots that mean nothing."""
+    """Return the path with a leading slash, and without empty or `.` components."""
     return "/" + os.fsdecode(b"/".join(part for part in _rooted(path).split(b"/") if part not in (b"", b".")))
 
 
 def _rooted(path: RemotePath) -> bytes:
-    """The bytes of a path that leads from the root. Raises OSError(EINVAL) where it leads from another place."""
+    """Encode a path as bytes. Raises OSError(EINVAL) if it begins with `..`."""
     raw = to_bytes(path)
     if raw == b".." or raw.startswith(b"../"):
-        text = "a relative path, and DFS has no working directory: begin it with a slash"
+        text = "the path is relative, but DFS has no working directory: begin it with a slash"
         raise OSError(errno.EINVAL, text, os.fspath(path))
     return raw
 
 
 def last_name(path: RemotePath) -> bytes:
-    """The last component, trailing slashes aside; empty for the root."""
+    """Return the last component, ignoring trailing slashes. Empty for the root."""
     return to_bytes(path).rstrip(b"/").rpartition(b"/")[2]
 
 
 def parent(path: RemotePath) -> bytes:
-    """The path without its last component; the root's is the root."""
+    """Return the path without its last component. The root is its own parent."""
     return b"/" + to_bytes(path).strip(b"/").rpartition(b"/")[0]
 
 
 def join(directory: RemotePath, name: str | bytes) -> bytes:
-    """`name` in `directory`."""
+    """Return the path of `name` in `directory`."""
     return to_bytes(directory).rstrip(b"/") + b"/" + os.fsencode(name)
 
 
 def check_local_name(name: bytes) -> None:
-    """Raise ValueError where a name received cannot be one component of a local path.
+    """Raise ValueError unless a name received from a server is a safe single path component.
 
-    What a server sends is never let out of the folder that a download was told to fill.
+    This keeps a download from writing outside its target directory.
     """
     if not name or name in (b".", b"..") or b"/" in name or b"\0" in name:
-        raise ValueError(f"{os.fsdecode(name)!r} is no name of a file")
+        raise ValueError(f"{os.fsdecode(name)!r} is not a valid file name")

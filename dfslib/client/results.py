@@ -1,6 +1,6 @@
-"""What the client's methods return: frozen structs, made from the wire's messages. No I/O.
+"""The frozen structs that client methods return, and their conversion from wire messages. No I/O.
 
-Sizes are bytes, times nanoseconds since the epoch, modes permission bits (07777), as in `os.stat`.
+Unless noted, sizes are in bytes, times in nanoseconds since the epoch, and modes are permission bits (07777).
 """
 
 from __future__ import annotations
@@ -30,11 +30,13 @@ _TYPE_BITS: Final = {
 
 
 class FileInfo(msgspec.Struct, frozen=True):
-    """A file's attributes. `type` is `file`, `directory`, `symlink`, `fifo`, `character`, `block` or `socket`.
+    """A file's attributes. Also has the `st_*` attributes of `os.stat_result`, except for the device.
 
-    `replication` is `default`, `all` or a number of copies; `replicas`, in the answer to a write, is the
-    smallest number of datanodes that hold a part of it, or are to have it a moment later. `allocated` leaves holes out.
-    What `os.stat_result` has, it has under the same names, but for the device.
+    - `type`: `file`, `directory`, `symlink`, `fifo`, `character`, `block` or `socket`.
+    - `allocated`: the size without holes.
+    - `replication`: `default`, `all` or a number of replicas.
+    - `replicas`: set in the result of a write; the lowest number of datanodes that hold, or are about to receive, any
+      part of the file.
     """
 
     type: str
@@ -69,12 +71,12 @@ class FileInfo(msgspec.Struct, frozen=True):
 
     @property
     def mtime(self) -> float:
-        """The time of the last change of content, in seconds."""
+        """The modification time in seconds."""
         return self.mtime_ns / 1e9
 
     @property
     def st_mode(self) -> int:
-        """Type and permissions together, for the functions of `stat`."""
+        """The file type and permission bits, for use with the `stat` module."""
         return _TYPE_BITS[self.type] | self.mode
 
     @property
@@ -126,7 +128,7 @@ class FileInfo(msgspec.Struct, frozen=True):
         return self.ctime_ns
 
     def as_json(self) -> dict[str, Any]:
-        """For `--json`: the mode in octal, empty fields left out."""
+        """Return the fields for `--json`, with the mode in octal and without empty optional fields."""
         fields = {name: getattr(self, name) for name in FileInfo.__struct_fields__}
         fields["mode"] = f"{self.mode:04o}"
         optional = {"target": "", "rdev": 0, "etag": "", "replicas": None}
@@ -135,14 +137,17 @@ class FileInfo(msgspec.Struct, frozen=True):
 
 class Result(msgspec.Struct, frozen=True):
     def as_json(self) -> dict[str, Any]:
-        """All fields by their names, for `--json`."""
+        """Return all fields as a dict, for `--json`."""
         fields: dict[str, Any] = msgspec.to_builtins(self)
         return fields
 
 
 class DiskUsage(Result, frozen=True):
-    """`capacity`, `used` and `free` add up the live datanodes' volumes; `available` is what files can still
-    take with the cluster's replication; `bytes` is what all files hold, each counted once."""
+    """The cluster's space usage.
+
+    `capacity`, `used` and `free` are sums over the live datanodes' volumes. `available` is how much more file data
+    fits, given the cluster's replication. `bytes` is the total size of all files, not counting replicas.
+    """
 
     capacity: int
     used: int
@@ -155,10 +160,10 @@ class DiskUsage(Result, frozen=True):
 
 
 class DatanodeInfo(Result, frozen=True):
-    """A datanode. `state` is `alive`, `suspect`, `draining` or `dead`; `last_seen` is in seconds since the epoch.
+    """A datanode's status. `state` is `alive`, `suspect`, `draining` or `dead`; `last_seen` is in epoch seconds.
 
-    `slow`: writes avoid it for a while. `to_move`, of one that is drained: blocks that lack copies elsewhere,
-    0 when it can be taken away, None while that is being found out.
+    `slow`: writes avoid it for a while. `to_move`: during a drain, the blocks that still lack replicas elsewhere; 0
+    when the datanode can be removed, and None while they are being counted.
     """
 
     id: str
@@ -180,8 +185,11 @@ class DatanodeInfo(Result, frozen=True):
 
 
 class RepairProgress(Result, frozen=True):
-    """Blocks that are `short` of copies or `lost`, at the last look; copies that wait, run, and are done since
-    the namenode started."""
+    """The progress of block repair.
+
+    `short` and `lost` count blocks with too few replicas or none, as of the last scan. `waiting`, `running` and `done`
+    count copy jobs, the last since the namenode started.
+    """
 
     short: int = 0
     lost: int = 0
@@ -191,18 +199,23 @@ class RepairProgress(Result, frozen=True):
 
 
 class MetadataState(Result, frozen=True):
-    """The namenode's metadata. Times are in seconds since the epoch.
+    """The state of the namenode's metadata. Times are in seconds since the epoch.
 
-    `state` is `open`, `waiting` (until datanodes have shown that the metadata is the newest, or whether there is a
-    cluster to be restored), `restoring`, or `checking` (it is checked before it is opened); `detail` says what it waits
-    for, or which datanodes an open one refuses. `copied_until`: all changes up to then are on datanodes.
-    `restored_until`: it was restored, or opened by force, and changes made elsewhere after that moment are missing.
-    `held`: nothing is deleted from the datanodes until `release`. `checked`: when all of it was last found to be right;
-    `checking`: it is checked now. `damage`: why the last metadata that was set aside was, and where it is. `log_copy`:
-    the datanode that has each change before it is acknowledged, empty where there is none; `log_alone`: there is to be
-    one. `small_files`: there are no datanodes, and so many bytes of small files are kept with the metadata. `logged`,
-    `stored`, `copied`: the numbers of the last commits that the log has, the store, and the copies on datanodes.
-    `small_files_alone`: small files, of mounts at least, are acknowledged when the namenode's disk alone has them.
+    - `state`: `open`; `waiting` for datanodes to confirm that the metadata is the newest, or to show whether there is a
+      cluster to restore; `restoring`; or `checking` before it is opened.
+    - `detail`: what the namenode is waiting for or, if open, which datanodes it refuses.
+    - `copied_until`: all changes up to this time are archived on datanodes.
+    - `restored_until`: the metadata was restored or forced open, and changes made elsewhere after this time are
+      missing.
+    - `held`: no blocks are deleted from the datanodes until `release`.
+    - `checked`, `checking`: when the last full verification passed, and whether one is running.
+    - `damage`: why metadata was last quarantined, and where it is.
+    - `log_copy`: the datanode that receives each change before it is acknowledged, or "".
+    - `log_alone`: there should be such a datanode, but there is none.
+    - `small_files`: in a cluster without datanodes, the bytes of small files stored with the metadata.
+    - `logged`, `stored`, `copied`: the last commit number in the log, in the store and in the datanodes' archives.
+    - `small_files_alone`: small files, at least those from mounts, are acknowledged once they are on the namenode's
+      disk.
     """
 
     state: str = "open"
@@ -223,9 +236,13 @@ class MetadataState(Result, frozen=True):
 
 
 class NamenodeInfo(Result, frozen=True):
-    """A namenode of a group. `id`: its number, None where a database keeps the log. `role`: `leader`, `follower`, or
-    `learner`, which does not vote before it has caught up. `term` grows whenever another one leads. `index`: how far
-    its log goes; `lag`: changes that it lacks; None where that is not known."""
+    """The status of one namenode in a group.
+
+    - `id`: its number, or None if a database holds the log.
+    - `role`: `leader`, `follower` or `learner`. A learner does not vote until it has caught up.
+    - `term`: increases with each change of leader.
+    - `index`, `lag`: its last log index and the number of changes that it lacks, or None if unknown.
+    """
 
     id: int | None
     url: str
@@ -236,17 +253,17 @@ class NamenodeInfo(Result, frozen=True):
 
 
 class GroupState(Result, frozen=True):
-    """The namenodes, none where there is a single one; `warnings` say what is wrong with them, and what helps."""
+    """The group's namenodes (empty for a standalone namenode), and warnings that each name a problem and its fix."""
 
     namenodes: tuple[NamenodeInfo, ...] = ()
     warnings: tuple[str, ...] = ()
 
 
 class BackupInfo(Result, frozen=True):
-    """All of the metadata at one commit. `time`, in seconds since the epoch: all that was done before is in it.
+    """A metadata backup. It contains all changes made before `time`, in seconds since the epoch.
 
-    `files`: of the tree. `bytes`: of the backup itself. `newer`, of one that was compared with what the datanodes have:
-    what it lacks, for people; empty where that is nothing.
+    `files` counts the files in the tree, and `bytes` is the size of the backup itself. After a comparison with the
+    datanodes, `newer` describes the changes that the backup lacks, or is empty.
     """
 
     cluster_id: str
@@ -259,8 +276,11 @@ class BackupInfo(Result, frozen=True):
 
 
 class ExportInfo(Result, frozen=True):
-    """A directory whose files lie on the disk of another machine. `state`: `alive`, or `away`: then nobody reads
-    them. `relayed`: it is reached through the namenode, and not at `url`."""
+    """An export: a directory whose files are stored on another machine's local disk.
+
+    `state` is `alive`, or `away` if the files cannot be read. `relayed`: it is reached through the namenode instead of
+    at `url`.
+    """
 
     path: str
     exporter: str
@@ -288,9 +308,11 @@ class ClusterHealth(Result, frozen=True):
 
 
 class ClusterStatus(Result, frozen=True):
-    """The cluster and its datanodes. `replication` is `all` or a number. `level` and `newest_level` are both the
-    format that the namenode writes. `auth`: `required` where clients need a token, `open` where everybody may do
-    everything, empty where that is not known."""
+    """The state of the cluster and its datanodes.
+
+    `replication` is `all` or a number. `level` and `newest_level` are both the format version that the namenode writes.
+    `auth` is `required` if clients need a token, `open` if anyone may do anything, and empty if unknown.
+    """
 
     cluster_id: str
     version: str
@@ -330,7 +352,7 @@ class MountUpgrade(Result, frozen=True):
 
 
 class UpgradeStatus(Result, frozen=True):
-    """Who runs which release. `version` is the namenode's; `level` and `newest_level` are both its format."""
+    """The releases that the cluster runs. `version` is the namenode's; both `level` fields are its format version."""
 
     level: int
     newest_level: int
@@ -340,7 +362,7 @@ class UpgradeStatus(Result, frozen=True):
 
 
 class Problem(Result, frozen=True):
-    """`kind` is `missing copies`, `lost` (no copy on any live datanode) or `metadata` (a broken invariant)."""
+    """A finding of fsck. `kind` is `missing copies`, `lost` (no live replica) or `metadata` (a broken invariant)."""
 
     kind: str
     path: str
@@ -351,7 +373,7 @@ class Problem(Result, frozen=True):
 
 
 class Health(Result, frozen=True):
-    """`problem_count` counts all problems, `problems` holds the first of them."""
+    """The result of fsck. `problem_count` counts all problems; `problems` may list only the first ones."""
 
     healthy: bool
     inodes: int
@@ -361,7 +383,7 @@ class Health(Result, frozen=True):
 
 
 def info_of_attr(attr: Attr) -> FileInfo:
-    """From the headers of an answer to HEAD."""
+    """Convert attributes parsed from the headers of a HEAD response."""
     return FileInfo(
         type=attr.type.name.lower(),
         mode=attr.mode,
@@ -383,7 +405,7 @@ def info_of_attr(attr: Attr) -> FileInfo:
 
 
 def info_of_body(body: messages.AttrBody) -> FileInfo:
-    """From the JSON of an answer."""
+    """Convert attributes from a JSON response."""
     return FileInfo(
         type=body.type,
         mode=int(body.mode, 8),
@@ -442,7 +464,7 @@ def upgrade_of_body(body: messages.UpgradeBody) -> UpgradeStatus:
 
 
 def fields_of(body: msgspec.Struct, kind: type[Any]) -> dict[str, Any]:
-    """The values of the message's fields that `kind` has too."""
+    """Return the values in `body` of the fields that the struct type `kind` declares."""
     return {name: getattr(body, name) for name in kind.__struct_fields__}
 
 

@@ -1,6 +1,4 @@
-"""How long to go on after a failure, and how long to pause: exponential, with jitter. Does not decide what
-may be repeated; that is `transport`'s.
-"""
+"""Retry deadlines and exponential backoff with jitter. `transport` decides which requests may be retried."""
 
 from __future__ import annotations
 
@@ -12,15 +10,15 @@ from typing import Final
 import msgspec
 
 FIRST_PAUSE_S: Final = 0.05
-"""A namenode that restarts, or a connection that was closed while idle, is back about this soon."""
+"""Short, because a restarted namenode or a connection that was closed while idle recovers about this fast."""
 LONGEST_PAUSE_S: Final = 2.0
-"""Short beside the seconds after which a silent datanode is avoided, so that its successor is soon tried."""
+"""Well below the time after which the namenode avoids a silent datanode, so that a replacement is tried soon."""
 
 
 class Timing(msgspec.Struct, frozen=True):
-    """The clock, sleep and chance that retries use; tests bring their own.
+    """The clock, sleep function and random source for retries. Tests supply their own.
 
-    `on_wait(reason, seconds_left)` is called before each pause, so that a user may be told.
+    `on_wait(reason, seconds_left)` is called before each pause, for example to notify the user.
     """
 
     clock: Callable[[], float] = time.monotonic
@@ -30,7 +28,7 @@ class Timing(msgspec.Struct, frozen=True):
 
 
 class Retries:
-    """The pauses of one call. Time counts from its first failure, and anew after `progressed`."""
+    """The backoff state of one call. The timeout counts from the first failure, and is reset by `progressed`."""
 
     def __init__(self, timeout_s: float, timing: Timing) -> None:
         self._timeout_s = timeout_s
@@ -39,11 +37,11 @@ class Retries:
         self._failures = 0
 
     def progressed(self) -> None:
-        """The peer answers again: what fails after this is a new failure."""
+        """Reset the backoff and the deadline, because the server has responded."""
         self._deadline, self._failures = None, 0
 
     def pause(self, reason: str) -> bool:
-        """Wait before the next attempt. False, at once, when the time is up."""
+        """Sleep before the next attempt and return True, or return False immediately if the deadline has passed."""
         now = self._timing.clock()
         if self._deadline is None:
             self._deadline = now + self._timeout_s

@@ -1,8 +1,8 @@
-"""Where a file can be read: at the datanode that the namenode names, or at another one where that failed. The bytes of
-a small file that was written just now the namenode may give itself.
+"""Choose the server to read a file from: the datanode that the namenode redirects to, or another if that fails.
 
-The namenode hears of a datanode that dies, but not of one that a client cannot reach, or whose disk hangs. Any
-datanode answers for any file, so another one is tried. Behind a balancer all have one URL, and it is tried again.
+The namenode may serve a small, recently written file itself. It notices a dead datanode, but not one that a client
+cannot reach or whose disk hangs. Any datanode can serve any file, so the client tries another. Behind a load balancer
+all datanodes share one URL, which is simply retried.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _REDIRECTS: Final = (302, 303, 307, 308)
 
 
 class Interrupted(Exception):
-    """This attempt failed; another may succeed. `final`: by itself the answer is none that changes with time."""
+    """A read attempt failed, but another may succeed. `final`: the server reported a non-retryable error."""
 
     def __init__(self, failure: NoAnswer | DfsError) -> None:
         self.failure = failure
@@ -39,14 +39,14 @@ class Interrupted(Exception):
 
 
 class Source(NamedTuple):
-    """An answer, and where it came from."""
+    """A response and the URL that it came from."""
 
     url: str
     response: Response
 
 
 class Sources:
-    """The URLs of one file's content, one at a time. `target` is the file's at the namenode."""
+    """Tracks the URL from which one file is read, and the servers that failed. `target` is its namenode route."""
 
     def __init__(self, transport: Transport, target: str, filename: str | bytes) -> None:
         self._transport = transport
@@ -56,18 +56,20 @@ class Sources:
         self.url = ""
 
     def locate(self) -> None:
-        """Ask where to read, unless that is known. Raises Interrupted where the namenode may answer later, and the
-        OSError of its answer."""
+        """Get a URL from the namenode, unless one is known.
+
+        Raises Interrupted for a temporary failure, and otherwise the OSError that the namenode reports.
+        """
         if not self.url and (content := self._ask_namenode({})) is not None:
             try:
-                read_all(content.response, content.url)  # it may be other bytes that are wanted
+                read_all(content.response, content.url)  # discard it: the caller may want another range
             except NoAnswer as failure:
                 raise Interrupted(failure) from failure
             finally:
                 content.response.close()
 
     def get(self, headers: Mapping[str, str], answer_timeout_s: float) -> Source:
-        """What the file's content is answered with, its body unread. Raises what `locate` does."""
+        """Request the file's content and return the response with its body unread. Raises like `locate`."""
         if not self.url and (content := self._ask_namenode(headers)) is not None:
             return content
         try:
@@ -79,18 +81,18 @@ class Sources:
         return Source(self.url, response)
 
     def failed(self) -> None:
-        """What is at `url` did not give all that it was asked for: take another one next time."""
+        """Record that the current server failed, so that the next attempt uses another."""
         if self.url:
             self._failed.add(_server(self.url))
-            self._transport.renew_connections()  # those that are kept may lead to the same machine
+            self._transport.renew_connections()  # pooled connections may lead to the same machine
         self.url = ""
 
     def served(self) -> None:
-        """What is at `url` works: whatever failed before may be tried again after it."""
+        """Record that the current server works, and make servers that failed earlier eligible again."""
         self._failed.clear()
 
     def _ask_namenode(self, headers: Mapping[str, str]) -> Source | None:
-        """Have the `url`, or the content itself."""
+        """Request the file from the namenode. Return the response if it has the content; otherwise set `url`."""
         server = self._transport.url
         url = server[:-1] + self._target
         try:
@@ -110,7 +112,7 @@ class Sources:
             return None
         except WrongServer as failure:
             raise failure.as_os_error() from failure
-        except DfsError as refusal:  # before anything was asked
+        except DfsError as refusal:  # raised before the request was sent
             raise os_error(refusal, self._filename) from refusal
         except (NoAnswer, Interrupted) as failure:
             self._transport.leave(server)
@@ -125,14 +127,14 @@ class Sources:
         return os_error(error, self._filename)
 
     def _another(self, url: str) -> str:
-        """The same at a datanode that has not failed yet; at the one in `url` where there is none."""
+        """Rewrite `url` for a datanode that has not failed yet. Return it unchanged if there is none."""
         if _is_of_exporter(url):
             return url  # no other machine has it
         try:
             answer = self._transport.attempt(HttpRequest("GET", routes.CLUSTER))
             nodes = messages.decode(answer.data, messages.ClusterBody).nodes
         except (NoAnswer, DfsError):
-            return url  # no more than advice was asked for
+            return url  # the list of datanodes is optional
         parts = urlsplit(url)
         address = parts.path + (f"?{parts.query}" if parts.query else "")
         others = [
@@ -143,11 +145,11 @@ class Sources:
         if not others:
             self._failed.clear()
             return url
-        return random.choice(others)  # else all readers that one datanode leaves would go to the same one
+        return random.choice(others)  # spread a failed datanode's readers over the others
 
 
 def _is_content(response: Response) -> bool:
-    """Of a file, or that it has no such range: what else there is under its path has none."""
+    """Return whether a response has file content or rejects a range of it, unlike a listing or a redirect."""
     return response.status_code == 416 or response.headers.get("Accept-Ranges") == "bytes"
 
 

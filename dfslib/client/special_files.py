@@ -1,5 +1,7 @@
-"""Local files that are read and written as they are, and never replaced: devices, FIFOs, and open descriptors of this
-process (/dev/stdout, /dev/fd/3), whatever is behind them."""
+"""Local files that must be accessed in place and never replaced.
+
+These are devices, FIFOs, and this process's open descriptors (/dev/stdout, /dev/fd/3), whatever they refer to.
+"""
 # Names are any bytes and are kept exactly as given; Path rewrites them.
 # ruff: noqa: PTH114, PTH115, PTH118, PTH123
 
@@ -14,11 +16,11 @@ from typing import BinaryIO, Final, Literal, Protocol
 
 _DESCRIPTOR: Final = re.compile(r"/dev/fd/(\d{1,9})", re.ASCII)
 _LINKS_MAX: Final = 40
-"""As many as Linux follows."""
+"""The number of symbolic links that Linux follows in one path."""
 
 
 def resolved(path: str) -> str:
-    """Where a path leads that the user named: its links followed, and a descriptor of this process as /dev/fd/N."""
+    """Follow the symbolic links of a local path. A descriptor of this process is returned as /dev/fd/N."""
     descriptors = os.path.realpath("/proc/self/fd")
     link = path
     for _ in range(_LINKS_MAX):
@@ -32,7 +34,7 @@ def resolved(path: str) -> str:
 
 
 def is_special(path: str) -> bool:
-    """Whether what has exactly this name is one; a symbolic link is none."""
+    """Return whether `path` is a device, FIFO, socket or /dev/fd/N. Does not follow symbolic links."""
     if _DESCRIPTOR.fullmatch(path):
         return True
     try:
@@ -43,27 +45,30 @@ def is_special(path: str) -> bool:
 
 
 class Sink(Protocol):
-    """Takes what is read: a binary file does."""
+    """Anything with a `write` method for bytes, such as a binary file."""
 
     def write(self, data: bytes, /) -> object: ...
 
 
 def write_all(sink: Sink, data: bytes) -> None:
-    """A file without a buffer may take a part, and says why at the next write. Raises OSError."""
+    """Write all of `data`, continuing after the short writes of an unbuffered file. Raises OSError."""
     if not isinstance(sink, io.FileIO):
         sink.write(data)
         return
     left = memoryview(data)
     while left:
         count = sink.write(left)
-        if count is None:  # it does not block, and is full
+        if count is None:  # non-blocking and full
             select.select([], [sink], [])
         left = left[count or 0 :]
 
 
 def open_special(path: str, mode: Literal["rb", "wb"]) -> BinaryIO:
-    """`mode`: rb or wb. Of a descriptor its present position is kept: opened by its name, a file that a shell has
-    redirected to would be emptied. A FIFO waits for its other end."""
+    """Open a local file unbuffered. Opening a FIFO waits for its other end.
+
+    /dev/fd/N is duplicated and keeps its position. Opening it by name would truncate a file that the shell redirected
+    to.
+    """
     descriptor = _DESCRIPTOR.fullmatch(path)
     if descriptor is None:
         return open(path, mode, buffering=0)

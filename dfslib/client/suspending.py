@@ -1,6 +1,6 @@
-"""Runs code that waits as ordinary code does, in an event loop that goes on meanwhile.
+"""Run blocking-style code inside an event loop without blocking the loop.
 
-The code runs in a greenlet. Where it would wait, it gives an awaitable to whoever runs it, and goes on with the result.
+The code runs in a greenlet. To wait, it passes an awaitable to `wait`, which suspends it until the result is ready.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ class _Worker(greenlet):
 
 
 async def run(function: Callable[..., T], *arguments: Any, **named: Any) -> T:
-    """What the function returns or raises. Where the task is cancelled, it raises CancelledError where it waits."""
+    """Run `function` in a greenlet and return its result. Cancelling the task makes its `wait` raise CancelledError."""
     worker = _Worker(function)
     made = worker.switch(*arguments, **named)
     while not worker.dead:
         try:
             value = await made
-        except BaseException as error:  # noqa: BLE001 - it belongs to who waits for it
+        except BaseException as error:  # noqa: BLE001  # raised inside the waiting function
             made = worker.throw(error)
         else:
             made = worker.switch(value)
@@ -34,7 +34,7 @@ async def run(function: Callable[..., T], *arguments: Any, **named: Any) -> T:
 
 
 def wait(awaitable: Awaitable[T], loop: asyncio.AbstractEventLoop) -> T:
-    """The awaitable's result, for a function that `run` runs, and for other threads than that of the loop."""
+    """Wait for `awaitable` and return its result. Call this from a function under `run`, or from another thread."""
     worker = getcurrent()
     if isinstance(worker, _Worker):
         assert worker.parent is not None

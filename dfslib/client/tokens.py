@@ -1,4 +1,4 @@
-"""The tokens of a cluster's clients: made, listed and revoked by who runs it."""
+"""Requests that create, list and revoke client tokens."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ from dfslib.wire.tokens import NewTokenBody, TokensBody
 
 
 class TokenInfo(Result, frozen=True):
-    """A token, without its secret. `rights`: `ro`, `rw` or `admin`. `path`: the directory that it is for. `uid`, `gid`,
-    `groups`: as whom its owner acts; without `uid` as root. Times are in seconds since the epoch; `expires_s` None:
-    never."""
+    """A token's properties, without its secret.
+
+    `rights` is `ro`, `rw` or `admin`, and applies to the tree at `path`. The client acts as `uid`, `gid` and `groups`,
+    or as root if `uid` is None. Times are in seconds since the epoch; `expires_s` is None if it never expires.
+    """
 
     id: str
     name: str
@@ -34,11 +36,11 @@ class TokenInfo(Result, frozen=True):
 
 
 class NewToken(TokenInfo, frozen=True):
-    """`token`: what clients show. Nobody can tell it again."""
+    """A newly created token. `token` is the secret that clients send, and cannot be retrieved again."""
 
     token: str
 
-    def __repr__(self) -> str:  # not into any log
+    def __repr__(self) -> str:  # keeps the secret out of logs
         return f"NewToken({self.id})"
 
 
@@ -51,7 +53,7 @@ def create(
         path=remote_paths.absolute(path), rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid,
         groups=",".join(map(str, groups)) or None,
     )  # fmt: skip
-    # The namenode does not know it by an id, and says it once: sent again, it would make another one.
+    # The namenode does not deduplicate this request, so a retry could create a second token.
     request = HttpRequest("POST", f"{routes.TOKENS}?{text}", repeat=Repeat.UNCHANGED, own_words=True)
     return NewToken(**fields_of(transport.decode(transport.send(request), NewTokenBody), NewToken))
 
@@ -75,7 +77,8 @@ def revoke(transport: Transport, token_id: str | None, path: RemotePath | None) 
     done = frozenset({"ENOENT"})
     request = HttpRequest("DELETE", f"{routes.TOKENS}?{text}", filename=filename, own_words=True, done_codes=done)
     answer = transport.send(request)
-    return _listed(transport, answer) if answer.data else existing(transport)  # else it was done, and the answer lost
+    # empty: a lost first attempt had succeeded
+    return _listed(transport, answer) if answer.data else existing(transport)
 
 
 def _listed(transport: Transport, answer: HttpAnswer) -> list[TokenInfo]:

@@ -1,4 +1,4 @@
-"""What uploads and downloads of trees have in common: their options and how errors go on."""
+"""Options and error handling shared by uploads, downloads and copies of trees."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ JOBS: Final = 8
 
 
 def raise_error(error: OSError) -> None:
-    """Names of DFS are bytes here, and text for who called."""
+    """Raise `error` with its file name decoded to a string. This is the default `on_error` callback."""
     if isinstance(error.filename, bytes):
         error.filename = os.fsdecode(error.filename)
     raise error
 
 
 def pass_over(_path: str, _size: int) -> None:
-    """Nobody wants to know."""
+    """Do nothing. This is the default `on_file` callback."""
 
 
 class TransferOptions(NamedTuple):
-    """What a copy takes, what it keeps, and how it runs."""
+    """Options for copying a tree: what to include, which attributes to keep, and how fast to run."""
 
     recursive: bool = True
     """Copy directories, and symbolic links as links. Otherwise a directory is an error and a link is followed."""
@@ -63,7 +63,7 @@ def is_a_directory(path: str) -> IsADirectoryError:
 
 
 def kind_of_mode(mode: int) -> str:
-    """What a local file is, for messages."""
+    """Return the name of a special file's type, for messages."""
     if stat.S_ISFIFO(mode):
         return "fifo"
     if stat.S_ISSOCK(mode):

@@ -1,11 +1,7 @@
-"""Requests to one server: pooled connections, errors as OSError, and what may be repeated.
+"""The HTTP transport: connection pooling, failover, retries, and mapping of errors to OSError. Thread-safe.
 
-URLs reach the server byte for byte (sessions.py).
-
-A request that changes something gets an id, the same one whenever it is sent again, by which the namenode does
-it once; past the time in which the namenode knows it, it is not sent again.
-
-Safe to use from several threads. Does not know any operation of the file system.
+URLs reach the server byte for byte (see sessions.py). A request that changes something carries an id that stays the
+same across retries, so the namenode applies it once. Retries stop before the namenode forgets that id.
 """
 
 from __future__ import annotations
@@ -45,34 +41,38 @@ from dfslib.wire.versions import Role
 T = TypeVar("T")
 
 CONNECT_TIMEOUT_S: Final = 5.0
-"""For one attempt. A host that drops packets is no reason to spend all of the time on it."""
+"""The connect timeout of one attempt, so that a host that drops packets does not use up the whole call's time."""
 LONG_ANSWER_S: Final = 600.0
-"""For answers that take the server its time: fsck reads all of the metadata."""
+"""The response timeout of slow requests, such as fsck, which reads all metadata."""
 CHANGE_ANSWER_S: Final = 240.0
-"""For changes that take the server its time, syncing a large file to disks: short beside REMEMBERED_S."""
+"""The response timeout of slow changes, such as syncing a large file. Must be well below REMEMBERED_S."""
 REMEMBERED_S: Final = 540.0
-"""The namenode knows a request for 600 s from when it was done; a repetition has a minute to arrive."""
+"""How long a change may be retried. The namenode remembers request ids for 600 s; 60 s are left for transit."""
 
 _USER_AGENT: Final = f"dfs-client/{VERSION}"
-"""The namenode sends none that names no version a file's bytes in the place of a redirect."""
-_TELLING: Final = frozenset({errno.EIO, errno.EINVAL, errno.ESTALE, errno.EBADMSG})
-"""Errnos whose own text says nothing; the server's message is shown in its place."""
+"""The namenode returns file content instead of a redirect only to clients that state their version."""
+_VAGUE_ERRNOS: Final = frozenset({errno.EIO, errno.EINVAL, errno.ESTALE, errno.EBADMSG})
+"""Errnos whose standard text is too vague, so the server's message is shown instead."""
 
 
 class Repeat(enum.Enum):
-    """What may be done when it is not known whether a request took effect."""
+    """The retry policy for a request that may or may not have taken effect."""
 
     ALWAYS = enum.auto()
-    """Send it again: twice has the effect of once."""
+    """Always retry: the request is idempotent."""
     ONCE = enum.auto()
-    """Send it again with the id that it had: the namenode does it once and answers alike."""
+    """Retry with the same request id. The namenode applies it once and repeats its response."""
     UNCHANGED = enum.auto()
-    """Only where the failure guarantees that nothing has changed."""
+    """Retry only if the failure guarantees that nothing has changed."""
 
 
 class HttpRequest(msgspec.Struct, frozen=True):
-    """One request. `filename`s are what errors name; with `own_words` they say what the server said. An answer
-    whose code is in `done_codes`, after an answer that was lost, means that the lost one had been a success."""
+    """A request with its retry policy and error reporting options.
+
+    `filename` and `filename2` are set on a resulting OSError. With `own_words`, the error has the server's message
+    instead of the errno's text. If a response was lost and the retry fails with a code in `done_codes`, the first
+    attempt is taken to have succeeded.
+    """
 
     method: str
     target: str
@@ -87,7 +87,7 @@ class HttpRequest(msgspec.Struct, frozen=True):
 
 
 class HttpAnswer(msgspec.Struct, frozen=True):
-    """A whole answer with a status below 400."""
+    """A fully read response with a status below 400."""
 
     status: int
     headers: Mapping[str, str]
@@ -95,7 +95,7 @@ class HttpAnswer(msgspec.Struct, frozen=True):
 
 
 class NoAnswer(Exception):
-    """No answer came. `never_sent`: the server has certainly not seen the request. `server` is its URL."""
+    """No usable response came from the URL `server`. `never_sent`: the request certainly did not reach it."""
 
     def __init__(self, url: str, reason: str, *, never_sent: bool, number: int) -> None:
         parts = urlsplit(url)
@@ -117,17 +117,16 @@ def os_error(
     *,
     own_words: bool = False,
 ) -> OSError:
-    """The error that Python raises for the same failure on a local file; with `own_words` it says what the server
-    said."""
-    tells = own_words or error.errno in _TELLING or isinstance(error, NoToken)
-    text = error.message if tells else os.strerror(error.errno)
+    """Convert a DfsError to the OSError that a local file would raise. `own_words` keeps the server's message."""
+    use_message = own_words or error.errno in _VAGUE_ERRNOS or isinstance(error, NoToken)
+    text = error.message if use_message else os.strerror(error.errno)
     if filename is None:
         return OSError(error.errno, text)
     return OSError(error.errno, text, filename, None, filename2)
 
 
 def failure_of(error: Exception, url: str) -> NoAnswer:
-    """Return what an exception of requests or urllib3 means for the request."""
+    """Convert an exception from requests or urllib3 to NoAnswer."""
     cause: BaseException = error
     if isinstance(cause, requests.RequestException) and cause.args and isinstance(cause.args[0], Exception):
         cause = cause.args[0]
@@ -137,7 +136,7 @@ def failure_of(error: Exception, url: str) -> NoAnswer:
         cause = cause.original_error
     via = "the session's proxy: " if isinstance(error, requests.exceptions.ProxyError) else ""
     never_sent = isinstance(cause, urllib3.exceptions.ConnectTimeoutError)
-    refused = isinstance(cause, urllib3.exceptions.NewConnectionError)  # which counts as a timeout there, too
+    refused = isinstance(cause, urllib3.exceptions.NewConnectionError)  # a subclass of urllib3's timeout error
     inner = _innermost(cause)
     if foreign := _foreign_protocol(inner):
         parts = urlsplit(url)
@@ -151,23 +150,24 @@ def failure_of(error: Exception, url: str) -> NoAnswer:
 
 
 def _foreign_protocol(error: BaseException) -> str:
-    """What is spoken there where it is not the protocol of the URL, as the rest of a sentence; else ""."""
+    """If `error` shows that the server uses another protocol, return a phrase such as "speaks HTTPS"; else ""."""
     if isinstance(error, ssl.SSLError):
         return why_no_tls(error)
     if not isinstance(error, http.client.BadStatusLine) or isinstance(error, http.client.RemoteDisconnected):
         return ""
     line = str(error)
-    if line.startswith(("\x15\x03", "\x16\x03")):  # an alert or a greeting (RFC 8446, 5.1)
+    if line.startswith(("\x15\x03", "\x16\x03")):  # a TLS alert or handshake record (RFC 8446, 5.1)
         return SPEAKS_HTTPS
-    # A connection that broke off in its first line has begun as HTTP does.
-    return "" if "HTTP/".startswith(line[:5]) else f"speaks no HTTP: it says {line.strip()[:80]!r}"
+    # A prefix of "HTTP/" is a truncated status line, not another protocol.
+    return "" if "HTTP/".startswith(line[:5]) else f"does not speak HTTP: it sent {line.strip()[:80]!r}"
 
 
 def _innermost(error: BaseException) -> BaseException:
-    """The exception at the bottom of a chain of causes, arguments and contexts.
+    """Return the root cause of an exception, following causes, arguments and contexts.
 
-    Only what urllib3 wraps around another exception has that one as its context. The context of the first exception
-    is whatever the caller was handling when it made the request."""
+    Contexts are followed only for urllib3's wrappers. The context of the root cause is unrelated: it is whatever the
+    caller was handling when it made the request.
+    """
     for _ in range(10):
         wraps = isinstance(error, urllib3.exceptions.HTTPError) and not isinstance(error, http.client.HTTPException)
         below = error.__cause__ or (error.__context__ if wraps else None)
@@ -180,7 +180,7 @@ def _innermost(error: BaseException) -> BaseException:
 
 
 class WrongServer(NoAnswer):
-    """Something else answers there, and will the next time. `what` goes on from its URL."""
+    """The URL leads to the wrong kind of server, so retrying is useless. The message is the URL followed by `what`."""
 
     def __init__(self, url: str, what: str, number: int = errno.EPROTO) -> None:
         super().__init__(url, what, never_sent=False, number=number)
@@ -190,8 +190,8 @@ class WrongServer(NoAnswer):
         return ConnectionError(self.number, str(self))
 
 
-class _Lost:
-    """The answers to one request that did not come, and what they allow."""
+class _LostResponses:
+    """Tracks the lost responses of one request, to decide whether a retry is safe."""
 
     def __init__(self, request: HttpRequest, clock: Callable[[], float], answer_timeout_s: float) -> None:
         self._repeat = request.repeat
@@ -201,11 +201,11 @@ class _Lost:
         self.any = False
 
     def may_repeat(self, failure: NoAnswer) -> bool:
-        """Whether the request may be sent again after `failure`, and after those before it."""
+        """Record `failure` and return whether the request may be sent again."""
         if not failure.never_sent:
             self.any = True
             if self._remembered_until is None:
-                # The request may have been done as soon as it was there, and its answer waited for since then.
+                # The request may have been applied a full response timeout ago.
                 self._remembered_until = self._clock() - self._answer_timeout_s + REMEMBERED_S
         if self._repeat is Repeat.ONCE and self._remembered_until is not None:
             return self._clock() < self._remembered_until
@@ -213,19 +213,16 @@ class _Lost:
 
 
 class Transport:
-    """Sends requests to the server at `url`. Raises ValueError where that is no http or https URL, nor `host:port`.
+    """Sends requests to the server at `url`. Raises ValueError unless that is an HTTP(S) URL or `host:port`.
 
-    Of several servers, with commas between them, it is the first that answers, until that one does not: then the next
-    is asked. They are of one cluster, and what the one before may have done each of them knows by its id. One
-    that hangs, or whose host is gone, is left within seconds by a request that can be sent again.
+    `url` may list several comma-separated namenodes of one cluster. The transport uses one until it fails, then the
+    next; request ids make that safe. A retryable request abandons a hung or vanished server within seconds.
 
-    `timeout_s`: how long a call goes on trying, counted from its first failure; also how long one answer,
-    or one piece of a body, is waited for.
-
-    `token`: see ShownToken. Namenodes are shown it, with `ask`, and nobody else. Datanodes are shown the certificate in
-    DFS_TLS_CERT, where they ask for one: who has their keys is one of the cluster.
-
-    `session`: the user's `requests.Session`. Its credentials go to these servers only.
+    - `timeout_s`: how long a call keeps retrying after its first failure, and how long it waits for one response or one
+      chunk of a body.
+    - `token`: see `ShownToken`. Only `ask` sends it, and only to namenodes. A transport for a datanode presents the
+      cluster's certificate in DFS_TLS_CERT instead, if the datanode requests one.
+    - `session`: the user's `requests.Session`. Its credentials go to these servers only.
     """
 
     def __init__(
@@ -243,7 +240,7 @@ class Transport:
             if parts.scheme not in ("http", "https") or not parts.hostname or parts.query or parts.fragment:
                 raise ValueError(f"{url!r} is not a URL such as http://host:8180/")
         self.url = self.urls[0]
-        """The server that calls begin with."""
+        """The server that the next call tries first."""
         self.timeout_s = timeout_s
         self.timing = timing or Timing()
         self._role = role
@@ -254,7 +251,7 @@ class Transport:
         self._sender = Sender(self._tls, session)
 
     def __reduce__(self) -> tuple[type[Transport], tuple[object, ...]]:
-        """Pickled without connections: a copy opens its own. Nor with the environment's token: it has its own."""
+        """Pickle without connections or a token from the environment. The copy gets its own."""
         timing = None if self.timing == Timing() else self.timing
         return type(self), (
             ",".join(self.urls),
@@ -266,11 +263,11 @@ class Transport:
         )
 
     def close(self) -> None:
-        """Close the connections that wait in the pool."""
+        """Close idle connections."""
         self._sender.close()
 
     def leave(self, server: str) -> str:
-        """Have calls begin with the server after this one, and return it: the same where there is one only."""
+        """Switch to the server listed after `server`, wrapping around, and return its URL."""
         self.url = self.urls[(self.urls.index(server) + 1) % len(self.urls)]
         return self.url
 
@@ -299,10 +296,10 @@ class Transport:
         return Retries(self.timeout_s, self.timing)
 
     def send(self, request: HttpRequest) -> HttpAnswer:
-        """The answer to `request`, repeated as it allows.
+        """Send `request`, retrying as its policy allows, and return the response.
 
-        Raises the OSError that the answer stands for, ConnectionError where there is none in time, and
-        whatever reading the body's source raised.
+        Raises the OSError that the server reports, ConnectionError if no response comes in time, or whatever reading
+        the body's source raised.
         """
         retries = self.retries()
         answer_timeout_s = request.answer_timeout_s or self.timeout_s
@@ -310,7 +307,7 @@ class Transport:
             answer_timeout_s = min(answer_timeout_s, CHANGE_ANSWER_S)
             named = {**request.headers, routes.HEADER_REQUEST_ID: uuid.uuid4().hex}
             request = msgspec.structs.replace(request, headers=named, answer_timeout_s=answer_timeout_s)
-        lost = _Lost(request, self.timing.clock, answer_timeout_s)
+        lost = _LostResponses(request, self.timing.clock, answer_timeout_s)
         server, asked = self.url, 1
         while True:
             error: OSError
@@ -338,17 +335,17 @@ class Transport:
                 try:
                     raise error
                 finally:
-                    del error  # it refers to this frame, and so, else, to itself: kept with all of its callers
+                    del error  # break the cycle through the traceback, which would keep all callers' frames alive
 
     def decode(self, answer: HttpAnswer, kind: type[T]) -> T:
-        """The message in an answer. Raises OSError(EIO) where it is none: something else answers there."""
+        """Decode a JSON response as `kind`. Raises OSError(EIO) if it is invalid, which suggests a wrong server."""
         try:
             return messages.decode(answer.data, kind)
         except DfsError as error:
-            raise OSError(errno.EIO, f"{self.url} did not answer as a namenode does: {error}") from error
+            raise OSError(errno.EIO, f"{self.url} did not send a valid namenode response: {error}") from error
 
     def attempt(self, request: HttpRequest, server: str | None = None) -> HttpAnswer:
-        """Send once, to one of the servers. Raises NoAnswer, or the DfsError in the answer."""
+        """Send `request` once and read the response. Raises NoAnswer, or the DfsError that the server reports."""
         url = (server or self.url)[:-1] + request.target
         may_repeat = request.repeat is not Repeat.UNCHANGED
         response = self.ask(
@@ -369,8 +366,10 @@ class Transport:
         *,
         may_repeat: bool = False,
     ) -> Response:
-        """`stream` with the token, so only to one of the namenodes. After a 401, tries once more if there is another
-        token. Raises NoToken, too."""
+        """Send a request to a namenode like `stream`, adding the token.
+
+        After a 401, retries once if a different token is available. Otherwise raises NoToken.
+        """
         send = partial(self.stream, method, url, body=body, answer_timeout_s=answer_timeout_s, may_repeat=may_repeat)
         if self._token is None or any(url == server[:-1] + routes.LOGIN for server in self.urls):
             return send(headers)
@@ -401,10 +400,10 @@ class Transport:
         *,
         may_repeat: bool = False,
     ) -> Response:
-        """Send once to `url`, on whatever server it is, and give the answer with its body unread. `may_repeat`: though
-        it changes something.
+        """Send one request to any URL, without the token, and return the response with its body unread.
 
-        Redirects are not followed. Raises NoAnswer, and WrongServer where something answers that is not of DFS.
+        `may_repeat` marks a non-GET request as safe to retry. Redirects are not followed. Raises NoAnswer, or
+        WrongServer if the response does not come from DFS.
         """
         sent = _headers(method, headers, body)
         ours = next((server for server in self.urls if url.startswith(server)), None)
@@ -424,7 +423,7 @@ class Transport:
         return min(CONNECT_TIMEOUT_S, self.timeout_s, answer_timeout_s)
 
     def _is_alive(self, server: str) -> bool:
-        """One that takes no more connections may be finishing what it has begun."""
+        """Return False if `server` seems to hang. One that refuses connections may still be finishing its requests."""
         url = server[:-1] + routes.HEALTHZ
         try:
             read_all(self._send("GET", url, _headers("GET", {}, None), None, QUIET_S), url)
@@ -441,7 +440,10 @@ class Transport:
         answer_timeout_s: float,
         watched: str | None = None,
     ) -> Response:
-        """`watched`: the server, if it is waited for only while it `_is_alive`. Raises NoAnswer, SourceFailed."""
+        """Send one request. Raises NoAnswer or SourceFailed.
+
+        If `watched` is a server's URL, stop waiting as soon as that server fails a health check.
+        """
         try:
             return self._sender.send(
                 method,
@@ -466,7 +468,7 @@ def _headers(method: str, headers: Mapping[str, str], body: Payload | None) -> d
 
 
 def read_all(response: Response, url: str) -> bytes:
-    """The rest of an answer's body, as it was sent. Raises NoAnswer where it breaks off."""
+    """Read the rest of a response body, undecoded. Raises NoAnswer if the connection breaks."""
     try:
         return bytes(response.raw.read(decode_content=False))
     except (urllib3.exceptions.HTTPError, OSError) as error:
@@ -474,10 +476,10 @@ def read_all(response: Response, url: str) -> bytes:
 
 
 def error_of(response: Response, data: bytes, url: str) -> DfsError | NoAnswer:
-    """The error that an answer stands for.
+    """Return the exception for an error response.
 
-    An error page without a code (a 502, of a proxy or of a namenode in doubt) says nothing about whether the request
-    was done, and counts as no answer.
+    An error page without a DFS code, such as a 502 from a proxy or from a namenode that is unsure of the outcome, does
+    not show whether the request was applied. It becomes NoAnswer.
     """
     code = response.headers.get(routes.HEADER_ERROR)
     if code and not data:

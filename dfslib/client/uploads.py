@@ -45,13 +45,13 @@ _ABORT_S: Final = 2.0
 
 
 class Limits:
-    """What a client has learnt about the path to the namenode. Shared by its threads."""
+    """Request size limits and the upload rate that a client has learnt. Shared by its threads."""
 
     def __init__(self) -> None:
         self.part_bytes = _PART_SIZES[0]
         self.single_bytes = SINGLE_BYTES
         self.rate_bytes_s = 0.0
-        """Of the last part that was large enough to measure; 0 if unknown."""
+        """The rate of the last part that was large enough to measure, or 0 if unknown."""
 
     def refused(self, size: int) -> bool:
         """Note that a body of `size` bytes was too large. False if no smaller one can be tried."""
@@ -64,11 +64,11 @@ class Limits:
 
 
 class _TooSlow(Exception):
-    """A single request was broken off before the end of its body."""
+    """A single-request upload was aborted because it was too slow."""
 
 
 class _Single:
-    """A body for one request. It gives up if parts would do better, but only while the namenode cannot have it all."""
+    """The body of a single-request upload. Aborts if it is too slow, unless the namenode may already have all of it."""
 
     def __init__(self, body: Body, clock: Callable[[], float]) -> None:
         self._body = body
@@ -128,7 +128,7 @@ class Upload:
         return min(self._copies, default=None)
 
     def begin(self, parameters: str, headers: Mapping[str, str]) -> None:
-        """Raises what a single request would raise before it reads the body."""
+        """Start the upload. Raises the errors that a single request would raise before reading the body."""
         size = "" if self._body.size is None else f"size={self._body.size - self._body.holes}"
         request = replace(self._request(_query("op=upload", size, parameters)), headers=headers)
         self._id = self._transport.decode(self._transport.send(request), UploadBody).upload
@@ -182,7 +182,7 @@ class Upload:
                 except OSError as error:
                     if error.errno != errno.EMSGSIZE or not self._limits.refused(part.planned):
                         raise
-                    part.take_back()
+                    part.undo_progress()
                     continue
                 stored = self._transport.decode(answer, PartBody)
                 if stored.size != part.count:
@@ -219,7 +219,7 @@ class _Source:
     def read(self, span: Span, offset: int, count: int) -> memoryview | bytes:
         with self._lock:
             if self.is_stopped:
-                raise SourceFailed(OSError(errno.ECANCELED, "the upload was given up"))
+                raise SourceFailed(OSError(errno.ECANCELED, "the upload was aborted"))
             return span.read(offset, count)
 
     def report(self, count: int) -> None:
@@ -249,7 +249,7 @@ class _Part:
         is_quick = self.planned <= limits.rate_bytes_s * self._source.part_s
         self.size = self.planned if is_quick else None
 
-    def take_back(self) -> None:
+    def undo_progress(self) -> None:
         """Undo the progress that was reported."""
         self._source.report(-self.count)
         self.count = 0
@@ -259,13 +259,13 @@ class _Part:
         if self.count:  # a proxy's timeout may have ended it
             source.part_s = max(_PART_MIN_S, min(source.part_s, source.clock() - self._began_s) / 2)
             source.limits.rate_bytes_s = 0.0
-        self.take_back()
+        self.undo_progress()
         self._prepare()
         return not source.is_stopped
 
     def __iter__(self) -> Iterator[memoryview | bytes]:
         source = self._source
-        self.take_back()
+        self.undo_progress()
         self._began_s = source.clock()
         while self.count < self.planned:
             piece = source.read(self._span, self._start + self.count, min(PIECE_BYTES, self.planned - self.count))

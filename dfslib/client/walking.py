@@ -1,4 +1,4 @@
-"""`os.scandir`, `os.walk` and `glob.glob` for the tree of DFS. Only reads."""
+"""`os.scandir`, `os.walk` and `glob.glob` for DFS."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MAGIC: Final = re.compile(r"[*?[]")
 
 
 class Scan(Iterator[Entry]):
-    """`os.scandir`'s iterator over a directory: a context manager, and closed early without harm."""
+    """An iterator over directory entries that is also a context manager, like the result of `os.scandir`."""
 
     def __init__(self, entries: Iterator[Entry]) -> None:
         self._entries = entries
@@ -36,7 +36,7 @@ class Scan(Iterator[Entry]):
         self.close()
 
     def close(self) -> None:
-        """Ask for no further entries."""
+        """End the iteration."""
         self._entries = iter(())
 
 
@@ -47,10 +47,10 @@ def walk(
     onerror: Callable[[OSError], object] | None = None,
     followlinks: bool = False,
 ) -> Iterator[Step]:
-    """`os.walk`: (path, names of directories, names of other files) for `top` and what is below.
+    """Yield (path, directory names, other names) for `top` and every directory below it, like `os.walk`.
 
-    As there: a symbolic link to a directory counts as a directory and is entered only with `followlinks`;
-    with `topdown` the caller may edit the list of directories in place; errors go to `onerror`, or are passed over.
+    A symbolic link to a directory counts as a directory, but is entered only with `followlinks`. With `topdown` the
+    caller may edit the list of directories in place. Errors go to `onerror` or are ignored, except ConnectionError.
     """
     stack: list[str | Step] = [os.fsdecode(top)]
     while stack:
@@ -101,8 +101,10 @@ def glob(
     include_hidden: bool = False,
     prefer_names: bool = False,
 ) -> list[str]:
-    """`glob.glob`: the paths that match, sorted within each directory. `prefer_names`: where a directory has an entry
-    that is called as a part of the pattern is written, that one alone matches."""
+    """Return the paths that match `pattern`, sorted within each directory, like `glob.glob`.
+
+    With `prefer_names`, a pattern component that is the exact name of an entry matches only that entry.
+    """
     absolute = pattern.startswith("/")
     parts = [part for part in pattern.split("/") if part]
     if not parts:
@@ -127,7 +129,7 @@ class _Finder:
         self._directories_only = directories_only
 
     def find(self, base: str, parts: list[str]) -> Iterator[str]:
-        """Paths below `base` ("" is the root, without a slash) that match `parts`."""
+        """Yield the paths below `base` that match the components `parts`. `base` is "" for a relative pattern."""
         part, rest = parts[0], parts[1:]
         if self._recursive and part == "**" and not (self._prefer_names and self._exists(base + part)):
             yield from self._find_any_depth(base, rest)
@@ -135,7 +137,7 @@ class _Finder:
             yield from self._find_literally(base, part, rest)
         else:
             for entry in self._matching(base, part):
-                yield from self._go_on(base + entry.name, entry, base, rest)
+                yield from self._descend(base + entry.name, entry, base, rest)
 
     def _find_literally(self, base: str, part: str, rest: list[str]) -> Iterator[str]:
         path = base + part
@@ -164,7 +166,7 @@ class _Finder:
             if found != path + "/":
                 yield found
 
-    def _go_on(self, path: str, entry: Entry, base: str, rest: list[str]) -> Iterator[str]:
+    def _descend(self, path: str, entry: Entry, base: str, rest: list[str]) -> Iterator[str]:
         if not rest and not self._directories_only:
             yield path
         elif is_directory(self._operations, base or "/", entry):

@@ -1,4 +1,4 @@
-"""Changes of the tree as they are made: `GET /events`, taken up again wherever it breaks off."""
+"""Stream change events from `GET /events`, resuming after a lost connection."""
 
 from __future__ import annotations
 
@@ -22,17 +22,19 @@ from dfslib.wire import events, messages, routes
 from dfslib.wire.attributes import exact_bytes
 
 _SILENCE_S: Final = 30.0
-"""The namenode says something every 10 s."""
+"""Reconnect after this long without data. The namenode sends a heartbeat every 10 s."""
 _PIECE_BYTES: Final = 1 << 16
 
 
 class Event(Result, frozen=True):
-    """A change. `kind`: `created`, `changed`, `moved` (from `old_path`), `exchanged` (with what was at `old_path`),
-    `deleted` (a directory with all that was in it), or `reset`: changes may have been missed, for `reason`, and what is
-    at `path` is to be listed anew.
+    """One change in the tree.
 
-    `position`: what `watch` goes on from, behind this event. `size`, `version` and `mtime_ns` are there where there is
-    a file afterwards, as in `FileInfo`; `time_ns` is when it was done.
+    `kind` is `created`, `changed`, `moved` (from `old_path`), `exchanged` (with `old_path`), `deleted` (for a
+    directory, including its contents) or `reset`. A reset means that changes may have been missed, for `reason`, and
+    `path` must be listed again.
+
+    Pass `position` to `watch` to resume after this event. `size`, `version` and `mtime_ns` are as in `FileInfo`, and
+    are set if a file exists after the change. `time_ns` is the time of the change.
     """
 
     kind: str
@@ -49,13 +51,13 @@ class Event(Result, frozen=True):
 
 
 class Watch(Iterator[Event]):
-    """The events of a path and all below it, without an end. Close it, or use it as a context manager."""
+    """An endless iterator over changes at and below a path. Close it, or use it as a context manager."""
 
     def __init__(self, transport: Transport, path: RemotePath, after: str | None) -> None:
         self._transport = transport
         self._path = remote_paths.absolute(path)
         self.position = after or ""
-        """Behind all events that were given; that of the beginning, once it has begun."""
+        """The position after the last event returned or, before the first one, where the watch started."""
         self._answer: Response | None = None
         self._pieces: Iterator[bytes] = iter(())
         self._parser = events.Parser()
@@ -63,16 +65,16 @@ class Watch(Iterator[Event]):
         self._closed = False
 
     def begin(self) -> Self:
-        """Have everything told that changes from now on. Raises OSError."""
+        """Connect, so that all changes from now on are reported. Raises OSError."""
         if self._answer is None:
             self._connect()
         return self
 
     def close(self) -> None:
-        """From any thread: one that waits for an event finds that there are no more."""
+        """Stop watching. May be called from any thread, and ends an iteration that is waiting for an event."""
         self._closed = True
         if self._answer is not None and hasattr(self._answer.raw, "shutdown"):  # urllib3 2.3
-            self._answer.raw.shutdown()  # else closing waits for who reads
+            self._answer.raw.shutdown()  # otherwise closing would wait for a blocked reader
         self._disconnect()
 
     def __enter__(self) -> Self:
@@ -84,7 +86,7 @@ class Watch(Iterator[Event]):
         self.close()
 
     def __next__(self) -> Event:
-        """Wait for the next one. Raises ConnectionError where the namenode does not come back in time."""
+        """Wait for the next event. Raises ConnectionError if the namenode stays unreachable."""
         while not self._closed:
             while self._waiting:
                 message = self._waiting.popleft()
@@ -99,7 +101,7 @@ class Watch(Iterator[Event]):
         raise StopIteration
 
     def _connect(self) -> None:
-        """Until the first message is there, which says from where on changes are told."""
+        """Connect, with retries, and wait for the first message, which has the starting position."""
         retries = self._transport.retries()
         server, asked = self._transport.url, 1
         while True:
@@ -127,7 +129,7 @@ class Watch(Iterator[Event]):
                     raise error
 
     def _ask(self, server: str) -> None:
-        """Raises NoAnswer, DfsError."""
+        """Open the event stream on `server`. Raises NoAnswer or DfsError."""
         url = f"{server[:-1]}{routes.EVENTS}?{query(path=self._path, after=self.position or None)}"
         answer = self._transport.ask("GET", url, {}, None, max(self._transport.timeout_s, _SILENCE_S))
         if answer.status_code != 200:
@@ -137,7 +139,7 @@ class Watch(Iterator[Event]):
         self._parser = events.Parser()
 
     def _receive(self) -> None:
-        """Wait for a piece of the answer. Raises NoAnswer where there is none any more."""
+        """Read and parse one chunk of the stream. Raises NoAnswer if the stream has ended."""
         url = self._transport.url
         try:
             piece = next(self._pieces, b"")
@@ -153,7 +155,7 @@ class Watch(Iterator[Event]):
             answer.close()
 
     def _event(self, message: events.Message) -> Event:
-        """Raises OSError where it cannot be read."""
+        """Decode a message. Raises OSError if it is malformed."""
         try:
             if message.event == events.RESET:
                 reset = messages.decode(message.data, events.PositionBody)

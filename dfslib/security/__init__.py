@@ -1,1 +1,1 @@
-"""Keys, and what is shown with them: passes and signatures. Pure: no clock, no chance, no I/O."""
+"""Keys, access tokens and request signatures. Pure functions: callers supply time and randomness. No I/O."""

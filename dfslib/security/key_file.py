@@ -1,7 +1,8 @@
-"""`keys.json` on a datanode's volume: the keys that it was given. Who can read it may do everything with that datanode.
+"""The format of `keys.json` on a datanode's volume. Anyone who can read it has full access to that datanode.
 
-{keys: [{root, salt, key}],   one for each root key from which it got one, the latest last
- has_met_secret}              in a namenode: it believes none without, for as long as it has one itself
+- `keys`: one `{root, salt, key}` for each root key that the datanode was issued a key from, newest last.
+- `has_met_secret`: the datanode has seen a namenode with the cluster secret. As long as it has a secret itself, it then
+  trusts no namenode without one.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ NAME: Final = "keys.json"
 
 
 class Key(msgspec.Struct, frozen=True):
-    """`root`: the name of what it comes from; `salt` tells the namenode which one it is."""
+    """A datanode's key. The namenode derives it again from the root key named `root` and from `salt`."""
 
     root: str
     salt: str
@@ -24,7 +25,7 @@ class Key(msgspec.Struct, frozen=True):
     def bytes(self) -> bytes:
         return bytes.fromhex(self.key)
 
-    def __repr__(self) -> str:  # not into any log
+    def __repr__(self) -> str:  # keeps the secret out of logs
         return f"Key({self.root}, {self.salt})"
 
 
@@ -38,5 +39,5 @@ def encode_keys(file: KeyFile) -> bytes:
 
 
 def decode_keys(data: bytes) -> KeyFile:
-    """Raises ValueError where these are none."""
+    """Parse a key file. Raises ValueError if it is malformed."""
     return msgspec.json.decode(data, type=KeyFile)

@@ -1,12 +1,13 @@
-"""The keys of a cluster, all derived from one (HKDF, RFC 5869): who has one of them can tell none of the others.
+"""The cluster's keys, all derived from one root key with HKDF (RFC 5869). No derived key reveals another.
 
-    root ─┬─ of a datanode, by its id and a salt    what it and the namenode say to each other; writing its blocks
-          ├─ of reading                             shared by all datanodes: any of them may be asked for any file
-          ├─ of namenodes                           what those of a group say to one another
-          ├─ of open files                          what a mount has open, it opens again where the namenode forgot it
-          └─ of operators                           who has the root may do everything, without a token
+    root ─┬─ datanode (by id and salt)   signs its traffic with the namenode, and writes of its blocks
+          ├─ reading                     signs reads; shared, because any datanode may serve any file
+          ├─ namenodes                   signs traffic within a namenode group
+          ├─ open files                  lets a mount reopen files that the namenode has forgotten
+          ├─ locks                       lets a mount reclaim locks that the namenode has forgotten
+          └─ operators                   gives the holder of the root key full access without a token
 
-docs/security.md tells what each protects.
+See docs/security.md for what each key protects.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ from typing import Final, NamedTuple
 
 KEY_BYTES: Final = 32
 ROOT_FILE: Final = "cluster.key"
-"""In the namenode's folder: the root, where there is no secret of an operator's."""
+"""The file in the namenode's data directory that holds the root key if no cluster secret is configured."""
 OF_SECRET: Final = "secret"
-"""The salt of the key that a datanode derives itself, since it has been given the root."""
+"""The salt of the key that a datanode derives for itself when it is given the cluster secret."""
 
 
 def joined(*fields: str | bytes) -> bytes:
-    """One text for several fields, and another one for any others: each has its length before it."""
+    """Encode fields unambiguously as one byte string, by prefixing each with its length."""
     parts = [field.encode("utf-8", "surrogateescape") if isinstance(field, str) else field for field in fields]
     return b"".join([piece for part in parts for piece in (len(part).to_bytes(4, "big"), part)])
 
@@ -33,12 +34,12 @@ def mac(key: bytes, *fields: str | bytes) -> bytes:
 
 
 def derived(key: bytes, *purpose: str) -> bytes:
-    """HKDF-Expand for one block of SHA-256."""
+    """Derive a key for `purpose`, using one block of HKDF-Expand with SHA-256."""
     return hmac.digest(key, joined("dfs", *purpose) + b"\x01", "sha256")
 
 
 class RootKey(NamedTuple):
-    """`name` says which one it is, and nothing of the key."""
+    """A root key, with methods that derive the other keys. `name` identifies it without revealing it."""
 
     key: bytes
     name: str
@@ -56,7 +57,7 @@ class RootKey(NamedTuple):
         return derived(self.key, "locks")
 
     def of_namenodes(self) -> bytes:
-        """What the namenodes of a group say to one another."""
+        """Return the key that signs traffic within a namenode group."""
         return derived(self.key, "namenodes")
 
     def of_operators(self) -> bytes:
@@ -64,11 +65,10 @@ class RootKey(NamedTuple):
 
 
 class Root:
-    """The keys from which all others come: the first for what is new, and each is accepted. So one can take the place
-    of another while the cluster is at work."""
+    """The cluster's root keys. The first one signs and all are accepted, which allows rotation without downtime."""
 
     def __init__(self, keys: Sequence[RootKey]) -> None:
-        """`keys`: one at least."""
+        """`keys` must not be empty."""
         self.keys = tuple(keys)
 
     @property
@@ -76,7 +76,7 @@ class Root:
         return self.keys[0]
 
     def of_namenodes(self) -> Sequence[bytes]:
-        """The first for what is said, and each for what is heard."""
+        """Return the group keys: sign with the first, and accept any."""
         return [key.of_namenodes() for key in self.keys]
 
     def named(self, name: str) -> RootKey | None:
@@ -84,7 +84,7 @@ class Root:
 
 
 def root_key_of(secret: bytes) -> RootKey:
-    """`secret`: not to be guessed."""
+    """Derive a root key from `secret`, which must be unguessable."""
     key = hmac.digest(b"dfs root", secret, "sha256")  # HKDF-Extract
     return RootKey(key, derived(key, "name")[:8].hex())
 
@@ -94,7 +94,6 @@ def root_of(*secrets: bytes) -> Root:
 
 
 def hidden(given: bytes, key: bytes, once: bytes) -> bytes:
-    """A key, to be sent to somebody who has `key`; said again, it is the key itself. `once`: never used with this `key`
-    before."""
+    """Encrypt or decrypt the 32-byte key `given` with `key`. The nonce `once` must never be reused with `key`."""
     pad = mac(key, "hidden", once)
     return bytes(a ^ b for a, b in zip(given, pad, strict=True))

@@ -1,4 +1,4 @@
-"""What the mode of an inode allows to a user: inode(7). Pure."""
+"""POSIX permission checks on an inode's mode bits; see inode(7)."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ WRITE: Final = 2
 EXECUTE: Final = 1
 SEARCH: Final = 1
 LIST: Final = READ | SEARCH
-"""Lists tell attributes, too."""
+"""Listing also needs search permission, because a listing includes attributes."""
 
 
 def may(user: User | None, attr: Attr, wanted: int) -> bool:
-    """Whether he may do all of this. None: root, who may do everything."""
+    """Return whether `user` has all permission bits in `wanted`. None means root, which has all."""
     if user is None:
         return True
     if user.uid == attr.uid:
@@ -29,6 +29,6 @@ def may(user: User | None, attr: Attr, wanted: int) -> bool:
 
 
 def require(user: User | None, attr: Attr, wanted: int) -> None:
-    """Raises AccessDenied."""
+    """Raise AccessDenied unless `user` has all permission bits in `wanted`."""
     if not may(user, attr, wanted):
         raise AccessDenied

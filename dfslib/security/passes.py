@@ -1,7 +1,7 @@
-"""Passes: whoever shows one may do what it was made for, until it expires. They stand in URLs and headers.
+"""Access tokens: short-lived signatures, sent in URLs and headers, that each authorise one kind of request.
 
-Their time is the namenode's, in seconds. They expire at a full quarter of an hour, so that a URL stays the same for a
-while: caches and downloads that are taken up again go by it.
+Times are seconds on the namenode's clock. Expiry is rounded up to a quarter of an hour, so that a signed URL stays the
+same for a while, which caches and resumed downloads rely on.
 """
 
 from __future__ import annotations
@@ -18,64 +18,68 @@ from dfslib.security.keys import joined
 
 STEP_S: Final = 900
 LASTS_S: Final = 3600
-"""At least: a reader may wait for a while before it begins, and a program that was stopped goes on with its URL."""
+"""The minimum lifetime. A reader may start late, and a suspended program continues with its old URL."""
 LONGEST_S: Final = LASTS_S + STEP_S
 _MAC_BYTES: Final = 18
 PASS: Final = r"[0-9a-f]{1,12}\.[A-Za-z0-9_-]{24}"
 _PASS: Final = re.compile(PASS)
 
 What = bytes
-"""What a pass is for, one of those below: no two of them are written alike."""
+"""The scope of an access token: one of the values below, whose encodings never collide."""
 BLOCKS: Final[What] = b"blocks"
-"""Read blocks, by their ids."""
+"""The scope for reading any block by its id."""
 EVERYTHING: Final[What] = b"everything"
-"""All that a datanode does, for who has its own key: tools on its host."""
+"""The scope for full access to a datanode, used by local tools that can read its key."""
 
 
 def of_file(ino: int | str, version: int | str) -> What:
-    """Read a file. Numbers as text: as they stand in its URL."""
+    """Return the scope for reading one version of a file. Strings must be exactly as in the URL."""
     return f"file/{ino}/{version}".encode("utf-8", "surrogateescape")
 
 
 def of_part(part: str) -> What:
-    """Read some bytes of a block; as their URL says it (routes.part)."""
+    """Return the scope for reading a block range. `part` is its URL path (see `routes.part`)."""
     return f"part{part}".encode("utf-8", "surrogateescape")
 
 
 def of_batch(within: bytes = b"") -> What:
-    """Read many files with one request, as far as he may who has these bounds (Principal.bounds); all without any."""
+    """Return the scope for batch reads, limited to `within` (see `Principal.bounds`) unless that is empty."""
     return b"batch" + within
 
 
 def of_tree(path: bytes, within: bytes = b"") -> What:
-    """Read a directory with all that is below it; `within` as above. `path` is absolute."""
+    """Return the scope for reading the tree at the absolute `path`, limited to `within` as in `of_batch`."""
     return b"tree" + path + (b"\0" + within if within else b"")
 
 
 def of_export(ino: int | str, user: bytes = b"", *, writes: bool = False) -> What:
-    """Ask the exporter for whatever the export `ino` has, as far as `user` may (Principal.numbers); all without one.
-    `writes`: and have it changed, where the exporter lets others do that."""
+    """Return the scope for accessing the export `ino` as `user` (see `Principal.numbers`; empty means root).
+
+    `writes` also allows changes, if the exporter permits them.
+    """
     return (b"exportrw/" if writes else b"export/") + joined(str(ino), user)
 
 
 def of_exported(ino: int | str, path: bytes, user: bytes = b"") -> What:
-    """Read one file of an export; `user` as above."""
+    """Return the scope for reading one file of an export as `user`; see `of_export`."""
     return b"exported/" + joined(str(ino), path, user)
 
 
 def of_write(block: int) -> What:
-    """Store a new block on one datanode."""
+    """Return the scope for storing a new block on one datanode."""
     return b"write/%d" % block
 
 
 def of_grant(block: int, required: int, targets: Iterable[tuple[str, str]]) -> What:
-    """Have any datanode send a new block to these: ids and URLs."""
+    """Return the scope for having any datanode forward a new block to `targets`, given as (id, URL) pairs."""
     return b"grant/" + joined(str(block), str(required), *(field for target in targets for field in target))
 
 
 class ReadingKey(NamedTuple):
-    """Of the passes that all datanodes accept. `until_s`: accepted until then, in the time by which passes expire; 0:
-    as long as datanodes are told of it."""
+    """A key for access tokens that all datanodes accept.
+
+    It is valid until `until_s` on the namenode's clock or, if that is 0, for as long as the namenode announces it.
+    """
 
     name: str
     key: bytes
@@ -88,15 +92,15 @@ def make_pass(key: bytes, what: What, now_s: float) -> str:
 
 
 def require_pass(key: bytes, what: What, text: str, now_s: float) -> float:
-    """When it expires. Raises AccessDenied where it is none for this, or has expired."""
+    """Verify the access token `text` for scope `what` and return its expiry time. Raises AccessDenied."""
     end = int(text.partition(".")[0], 16) if _PASS.fullmatch(text) else -1
     if end < 0 or not hmac.compare_digest(text, f"{end:x}.{_mac(key, what, end)}"):
-        raise AccessDenied("this needs a pass for it, which the namenode gives: ask there")
+        raise AccessDenied("the request has no valid signature: get a signed URL from the namenode")
     if now_s >= end * STEP_S:
-        raise AccessDenied("the pass has expired: ask the namenode for another one")
+        raise AccessDenied("the signature has expired: get a new signed URL from the namenode")
     return end * STEP_S
 
 
 def _mac(key: bytes, what: What, end: int) -> str:
-    """Keyed BLAKE2b (RFC 7693): each small read and write has one, and HMAC takes four times as long."""
+    """Sign with keyed BLAKE2b (RFC 7693). Every small read and write needs this, and HMAC is four times slower."""
     return urlsafe_b64encode(blake2b(b"%d/%b" % (end, what), key=key, digest_size=_MAC_BYTES).digest()).decode()

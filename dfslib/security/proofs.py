@@ -1,4 +1,4 @@
-"""Proofs that somebody has some bytes: nobody can make one who does not have them when he is asked."""
+"""Proofs of possession: keyed hashes that can be computed only by reading the data after the challenge arrives."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ _PROOF_BYTES: Final = 16
 
 
 def proof_of(nonce: bytes, data: bytes | bytearray | memoryview) -> str:
-    """`nonce`: of NONCE_BYTES, chosen by who asks, at random and for this once."""
+    """Return the proof for `data`. The verifier chooses `nonce`: NONCE_BYTES fresh random bytes."""
     return blake2b(data, key=nonce, digest_size=_PROOF_BYTES).hexdigest()

@@ -1,7 +1,7 @@
-"""Signatures: one request between a datanode and its namenode, which is done once.
+"""Sign requests between a datanode and its namenode, with replay protection.
 
-Each process has a name, its life. A signature tells by whose life it was made, and for whose: one that was heard before
-is known by its number, and one that was made for another process means nothing to this one.
+Each process has a random instance id. A signature names the instances of both sender and receiver, and has a sequence
+number. The receiver rejects numbers that it has seen, and signatures meant for another instance.
 """
 
 from __future__ import annotations
@@ -16,16 +16,20 @@ from dfslib.security.keys import mac
 
 LIFE_BYTES: Final = 8
 _WINDOW: Final = 4096
-"""Requests that may be under way at the same time, and overtake one another."""
+"""The size of the replay window: how far concurrent requests may be reordered."""
 _LIVES_MAX: Final = 10_000
-"""Processes that are remembered: of all datanodes since the namenode's start."""
+"""How many sender instances are remembered, counting every datanode start since the namenode started."""
 _SIGNATURE: Final = re.compile(
     r"([0-9a-f]{32}) ([0-9a-z]{1,32}) ([0-9a-f]{16}) ([0-9a-f]{16}) (\d{1,18}) ([0-9a-f]{64})", re.ASCII
 )
 
 
 class Signature(NamedTuple):
-    """`node`: the datanode, on either side of it; `salt`: which of its keys. `by`, `to`: lives."""
+    """A request's signature.
+
+    `node` is the datanode, whether it sends or receives, and `salt` selects its key. `by` and `to` are the instance ids
+    of sender and receiver, and `number` is the sequence number.
+    """
 
     node: str
     salt: str
@@ -39,7 +43,7 @@ class Signature(NamedTuple):
 
 
 class Message(NamedTuple):
-    """What is signed: a request as its receiver sees it. `about`: headers that matter, one behind the other."""
+    """The signed parts of a request, as the receiver sees them. `about` is the relevant headers, concatenated."""
 
     method: str
     target: str
@@ -53,7 +57,7 @@ def parse_signature(text: str) -> Signature | None:
 
 
 def sign(key: bytes, unsigned: Signature, message: Message) -> Signature:
-    """`unsigned`: all but the `mac`."""
+    """Return `unsigned` with its `mac` computed over its other fields and `message`."""
     return unsigned._replace(mac=_mac(key, unsigned, message))
 
 
@@ -62,12 +66,12 @@ def is_signed(key: bytes, signature: Signature, message: Message) -> bool:
 
 
 def answer_mac(key: bytes, signature: Signature, body: bytes) -> str:
-    """What stands with a good answer to a signed request."""
+    """Return the MAC that authenticates `body` as the successful response to a signed request."""
     return mac(key, "answer", signature.mac, hashlib.sha256(body).digest()).hex()
 
 
 def is_answer(key: bytes, signature: Signature, body: bytes, text: str) -> bool:
-    """Whether `text` stands with this answer to that request."""
+    """Return whether `text` is the valid MAC of `body` as the response to a signed request."""
     return hmac.compare_digest(text.encode("utf-8", "replace"), answer_mac(key, signature, body).encode())
 
 
@@ -78,14 +82,14 @@ def _mac(key: bytes, signature: Signature, message: Message) -> str:
 
 
 class Heard:
-    """The numbers that were heard of each life."""
+    """A sliding window of the sequence numbers seen from each sender instance, to detect replays."""
 
     def __init__(self) -> None:
         self._lives: OrderedDict[str, tuple[int, int]] = OrderedDict()
-        """The greatest number of each, and a bit for each of those shortly before it."""
+        """Per instance: the highest number seen, and a bitmap of the numbers just below it."""
 
     def is_new(self, life: str, number: int) -> bool:
-        """Whether it was not heard before; from now on it was. Of a request whose signature is right."""
+        """Record a sequence number. Return False if it is a replay or too old. Verify the signature first."""
         greatest, bits = self._lives.pop(life, (0, 0))
         ahead = number - greatest
         if ahead > 0:

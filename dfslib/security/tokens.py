@@ -1,6 +1,6 @@
-"""Tokens: what clients show, once there are any. The namenode keeps a digest of each, which opens nothing.
+"""The format of client tokens: `dfs_<id>_<secret>`. The namenode stores only a digest, which grants no access.
 
-A token is `dfs_`, its id, `_`, and a secret. Who has the cluster's root key needs none: he makes a pass from it.
+A holder of the cluster's root key needs no stored token, and signs a short-lived operator token instead.
 """
 
 from __future__ import annotations
@@ -17,42 +17,42 @@ from dfslib.security.keys import Root
 
 _ID_BYTES: Final = 4
 TOKEN_BYTES: Final = _ID_BYTES + 32
-"""Of chance in one."""
+"""The number of random bytes in a token."""
 _TOKEN: Final = re.compile(r"dfs_([0-9a-f]{8})_[A-Za-z0-9_-]{43}", re.ASCII)
 _OF_ROOT: Final = "root_"
 
 
 class Token(NamedTuple):
-    """`digest`: of all of the text."""
+    """A token's id and the SHA-256 digest of its whole text."""
 
     id: str
     digest: bytes
 
 
 def new_token(random: bytes) -> str:
-    """`random`: TOKEN_BYTES that nobody can guess."""
+    """Format TOKEN_BYTES cryptographically random bytes as a token."""
     secret = urlsafe_b64encode(random[_ID_BYTES:]).decode().rstrip("=")
     return f"dfs_{random[:_ID_BYTES].hex()}_{secret}"
 
 
 def read_token(text: str) -> Token | None:
-    """None where this is none."""
+    """Parse a token, or return None if `text` is malformed."""
     found = _TOKEN.fullmatch(text)
     return None if found is None else Token(found[1], sha256(text.encode()).digest())
 
 
 def is_token(text: str) -> bool:
-    """Whether it is meant as one."""
+    """Return whether `text` looks like a client or operator token. Does not check that it is valid."""
     return read_token(text) is not None or claims_operator(text)
 
 
 def operator_token(root: Root, now_s: float) -> str:
-    """For who has the root key, to be shown like a token. It expires as passes do."""
+    """Sign a short-lived token with the root key. It grants full access, and expires like an access token."""
     return _OF_ROOT + passes.make_pass(root.first.of_operators(), passes.EVERYTHING, now_s)
 
 
 def claims_operator(text: str) -> bool:
-    """Whether `text` was made from a root key, valid or not."""
+    """Return whether `text` has the prefix of an operator token. Does not verify it."""
     return text.startswith(_OF_ROOT)
 
 

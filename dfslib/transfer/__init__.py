@@ -1,1 +1,1 @@
-"""Bytes on their way between processes: a block to several datanodes, a block from whichever has it."""
+"""Data transfer between DFS processes: block reads and replicated writes, and HTTP handling shared by the servers."""

@@ -1,4 +1,4 @@
-"""Answers in JSON."""
+"""Build JSON responses."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Blocks of datanodes over HTTP/1.1: ranges of them, and new ones.
+"""A minimal HTTP/1.1 client that reads block ranges from datanodes and writes new blocks.
 
-Bytes are all that matters: what arrives is received into the buffer in which it stays. A request costs a quarter of the
-CPU time that a general client takes.
+Data is received directly into its final buffer. A request takes a quarter of the CPU time of a general-purpose client.
 """
 
 from __future__ import annotations
@@ -27,21 +26,20 @@ from dfslib.wire.session import Grant
 
 _CONNECT_TIMEOUT_S: Final = 5.0
 _PROBE_TIMEOUT_S: Final = 5.0
-"""A process that is only busy answers by then: what it does with disks is on other threads."""
+"""Even a busy datanode responds within this time, because its disk I/O runs in other threads."""
 _SHORT_BYTES: Final = 256 << 10
-"""Of a body that datanodes take or answer by their shorter way."""
+"""The largest body that datanodes handle on their fast path."""
 _IDLE_MAX: Final = 16
-"""Connections kept to each datanode."""
+"""Idle connections kept per datanode and kind of request."""
 _STREAM_IDLE_S: Final = 15.0
-"""A stream cannot be sent again, so it is not begun on a connection that a datanode or a router may have forgotten."""
+"""The idle limit for streaming connections. A stream cannot be retried, so it must not start on a stale connection."""
 
 _Key = tuple[str, int, bool, Literal["short", "long", "stream"]]
-"""Host, port, whether TLS is spoken, and for which requests the connection is: a datanode answers short ones by a
-shorter way as long as nothing else comes on their connection."""
+"""A pool's key: host, port, TLS and kind of request. A connection leaves the fast path after any long request."""
 
 
-class _Site(NamedTuple):
-    """What a datanode's URL says."""
+class _Endpoint(NamedTuple):
+    """A parsed datanode URL."""
 
     host: str
     port: int
@@ -54,92 +52,95 @@ class _Site(NamedTuple):
 
 
 @functools.lru_cache(maxsize=1024)
-def _site(url: str) -> _Site:
-    """Raises Unavailable where it is no URL, as may be in a grant."""
+def _endpoint(url: str) -> _Endpoint:
+    """Parse a datanode's URL. Raises Unavailable if it is invalid, which can happen with URLs from a grant."""
     try:
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise ValueError("not an HTTP address")
         tls = parts.scheme == "https"
-        return _Site(parts.hostname, parts.port or (443 if tls else 80), tls, parts.path.rstrip("/"), parts.netloc)
+        return _Endpoint(parts.hostname, parts.port or (443 if tls else 80), tls, parts.path.rstrip("/"), parts.netloc)
     except ValueError as error:
         raise Unavailable(f"{url}: {error}") from None
 
 
 class BlockClient:
-    """Connections to all datanodes that were talked to. Belongs to one event loop."""
+    """A block client with a connection pool for each datanode. Bound to one event loop."""
 
     def __init__(self, tls: ClientTls | None = None) -> None:
         self.reading = ""
-        """The pass that is shown where blocks are read; "": none."""
+        """The access token sent with block reads, or "" for none."""
         self._idle: dict[_Key, list[Connection]] = {}
         self._tls = tls or ClientTls()
         self._lines: dict[str, ReadLine] = {}
 
     async def read(self, url: str, block: BlockId, start: int, end: int) -> bytearray:
-        """Bytes [start, end) of a block, fewer only where it ends before. Raises NotFound, and Unavailable or what
-        the datanode says."""
-        head = f"Range: bytes={start}-{end - 1}\r\n{self._shown()}"
+        """Read bytes [start, end) of a block, or fewer if the block ends earlier.
+
+        Raises NotFound, Unavailable, or the error that the datanode reports.
+        """
+        head = f"Range: bytes={start}-{end - 1}\r\n{self._auth_header()}"
         answer = await self._request(url, "GET", routes.block(block), head, (), end - start)
         return range_of(answer, url, start, end)
 
-    async def read_part(self, url: str, path: str, shown: str, start: int, end: int) -> bytearray:
-        """As `read`, of a part of a block (routes.part) that is at `path`, with the pass for it."""
-        head = f"Range: bytes={start}-{end - 1}\r\n{routes.HEADER_PASS}: {shown}\r\n"
+    async def read_part(self, url: str, path: str, access_token: str, start: int, end: int) -> bytearray:
+        """Like `read`, for the signed block range at `path` (see `routes.part`), using its access token."""
+        head = f"Range: bytes={start}-{end - 1}\r\n{routes.HEADER_PASS}: {access_token}\r\n"
         answer = await self._request(url, "GET", path, head, (), end - start)
         return range_of(answer, url, start, end)
 
     def begin_read(
         self, url: str, wanted: BlockRange, done: Callable[[bytearray | DfsError], None]
     ) -> PendingRead | None:
-        """As `read`, begun when this returns: for short ranges, where a connection is at hand, else None.
+        """Start a short read without awaiting. Return None if the range is too long or no connection is idle.
 
-        `done` is called later and once; with Unavailable more easily than `read` raises it, where the connection had
-        ended.
+        `done` is called once, later, with the data or an error. Unlike `read`, this does not retry on a pooled
+        connection that has closed, so Unavailable is more likely.
         """
         if wanted.size > READ_BYTES_MAX:
             return None
         line = self._lines.get(url)
         if line is None:
-            site = _site(url)
-            idle = self._idle.setdefault((site.host, site.port, site.tls, "short"), [])
-            give_back = partial(self._give_back, idle, short=True)
+            endpoint = _endpoint(url)
+            idle = self._idle.setdefault((endpoint.host, endpoint.port, endpoint.tls, "short"), [])
+            release = partial(self._release, idle, short=True)
 
             def request(method: str, path: str, head: str) -> bytes:
-                return site.request(method, path, head + self._shown())
+                return endpoint.request(method, path, head + self._auth_header())
 
-            line = self._lines[url] = ReadLine(url, partial(_take, idle), give_back, request)
+            line = self._lines[url] = ReadLine(url, partial(_take, idle), release, request)
         return line.begin(wanted, done)
 
-    def _shown(self) -> str:
+    def _auth_header(self) -> str:
         return f"{routes.HEADER_PASS}: {self.reading}\r\n" if self.reading else ""
 
     async def put(self, url: str, block: BlockId, pieces: Sequence[Buffer], headers: Mapping[str, str]) -> BlockBody:
-        """Store a new block on the datanode at `url`. Raises what that says, or Unavailable."""
+        """Store a new block on the datanode at `url`. Raises the error that it reports, or Unavailable."""
         return messages.decode(await self._put(url, block, pieces, headers), BlockBody)
 
     async def put_stream(
         self, url: str, block: BlockId, pieces: AsyncIterable[bytes], size: int | None, headers: Mapping[str, str]
     ) -> BlockBody:
-        """As `put`, while the bytes come, and as fast as the datanode takes them; `size` where it is known.
+        """Store a new block from a stream, at the rate that the datanode accepts. `size` is None if unknown.
 
-        Is tried once, and the caller bounds the time. The datanode keeps nothing of a body that is cut, as by
-        cancelling this. Raises also what `pieces` raises, and IncompleteBody where they have another size.
+        There is no retry and no timeout; the caller must limit the time. The datanode discards an incomplete body, for
+        example after cancellation. Raises like `put`, and also whatever `pieces` raises, or IncompleteBody if their
+        size is wrong.
         """
-        site = _site(url)
-        key: _Key = (site.host, site.port, site.tls, "stream")
-        head = site.request("PUT", routes.block(block), _put_head(size, headers))
+        endpoint = _endpoint(url)
+        key: _Key = (endpoint.host, endpoint.port, endpoint.tls, "stream")
+        head = endpoint.request("PUT", routes.block(block), _put_head(size, headers))
         connection = _take(self._idle.get(key, [])) or await self._connect(key)
         answer = await connection.stream(head, pieces, size)
-        self._give_back(self._idle.setdefault(key, []), connection, answer, short=False)
+        self._release(self._idle.setdefault(key, []), connection, answer, short=False)
         if connection.reusable:
             connection.close_unless_used(_STREAM_IDLE_S)
         return messages.decode(_stored(answer), BlockBody)
 
     async def put_granted(self, url: str, grant: Grant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
-        """Store a new block on all targets of the grant by way of the datanode at `url`.
+        """Send a new block to the datanode at `url`, which forwards it to all targets of the grant.
 
-        Raises NoSpace, NotEnoughDatanodes, Unavailable; the block may then be on some of them.
+        Raises NoSpace, NotEnoughDatanodes or Unavailable. Some targets may have stored the block even then.
         """
         headers = {routes.HEADER_GRANT: encode_grant(grant), routes.HEADER_SYNC: "true" if sync else "false"}
         return messages.decode(await self._put(url, grant.block, pieces, headers), GrantedBody)
@@ -149,12 +150,12 @@ class BlockClient:
         return _stored(await self._request(url, "PUT", routes.block(block), head, pieces, None))
 
     async def probe(self, url: str) -> None:
-        """Return when the datanode answers anything at all. Raises Unavailable where it does not within seconds."""
+        """Check that the datanode responds at all. Raises Unavailable if it does not within a few seconds."""
         try:
             async with asyncio.timeout(_PROBE_TIMEOUT_S):
                 await self._request(url, "GET", routes.HEALTHZ, "", (), _SHORT_BYTES)
         except TimeoutError:
-            raise Unavailable(f"{url}: no answer to anything for {_PROBE_TIMEOUT_S:g} s") from None
+            raise Unavailable(f"{url}: no answer to a health check within {_PROBE_TIMEOUT_S:g} s") from None
 
     async def close(self) -> None:
         for connections in self._idle.values():
@@ -165,11 +166,11 @@ class BlockClient:
     async def _request(
         self, url: str, method: str, path: str, head: str, body: Sequence[Buffer], wanted: int | None
     ) -> DatanodeAnswer:
-        site = _site(url)
+        endpoint = _endpoint(url)
         size = sum(map(len, body)) if wanted is None else wanted
         short = size <= _SHORT_BYTES and routes.HEADER_GRANT not in head
-        key: _Key = (site.host, site.port, site.tls, "short" if short else "long")
-        request = site.request(method, path, head)
+        key: _Key = (endpoint.host, endpoint.port, endpoint.tls, "short" if short else "long")
+        request = endpoint.request(method, path, head)
         while True:
             idle = self._idle.setdefault(key, [])
             connection = _take(idle)
@@ -180,16 +181,14 @@ class BlockClient:
                 answer = await connection.request(request, body, wanted)
             except Unavailable:
                 if kept and not connection.stalled:
-                    continue  # a kept connection may have ended meanwhile; both requests can be repeated
+                    continue  # the pooled connection may have been stale; GET and PUT are both idempotent
                 raise
-            self._give_back(idle, connection, answer, short=short)
+            self._release(idle, connection, answer, short=short)
             return answer
 
-    def _give_back(
-        self, idle: list[Connection], connection: Connection, answer: DatanodeAnswer, *, short: bool
-    ) -> None:
-        strayed = short and b"server" in answer.headers  # off the shorter way, and will not come back to it
-        if connection.reusable and not strayed and len(idle) < _IDLE_MAX:
+    def _release(self, idle: list[Connection], connection: Connection, answer: DatanodeAnswer, *, short: bool) -> None:
+        left_fast_path = short and b"server" in answer.headers  # the connection has left the fast path for good
+        if connection.reusable and not left_fast_path and len(idle) < _IDLE_MAX:
             idle.append(connection)
         else:
             connection.close()
@@ -202,14 +201,14 @@ class BlockClient:
                 _, connection = await loop.create_connection(
                     Connection, host, port, ssl=self._tls.context if tls else None
                 )
-        except (OSError, TimeoutError, ValueError) as error:  # the last for what cannot be a host's name
+        except (OSError, TimeoutError, ValueError) as error:  # ValueError: an invalid host name
             why = why_no_tls(error) if isinstance(error, ssl.SSLError) else ""
             raise Unavailable(f"{host}:{port}: {why or error or type(error).__name__}") from error
         return connection
 
 
 def _put_head(size: int | None, headers: Mapping[str, str]) -> str:
-    """Raises InvalidArgument where a value would end its line: a datanode passes on those of a grant."""
+    """Format the headers of a PUT. Raises InvalidArgument for line breaks, since values may come from a grant."""
     if any("\r" in value or "\n" in value for value in headers.values()):
         raise InvalidArgument("a header has a line break")
     length = "Transfer-Encoding: chunked" if size is None else f"Content-Length: {size}"
@@ -223,7 +222,7 @@ def _stored(answer: DatanodeAnswer) -> bytes:
 
 
 def _take(idle: list[Connection]) -> Connection | None:
-    """A connection at hand."""
+    """Remove and return a reusable connection from `idle`, or return None."""
     while idle:
         if (connection := idle.pop()).reusable:
             return connection

@@ -1,4 +1,4 @@
-"""One connection to a datanode: a request and its answer, straight between the socket and the caller's buffers."""
+"""One HTTP connection to a datanode, which moves data directly between the socket and the caller's buffers."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from dfslib.errors import DfsError, IncompleteBody, Unavailable
 Buffer = bytes | bytearray | memoryview
 
 STALL_TIMEOUT_S: Final = 20.0
-"""Without a byte in either direction. Longer than what a datanode grants those it relays a block to."""
+"""A request fails after this long without traffic. Longer than a datanode's own timeout for forwarding a block."""
 _HEAD_MAX: Final = 16 << 10
 _BODY_MAX: Final = 1 << 20
-"""Of an answer that was not asked to be long: an error, or what became of a block."""
+"""The size limit of a response that is not block data: an error or the result of a write."""
 _ONE_WRITE: Final = 256 << 10
-"""A body this small goes out with its head, and arrives with it."""
+"""A body up to this size is sent in the same write as its headers."""
 _SHORT_ANSWER: Final = re.compile(
     rb"HTTP/1\.1 206 [^\r\n]*\r\nContent-Range: ([^\r\n]*)\r\nETag: [^\r\n]*\r\nContent-Length: (\d{1,9})\r\n"
     rb"Content-Type: [^\r\n]*\r\n"
 )
-"""The head with which datanodes answer short requests; thousands a second of them."""
+"""Matches the headers of a fast-path read response, to avoid general parsing thousands of times a second."""
 
 
 class DatanodeAnswer(NamedTuple):
@@ -32,7 +32,7 @@ class DatanodeAnswer(NamedTuple):
 
 
 class Connection(asyncio.BufferedProtocol):
-    """One connection, one request at a time."""
+    """An HTTP/1.1 connection to a datanode that carries one request at a time."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -51,12 +51,12 @@ class Connection(asyncio.BufferedProtocol):
         self._watch: asyncio.TimerHandle | None = None
         self._progress = 0
         self._unsent: int | None = 0
-        """Bytes of a streamed body; None until one of unknown length has ended."""
+        """Bytes left to send of a streamed body. None while a body of unknown length is being sent."""
         self.reusable = True
         self.stalled = False
-        """Nothing moved for too long: what was asked is not to be asked of this datanode again."""
+        """Whether the request timed out without progress. It should then not be retried on this datanode."""
 
-    # What the transport calls.
+    # asyncio protocol callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport) or hasattr(transport, "write")
@@ -83,7 +83,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.reusable = False
-        self._tell(Unavailable(f"the connection ended: {exc or 'closed by the datanode'}"))
+        self._complete(Unavailable(f"the connection ended: {exc or 'closed by the datanode'}"))
 
     def pause_writing(self) -> None:
         if self._writable is None:
@@ -94,10 +94,10 @@ class Connection(asyncio.BufferedProtocol):
             self._writable.set_result(None)
         self._writable = None
 
-    # One request.
+    # Requests
 
     async def request(self, head: bytes, body: Sequence[Buffer], wanted: int | None) -> DatanodeAnswer:
-        """`wanted`: what the body of a good answer may have at most. Raises Unavailable."""
+        """Send a request and return its response. `wanted` limits the size of a successful body. Raises Unavailable."""
         assert self._transport is not None
         answer: asyncio.Future[DatanodeAnswer] = self._loop.create_future()
 
@@ -115,7 +115,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._transport.write(head)
             for piece in body:
                 if answer.done() or not self.reusable:
-                    break  # refused, or gone
+                    break  # refused or disconnected
                 self._transport.write(piece)
                 self._progress += 1
                 if self._writable is not None:
@@ -130,12 +130,15 @@ class Connection(asyncio.BufferedProtocol):
         return result
 
     async def stream(self, head: bytes, body: AsyncIterable[bytes], size: int | None) -> DatanodeAnswer:
-        """As `request`, with a body that is sent while it comes, in chunks where `size` is None, and without a bound
-        on time. Raises also what `body` raises, and IncompleteBody where that has another size."""
+        """Like `request`, with a streamed body (chunked if `size` is None) and no timeout.
+
+        Also raises whatever `body` raises, or IncompleteBody if its size differs from `size`.
+        """
         answer: asyncio.Future[DatanodeAnswer | DfsError] = self._loop.create_future()
         self._expect(None, answer.set_result)
         self._unsent = size
-        sending = self._loop.create_task(self._send(head, body))  # a refusal may come while that waits for the body
+        # a task, because an error may arrive before the body ends
+        sending = self._loop.create_task(self._send(head, body))
         try:
             either: list[asyncio.Future[Any]] = [sending, answer]
             await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
@@ -152,7 +155,7 @@ class Connection(asyncio.BufferedProtocol):
         return result
 
     async def _send(self, head: bytes, body: AsyncIterable[bytes]) -> None:
-        """The head goes out with the first piece: a short block wakes the datanode once."""
+        """Send the request. The headers go with the first chunk, so that a small block wakes the datanode only once."""
         async for piece in body:
             if self._unsent is None:
                 await self._write(b"%b%x\r\n%b\r\n" % (head, len(piece), piece) if piece else head)
@@ -169,25 +172,25 @@ class Connection(asyncio.BufferedProtocol):
 
     async def _write(self, data: bytes) -> None:
         assert self._transport is not None
-        if not self._transport.is_closing():  # else uvloop raises, before connection_lost tells why
+        if not self._transport.is_closing():  # uvloop would raise before connection_lost reports the cause
             self._transport.write(data)
         if self._writable is not None:
             await self._writable
 
     def begin(self, head: bytes, wanted: int, done: Callable[[DatanodeAnswer | DfsError], None]) -> None:
-        """As `request`, without a body and without waiting: `done` is called later, however late unless `watch` is."""
+        """Send a request without a body, and call `done` with the result later. Call `watch` to add a timeout."""
         assert self._transport is not None
         self._expect(wanted, done)
         self._transport.write(head)
 
     def give_up(self) -> None:
-        """Nobody wants the answer any more."""
+        """Cancel the request without calling its callback, and drop the connection."""
         self._done = None
         self._unwatch()
         self.abort()
 
     def watch(self) -> None:
-        """From now on, fail where nothing comes for STALL_TIMEOUT_S."""
+        """Start the stall timer: the request fails after STALL_TIMEOUT_S without progress."""
         self._watch = self._loop.call_later(STALL_TIMEOUT_S, self._check_progress, -1)
 
     def close_unless_used(self, within_s: float) -> None:
@@ -220,18 +223,18 @@ class Connection(asyncio.BufferedProtocol):
     def _check_progress(self, seen: int) -> None:
         self.stalled = self._progress == seen
         if self._progress == seen and self._writable is None:
-            self._tell(Unavailable(f"nothing came from the datanode for {STALL_TIMEOUT_S:g} s"))
+            self._complete(Unavailable(f"the datanode sent no data for {STALL_TIMEOUT_S:g} s"))
         elif self._progress == seen:
-            self._tell(Unavailable(f"the datanode took nothing for {STALL_TIMEOUT_S:g} s"))
+            self._complete(Unavailable(f"the datanode accepted no data for {STALL_TIMEOUT_S:g} s"))
         else:
             self._watch = self._loop.call_later(STALL_TIMEOUT_S, self._check_progress, self._progress)
 
     def _parse_head(self) -> bool:
-        """Whether the head is complete; then what follows goes into the body."""
+        """Parse the response headers and allocate the body. Return False if they are incomplete or invalid."""
         end = self._head.find(b"\r\n\r\n", 0, self._head_end)
         if end < 0:
             if self._head_end == _HEAD_MAX:
-                self._break("the head of the answer is too long")
+                self._fail("the response headers are too long")
             return False
         if match := _SHORT_ANSWER.fullmatch(self._head, 0, end + 2):
             self._status, self._headers = 206, {b"content-range": match[1]}
@@ -243,21 +246,21 @@ class Connection(asyncio.BufferedProtocol):
             self._headers = {name.strip().lower(): value.strip() for name, _, value in pairs}
             length = int(self._headers.get(b"content-length", b"-1" if self._status != 204 else b"0"))
         except (IndexError, ValueError):
-            self._break("the answer is not HTTP")
+            self._fail("the response is not HTTP")
             return False
         if self._headers.get(b"connection", b"").lower() == b"close":
             self.reusable = False
         return self._begin_body(end + 4, length)
 
     def _begin_body(self, start: int, length: int) -> bool:
-        """The head ends at `start` of what has been received."""
+        """Allocate the body, which begins at offset `start` of the received data. Return False if it is invalid."""
         good = self._status in (200, 201, 206)
         if not 0 <= length <= (self._wanted if good and self._wanted is not None else _BODY_MAX):
-            self._break(f"the answer has {length} bytes")
+            self._fail(f"the response has an unexpected length of {length} bytes")
             return False
         rest = self._head_end - start
         if rest > length:
-            self._break("the answer goes on behind its end")
+            self._fail("the response is longer than its Content-Length")
             return False
         self._body = bytearray(length)
         self._body[:rest] = self._head_view[start : self._head_end]
@@ -268,13 +271,13 @@ class Connection(asyncio.BufferedProtocol):
         body, self._body = self._body, None
         self._body_view, self._head_end = None, 0
         assert body is not None
-        self._tell(DatanodeAnswer(self._status, self._headers, body))
+        self._complete(DatanodeAnswer(self._status, self._headers, body))
 
-    def _break(self, reason: str) -> None:
-        self._tell(Unavailable(reason))
+    def _fail(self, reason: str) -> None:
+        self._complete(Unavailable(reason))
         self.abort()
 
-    def _tell(self, result: DatanodeAnswer | DfsError) -> None:
+    def _complete(self, result: DatanodeAnswer | DfsError) -> None:
         if self._done is not None:
             done, self._done = self._done, None
             self._unwatch()

@@ -1,4 +1,4 @@
-"""The format of one block's file: bytes to structs and back, and checksums. No paths, no I/O.
+"""The on-disk format of a block file: encoding, decoding and checksums. No I/O.
 
     offset 0        the block's data (first, so that sendfile is page-aligned, and `head -c` recovers it)
     offset `size`   footer: msgpack of `Footer`
@@ -7,10 +7,9 @@
 Parsing is strict: data, footer and tail must fill the file exactly, so a file that lost or gained bytes
 is recognised without reading its data; the data itself is checked by slices.
 
-Format 2, which is written, notes the CRC32C of all data up to the end of each slice of 4 KiB. A run of slices
-of any length is then checked by one computation, which begins with the sum noted before it and has to arrive at
-the last one's; and the sums of all slices cost one pass over the data. Format 1, which is read, has a sum for
-each slice of 64 KiB alone.
+Format 2, the current one, stores the running CRC32C at the end of each 4 KiB slice. Any sequence of slices is then
+verified with one computation, seeded with the sum before the first slice, and all sums are computed in one pass over
+the data. Format 1, which is only read, has an independent sum for each 64 KiB slice.
 """
 
 from __future__ import annotations
@@ -26,14 +25,13 @@ from dfslib.model import BLOCK_SIZE, BlockId, Origin, format_block
 from dfslib.wire.undecodable import UNDECODABLE
 
 SLICE_BYTES: Final = 4 << 10
-"""Bytes from one noted checksum to the next, in what is written: a page, so that a small read costs the disk no more
-than itself. The footer has a thousandth of the data's length."""
-_SLICE_MOST: Final = 64 << 10
+"""Bytes per checksum in new blocks: one page, so that a small read needs no extra disk I/O. The overhead is 0.1%."""
+_SLICE_MAX_BYTES: Final = 64 << 10
 _ENDING_BYTES: Final = 4 << 10
-"""Room for a footer's other parts, some origins among them."""
+"""An allowance for the footer's fields other than checksums, including a few origins."""
 
 _MAGIC: Final = b"DFSblk\r\n"
-"""The line ending shows a file that went through a text-mode transfer (as in PNG)."""
+"""The line ending detects a file that was damaged by a text-mode transfer, as in PNG."""
 _VERSION: Final = 2
 _VERSIONS: Final = frozenset({1, _VERSION})
 _TAIL: Final = struct.Struct("<8sIII")
@@ -41,18 +39,18 @@ TAIL_BYTES: Final = _TAIL.size
 
 
 class BadBlock(Exception):
-    """The file is not the block it should be: cut off, changed, or another's. It must not be served."""
+    """A block file is truncated, corrupt or holds another block. It must not be served."""
 
     inode: int | None = None
-    """Of a file whose footer is bad, to tell it from another one that has taken its name since."""
+    """The inode of a file with a bad footer, to distinguish it from a file that has replaced it since."""
 
 
 class Footer(msgspec.Struct, frozen=True, array_like=True):
-    """What is known of a block beside its data.
+    """A block's metadata, stored after its data.
 
-    `slices` holds a CRC32C (32 bits, little-endian) per started `slice_bytes` of data: of the slice alone, or, where
-    `running`, of all data up to its end. `crc32c` covers all of it. `origins` tells for which files it was written,
-    should the metadata ever be lost.
+    `slices` holds one little-endian CRC32C per `slice_bytes` of data, rounded up. Each covers its slice alone or, if
+    `running`, all data up to the slice's end. `crc32c` covers the whole block. `origins` records the files that the
+    block was written for, to allow recovery if the namenode's metadata is lost.
     """
 
     block: BlockId
@@ -65,15 +63,15 @@ class Footer(msgspec.Struct, frozen=True, array_like=True):
     running: bool = False
 
     def slice_count(self, size: int) -> int:
-        """How many slices `size` bytes from the beginning on touch."""
+        """Return the number of slices that cover the first `size` bytes."""
         return -(-size // self.slice_bytes)
 
     def slice_sum(self, index: int) -> int:
-        """What the slice's computation has to arrive at."""
+        """Return the stored checksum of slice `index`."""
         return int.from_bytes(self.slices[4 * index : 4 * index + 4], "little")
 
     def sum_before(self, index: int) -> int:
-        """What the slice's computation begins with."""
+        """Return the CRC seed for slice `index`."""
         return self.slice_sum(index - 1) if self.running and index else 0
 
 
@@ -82,7 +80,7 @@ _encoder: Final = msgspec.msgpack.Encoder()
 
 
 class Checksums:
-    """Checksums of data that arrives in pieces of any size."""
+    """Computes a block's checksums incrementally, from chunks of any size."""
 
     def __init__(self) -> None:
         self.size = 0
@@ -92,7 +90,7 @@ class Checksums:
     def update(self, data: bytes | bytearray | memoryview) -> None:
         view = memoryview(data)
         note, running = self._slices.append, self.crc32c
-        first = min(-self.size % SLICE_BYTES, len(view))  # what a slice lacks of which some has arrived
+        first = min(-self.size % SLICE_BYTES, len(view))  # bytes that complete the current slice
         if first:
             running = crc32c(view[:first], running)
             if (self.size + first) % SLICE_BYTES == 0:
@@ -111,26 +109,27 @@ class Checksums:
 
 
 def encode_footer(footer: Footer) -> bytes:
-    """Footer and tail: what follows the data."""
+    """Encode the footer and the tail, which follow a block's data in its file."""
     body = _encoder.encode(footer)
     return body + _TAIL.pack(_MAGIC, _VERSION, len(body), crc32c(body))
 
 
 def likely_ending(file_bytes: int) -> int:
-    """How many last bytes of a file of `file_bytes` hold its footer, unless that has many origins."""
+    """Estimate how many bytes to read from the end of a block file to get its whole footer."""
     return min(file_bytes, file_bytes // SLICE_BYTES * 4 + _ENDING_BYTES)
 
 
 def decode_footer(block: BlockId, ending: bytes, file_bytes: int) -> Footer | int:
-    """The footer in the last bytes of a file of `file_bytes`, or how many last bytes it takes to see it whole.
+    """Decode the footer from `ending`, the last bytes of a file of size `file_bytes`.
 
-    Raises BadBlock unless the file is, by all but its data, exactly that block.
+    If `ending` is too short, return the number of bytes needed instead. Raises BadBlock if the tail, the footer, the
+    block id or the file size is wrong. Does not check the data.
     """
     if len(ending) < TAIL_BYTES:
-        raise BadBlock(f"{file_bytes} bytes are too few for a block")
+        raise BadBlock(f"the file has only {file_bytes} bytes, too few for a block")
     magic, version, footer_bytes, footer_sum = _TAIL.unpack_from(ending, len(ending) - TAIL_BYTES)
     if magic != _MAGIC:
-        raise BadBlock("no block's tail at the end")
+        raise BadBlock("the file does not end with a block's tail")
     if version not in _VERSIONS:
         raise BadBlock(f"format {version} is unknown")
     needed: int = footer_bytes + TAIL_BYTES
@@ -146,24 +145,26 @@ def decode_footer(block: BlockId, ending: bytes, file_bytes: int) -> Footer | in
     except UNDECODABLE as error:
         raise BadBlock(f"the footer cannot be read: {error}") from None
     if footer.block != block:
-        raise BadBlock(f"it is block {format_block(footer.block)}")
+        raise BadBlock(f"the file holds block {format_block(footer.block)}")
     if footer.size + needed != file_bytes or not 0 <= footer.size <= BLOCK_SIZE:
-        raise BadBlock(f"{file_bytes} bytes instead of {footer.size + needed}")
-    if footer.slice_bytes.bit_count() != 1 or not 512 <= footer.slice_bytes <= _SLICE_MOST:
-        raise BadBlock(f"slices of {footer.slice_bytes} bytes are unknown")
+        raise BadBlock(f"the file has {file_bytes} bytes instead of {footer.size + needed}")
+    if footer.slice_bytes.bit_count() != 1 or not 512 <= footer.slice_bytes <= _SLICE_MAX_BYTES:
+        raise BadBlock(f"the slice size of {footer.slice_bytes} bytes is not supported")
     if len(footer.slices) != 4 * footer.slice_count(footer.size):
         raise BadBlock("the footer has a wrong number of checksums")
     return footer
 
 
 def aligned_range(footer: Footer, start: int, end: int) -> tuple[int, int]:
-    """The smallest range of whole slices that covers [start, end), cut at the block's end."""
+    """Expand [start, end) to slice boundaries, limited to the block's size."""
     return start - start % footer.slice_bytes, min(footer.size, footer.slice_count(end) * footer.slice_bytes)
 
 
 def check_slices(footer: Footer, start: int, data: memoryview) -> None:
-    """Raise BadBlock unless `data`, read from the slice boundary `start` on to another one or to the block's end,
-    has the checksums noted."""
+    """Verify `data`, read at offset `start`, against the footer's checksums. Raises BadBlock on a mismatch.
+
+    `data` must begin at a slice boundary, and end at one or at the end of the block.
+    """
     first, end = start // footer.slice_bytes, footer.slice_count(start + len(data))
     if footer.running and (first == end or crc32c(data, footer.sum_before(first)) == footer.slice_sum(end - 1)):
         return
@@ -172,4 +173,4 @@ def check_slices(footer: Footer, start: int, data: memoryview) -> None:
         if crc32c(data[position : position + footer.slice_bytes], footer.sum_before(index)) != footer.slice_sum(index):
             raise BadBlock(f"the data at {start + position} does not match its checksum")
     if footer.running:
-        raise BadBlock(f"the data from {start} on does not match its checksums as a whole")
+        raise BadBlock(f"the data starting at {start} does not match its running checksum")

@@ -1,7 +1,4 @@
-"""Reading a range of a block from the datanodes that hold it, going on with another one where one fails.
-
-Who holds it is the caller's to know; nothing is stored here.
-"""
+"""Read a block range from a given list of datanodes, failing over to the next one on errors."""
 
 from __future__ import annotations
 
@@ -23,17 +20,17 @@ from dfslib.wire.origins import parse_origins
 log = logging.getLogger("dfs.transfer")
 
 PEER_TIMEOUT: Final = aiohttp.ClientTimeout(total=None, sock_connect=5, sock_read=15)
-"""A peer that sends nothing for 15 s is taken for stuck: a disk that retries a bad sector takes up to 10."""
+"""A peer that sends nothing for 15 s counts as stuck. A disk that retries a bad sector takes up to 10 s."""
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d+)-(\d+)/(\d+)", re.ASCII)
 
 
 class PeerFailed(Exception):
-    """This peer cannot give the range; the message says why."""
+    """A peer cannot serve the requested range. The message says why."""
 
 
 @dataclass(frozen=True)
 class BlockDescription:
-    """A block as a datanode that holds it sees it; `size` in bytes."""
+    """A block's size in bytes, checksum and origins, as reported by a datanode that holds it."""
 
     size: int
     crc32c: int
@@ -43,8 +40,10 @@ class BlockDescription:
 async def describe_block(
     session: aiohttp.ClientSession, urls: Sequence[str], block: BlockId, crc32c: int | None = None
 ) -> BlockDescription:
-    """Size and checksum of a block, from the first of `urls` that has it; with `crc32c`, that has one with this
-    checksum. Raises InputOutput where none has."""
+    """Describe a block, using the first datanode in `urls` that holds it (with checksum `crc32c`, if given).
+
+    Raises InputOutput if none does.
+    """
     failures: list[str] = []
     for url in urls:
         try:
@@ -55,7 +54,7 @@ async def describe_block(
                     raise PeerFailed(f"HTTP status {response.status}")
                 found = int(response.headers[routes.HEADER_CRC32C], 16)
                 if crc32c not in (None, found):
-                    raise PeerFailed(f"it has other bytes, with CRC32C {found:08x}")
+                    raise PeerFailed(f"its replica differs, with CRC32C {found:08x}")
                 origins = parse_origins(response.headers.get(routes.HEADER_ORIGIN))
                 return BlockDescription(response.content_length, found, origins)
         except (PeerFailed, InvalidArgument, aiohttp.ClientError, TimeoutError, OSError, KeyError, ValueError) as error:
@@ -64,17 +63,17 @@ async def describe_block(
 
 
 class PeerLacks(PeerFailed):
-    """This peer does not hold the block, or not any more."""
+    """A peer does not hold the block."""
 
 
 async def read_block(
     session: aiohttp.ClientSession, urls: Sequence[str], block: BlockId, start: int, end: int,
     *, unreached: type[DfsError] = InputOutput,
 ) -> AsyncGenerator[bytes, None]:  # fmt: skip
-    """The bytes [start, end) of `block`, in pieces, from the first of `urls` (datanodes' own) that has them.
+    """Yield bytes [start, end) of `block` in chunks, from the first datanode in `urls` that holds it.
 
-    Where one breaks off, the next goes on at that byte. Raises InputOutput where none is left; `unreached` instead
-    where the connection to one has failed, which may have the bytes all the same.
+    If a datanode fails, the next one continues at the same byte. If all fail, raises InputOutput, or `unreached` if any
+    failure was a connection error, since that datanode may still have the data.
     """
     position = start
     kind: type[DfsError] = InputOutput
@@ -93,7 +92,7 @@ async def read_block(
             if isinstance(error, aiohttp.ClientConnectionError | OSError):
                 kind = unreached
             if isinstance(error, PeerLacks):
-                continue  # no news for an operator: the namenode's knowledge is a second old
+                continue  # not worth a warning: the namenode's block locations can be a second old
             log.warning(event("peer failed", block=format_block(block), peer=url, at=position, reason=reason))
     if position < end:
         tried = "; ".join(failures) or "no datanode has it"
@@ -110,7 +109,7 @@ async def _read_from(
         timeout=PEER_TIMEOUT,
     ) as response:
         if response.status != 206:
-            # Bounded: whatever answers there may not be a datanode.
+            # Limit the read, because the server may not be a datanode.
             error = messages.decode_error(await response.content.read(4096), response.status)
             raise PeerLacks(str(error)) if isinstance(error, NotFound) else PeerFailed(str(error))
         match = _CONTENT_RANGE.fullmatch(response.headers.get("Content-Range", ""))
@@ -119,8 +118,8 @@ async def _read_from(
         left = end - start
         async for piece in response.content.iter_any():
             if len(piece) > left:
-                raise PeerFailed("sent more than it was asked for")
+                raise PeerFailed("sent more bytes than requested")
             left -= len(piece)
             yield piece
         if left:
-            raise PeerFailed(f"broke off {left} bytes before the end")
+            raise PeerFailed(f"the response ended {left} bytes early")

@@ -1,9 +1,8 @@
-"""What a browser may do here for the pages in it.
+"""Protection against cross-site requests and DNS rebinding.
 
-A browser sends requests for any page that somebody has open in it: also for a page of another site, and for one whose
-name its owner has made point to this server (DNS rebinding), which to the browser is then of the same site as we are.
-So a browser changes nothing for pages of other sites, and gets nothing by a name that is none of ours. Programs are
-their users' own, and may use any name that leads here from another machine.
+Any open page can make a browser send requests here, and an attacker can point their own domain at this server so that
+their page counts as same-origin. So browsers may not make changes for other origins, and may use only known host names.
+Other clients may use any host name when they connect from another machine.
 """
 
 from __future__ import annotations
@@ -25,15 +24,17 @@ from dfslib.transfer.http_errors import Handler
 from dfslib.wire import routes
 
 _PRIVATE: Final = ("localhost", "local", "internal", "home.arpa")
-"""Top of names that nobody can register (RFC 6761, 6762, 8375; ICANN for `internal`)."""
+"""Domain suffixes that nobody can register (RFC 6761, 6762, 8375; ICANN for `internal`)."""
 
 
 class HostNames:
-    """The names by which browsers may reach this server: addresses, names without a dot, names of this machine, of the
-    network that it is in, and those that the operator gives."""
+    """The host names by which browsers may reach this server.
+
+    These are IP addresses, names without a dot, this machine's names, names in its local domains, and configured names.
+    """
 
     def __init__(self, given: Iterable[str], learned: Callable[[], Iterable[str]] = tuple) -> None:
-        """`given`: names. `learned`: URLs, known only later, whose hosts count as well."""
+        """Allow the names in `given`, and the hosts of the URLs that `learned` returns at the time of a request."""
         hosts, domains = _of_machine()
         self._names: Final = {*hosts, *(name.lower() for name in given)}
         self._domains: Final = tuple(f".{domain}" for domain in (*_PRIVATE, *domains))
@@ -41,26 +42,26 @@ class HostNames:
         self._is_fixed: Final = lru_cache(maxsize=1024)(self._find)
 
     def has(self, host: str) -> bool:
-        """`host`: as in the header of that name, perhaps with a port."""
+        """Return whether `host`, a Host header with an optional port, is allowed."""
         return self._is_fixed(host) or hostname(host) in {hostname(urlsplit(url).netloc) for url in self._learned()}
 
     def _find(self, host: str) -> bool:
         name = hostname(host)
-        # What ends in a number is an address, also 127.1, to browsers and to the system alike.
+        # Browsers and the system both treat a name that ends in a number, such as 127.1, as an address.
         is_address = ":" in name or name.rpartition(".")[2].isdigit()
         return "." not in name or is_address or name in self._names or name.endswith(self._domains)
 
 
 def hostname(host: str) -> str:
-    """Without the port, in lower case; empty where there is none."""
+    """Return the lower-case host name of a Host header, without the port, or "" if it has none."""
     try:
         return (urlsplit(f"//{host}").hostname or "").rstrip(".")
     except ValueError:
-        return "."  # nobody's name
+        return "."  # matches no allowed name
 
 
 def guard(names: HostNames, origins: Origins) -> Middleware:
-    """The middleware that refuses, with AccessDenied, what a browser asks for others than `origins`."""
+    """Return middleware that raises AccessDenied for unknown host names and for changes from disallowed origins."""
 
     @web.middleware
     async def guarded(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -68,35 +69,35 @@ def guard(names: HostNames, origins: Origins) -> Middleware:
         host = headers.get("Host", "")
         if not names.has(host) and (is_browser(headers) or is_on_loopback(request.transport)):
             raise AccessDenied(
-                f"{host!r} is no name of this server: a page of another site may have been pointed here. Where it is "
-                "one, name it in DFS_ALLOWED_HOSTS"
+                f"{host!r} is not a known name of this server, and is refused to prevent DNS rebinding. If the name "
+                "is correct, add it to DFS_ALLOWED_HOSTS"
             )
         if (permission := origins.permit(request)) is not None:
             return permission
         changes = request.method not in routes.SAFE_METHODS or request.path == routes.SESSION
         if changes and is_foreign(headers) and not origins.allow(request):
-            raise AccessDenied("a page of another site cannot do this")
+            raise AccessDenied("a page of another site may not make this request: its origin is not allowed")
         return await handler(request)
 
     return guarded
 
 
 def is_browser(headers: Mapping[str, str]) -> bool:
-    """Browsers send Sec-Fetch-Site to secure addresses and to localhost only."""
+    """Return whether a request comes from a browser. Sec-Fetch-Site is sent only to HTTPS and to localhost."""
     return "Sec-Fetch-Site" in headers or "Origin" in headers or headers.get("User-Agent", "").startswith("Mozilla")
 
 
 def is_foreign(headers: Mapping[str, str]) -> bool:
-    """Whether a page of another origin is behind the request, as its browser tells."""
+    """Return whether the browser's headers show that a page of another origin made the request."""
     site = headers.get("Sec-Fetch-Site")
     if site is not None:
-        return site not in ("same-origin", "none")  # none: the user, and no page
+        return site not in ("same-origin", "none")  # none: the user entered the address
     origin = headers.get("Origin")
     return origin is not None and origin.partition("://")[2].lower() != headers.get("Host", "").lower()
 
 
 def is_on_loopback(transport: Any) -> bool:
-    """Whether the connection came from this machine to itself."""
+    """Return whether the connection was made to a loopback address."""
     address = transport.get_extra_info("sockname") if transport is not None else None
     if not isinstance(address, tuple):
         return False
@@ -105,7 +106,7 @@ def is_on_loopback(transport: Any) -> bool:
 
 
 def _of_machine() -> tuple[set[str], set[str]]:
-    """Names that the machine knows without asking anybody, and the domains that it looks for short names in."""
+    """Return this machine's host names and DNS search domains, without a network lookup."""
     names = {socket.gethostname().lower()}
     domains: set[str] = set()
     for words in _lines(Path("/etc/hosts")):
@@ -117,7 +118,7 @@ def _of_machine() -> tuple[set[str], set[str]]:
 
 
 def _lines(path: Path) -> list[list[str]]:
-    """The words of each line, in lower case, without comments; none where the file cannot be read."""
+    """Return the lower-case words of each line, without comments. An unreadable file counts as empty."""
     try:
         text = path.read_text(errors="replace")
     except OSError:

@@ -1,4 +1,4 @@
-"""Answers that are text, made smaller for those who unpack them: browsers, and `curl --compressed`."""
+"""Compress text responses for clients that accept gzip, such as browsers and `curl --compressed`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ R = TypeVar("R", bound=web.StreamResponse)
 
 
 def compressed(request: web.Request, response: R) -> R:
-    """The answer, which has not begun. Peers and the client of DFS ask for no compression: it costs the server time."""
+    """Enable gzip on an unsent response if the request accepts it. DFS's own clients do not, to save server CPU."""
     response.headers.add("Vary", "Accept-Encoding")
     if "gzip" in request.headers.get("Accept-Encoding", ""):
         response.enable_compression(ContentCoding.gzip)

@@ -1,6 +1,6 @@
-"""What a GET or HEAD of some content is answered with: conditions, ranges, headers (RFC 9110, 13 and 14).
+"""Plan the response to a GET or HEAD of content: conditions, ranges and headers (RFC 9110, 13 and 14).
 
-Where the bytes come from, and how they are sent, is the server's.
+The caller reads and sends the bytes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from dfslib.wire.ranges import ByteRange, parse_ranges
 
 
 class Planned(NamedTuple):
-    """`parts`: one behind the other, ranges of the content, and bytes that stand between them."""
+    """A response still to be sent. Its body is `parts` in order: ranges of the content, and multipart delimiters."""
 
     status: int
     headers: Mapping[str, str]
@@ -33,8 +33,10 @@ def plan(
     own_headers: Mapping[str, str],
     new_boundary: Callable[[], str],
 ) -> Planned | web.Response:
-    """All of a content of `size` bytes, the ranges asked for, or the whole answer where none of it is to be sent: 304,
-    416, or to HEAD. Raises ConditionFailed."""
+    """Plan the response for content of `size` bytes, either whole or in the requested ranges.
+
+    Returns a finished response if no content is to be sent (304, 416 or HEAD). Raises ConditionFailed.
+    """
     headers = {"ETag": selected.etag, "Accept-Ranges": "bytes", "Content-Type": OCTETS, **own_headers}
     if selected.mtime_ns is not None:
         headers["Last-Modified"] = http_date(selected.mtime_ns)

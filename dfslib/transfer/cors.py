@@ -1,4 +1,4 @@
-"""Which pages of other origins may use a server, and how browsers are told (https://fetch.spec.whatwg.org/#http-cors-protocol)."""
+"""CORS: which other origins may use a server (https://fetch.spec.whatwg.org/#http-cors-protocol)."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from aiohttp import web
 from dfslib.wire import routes
 
 _METHODS: Final = "GET, HEAD, PUT, POST, DELETE"
-_KEPT_S: Final = 600
-"""For how long a browser may remember a permission."""
+_MAX_AGE_S: Final = 600
+"""How long a browser may cache a preflight response."""
 _SIGNED: Final = (f"{routes.FILES}/", f"{routes.TREES}/", f"{routes.EXPORTS}/")
-_SHOWN: Final = ", ".join(
+_EXPOSED_HEADERS: Final = ", ".join(
     (
         "Accept-Ranges", "Content-Disposition", "Content-Range", "ETag", "Location", "Retry-After",
         *(value for name, value in vars(routes).items() if name.startswith("HEADER_")),
@@ -22,10 +22,10 @@ _SHOWN: Final = ", ".join(
 
 
 def _is_signed_read(request: web.Request) -> bool:
-    """Whether the request reads, or asks whether it may read, a URL that the namenode has redirected to.
+    """Return whether the request reads a signed URL, or is the preflight for such a read.
 
-    A datanode cannot know under which names and proxies the web page runs, and need not: these routes serve nothing
-    without a valid signature, and a page of another site gets none, because it may not follow the namenode's redirect.
+    A datanode does not know the web page's origin, and does not need to. These routes serve nothing without a valid
+    signature, and another site's page cannot get one, because it may not follow the namenode's redirect.
     """
     method = request.method
     if method == "OPTIONS":
@@ -35,15 +35,17 @@ def _is_signed_read(request: web.Request) -> bool:
 
 
 class Origins:
-    """`given`: origins such as `https://app.example.org`, or `*` for all. `honours_passes`: for datanodes and
-    exporters, which let any page read a signed URL."""
+    """A server's CORS policy. `given` lists allowed origins, such as `https://app.example.org`, or `*` for all.
+
+    `honours_passes` lets any origin read a signed URL; datanodes and exporters set it.
+    """
 
     def __init__(self, given: Collection[str], *, honours_passes: bool = False) -> None:
         self._given = given
         self._honours_passes = honours_passes
 
     def allow(self, request: web.Request) -> bool:
-        """Whether the page behind a request may see what is answered, and change something."""
+        """Return whether the request's origin may read responses and make changes."""
         origin = request.headers.get("Origin", "")
         if not origin:
             return False
@@ -52,16 +54,16 @@ class Origins:
         )
 
     async def tell(self, request: web.Request, response: web.StreamResponse) -> None:
-        """For `on_response_prepare`."""
+        """Add CORS headers for an allowed origin. This is an `on_response_prepare` handler."""
         if self.allow(request):
             response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
-            response.headers["Access-Control-Expose-Headers"] = _SHOWN
+            response.headers["Access-Control-Expose-Headers"] = _EXPOSED_HEADERS
             response.headers.add("Vary", "Origin")
 
     def permit(self, request: web.Request) -> web.Response | None:
-        """The answer to a browser that asks whether it may send a request; None where it asks no such thing."""
+        """Return the response to a CORS preflight request, or None for any other request."""
         if request.method != "OPTIONS" or "Access-Control-Request-Method" not in request.headers:
             return None
         asked = request.headers.get("Access-Control-Request-Headers", "")
-        permission = {"Access-Control-Allow-Methods": _METHODS, "Access-Control-Max-Age": str(_KEPT_S)}
+        permission = {"Access-Control-Allow-Methods": _METHODS, "Access-Control-Max-Age": str(_MAX_AGE_S)}
         return web.Response(status=204, headers=permission | ({"Access-Control-Allow-Headers": asked} if asked else {}))

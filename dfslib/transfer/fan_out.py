@@ -1,8 +1,8 @@
-"""Fan-out: one block to several datanodes at once, through bounded queues.
+"""Write one block to several datanodes concurrently, through bounded queues. There are no retries.
 
-A datanode that fails, or makes no progress for the stall timeout, is dropped and the rest go on; so is one that
-is far behind enough others. How many are enough is the caller's decision. A replica counts only if the datanode
-answered, after its fsync, with the very size and checksum that were sent. Retries nothing.
+A datanode is dropped, and the others continue, if it fails, makes no progress for the stall timeout, or falls far
+behind while enough others keep up. The caller decides how many are enough. A replica counts only if the datanode
+confirms, after its fsync, the size and checksum that were sent.
 """
 
 from __future__ import annotations
@@ -29,19 +29,20 @@ log = logging.getLogger("dfs.fanout")
 
 _QUEUE_BYTES: Final = 8 << 20
 """How far the fastest datanode may be ahead of the slowest; the queues share their buffers."""
-_SYNC_PATIENCE: Final = 6
-"""Stall timeouts that even the first datanode may take from the last byte to its answer: a full block's
-fsync on a busy disk."""
+_SYNC_TIMEOUT_FACTOR: Final = 6
+"""How many stall timeouts to wait for the first confirmation, which may need a full block's fsync on a busy disk."""
 _LEAST_GRACE_S: Final = 1.0
 _GRACE_FACTOR: Final = 4
-"""Datanodes share disks, networks and processors with others: a few times slower than the fastest is normal. But one
-alone never holds up a write for longer than it takes without it, or _LEAST_GRACE_S."""
-_LOOK_EVERY_S: Final = 0.25
-"""While a datanode is waited for: whether the others have gone ahead, or it is gone."""
+"""How many times slower than the fastest datanode the others may be, since they share hardware with other work.
+
+One datanode still never delays a write by more than the write takes without it, or _LEAST_GRACE_S if that is longer.
+"""
+_POLL_INTERVAL_S: Final = 0.25
+"""While waiting for a datanode, how often to check whether it has died or the others are ahead."""
 
 
 class Recipient(NamedTuple):
-    """`writing`: the pass to be shown there; "": none."""
+    """A target datanode. `writing` is the access token for the write, or "" for none."""
 
     node: NodeId
     url: str
@@ -53,8 +54,11 @@ def _is_never_gone(_: NodeId) -> bool:
 
 
 class Patience(NamedTuple):
-    """How long a write waits for datanodes. Once `enough` have the block, or are waiting for its next bytes, the others
-    have little time left. `is_gone`: whether a datanode is not worth waiting for any more."""
+    """How long a write waits for datanodes.
+
+    Once `enough` datanodes have stored the block, or are waiting for more data, the rest get only a short grace period.
+    `is_gone` returns True for a datanode that is no longer worth waiting for.
+    """
 
     stall_timeout_s: float
     enough: int
@@ -62,8 +66,11 @@ class Patience(NamedTuple):
 
 
 class Delivery(NamedTuple):
-    """A block and where it is to go. `home`: the target that readers are sent to first, which keeps it cached.
-    `sync`: on disk before it counts; else in the datanode's memory, until it is told to sync."""
+    """A block and the datanodes to write it to.
+
+    `home` is the target that readers try first, which keeps the block cached. With `sync`, a replica counts once it is
+    on disk; otherwise it may stay in the datanode's memory until a sync is requested.
+    """
 
     block: BlockId
     targets: Sequence[Recipient]
@@ -74,16 +81,18 @@ class Delivery(NamedTuple):
 
 
 class Here(NamedTuple):
-    """The target that is this very process: takes the bytes as they come."""
+    """A target in this process. `store` consumes the block's chunks directly, without HTTP."""
 
     node: NodeId
     store: Callable[[AsyncIterator[bytes]], Awaitable[BlockBody]]
 
 
 class FanOutResult(NamedTuple):
-    """What became of one block. `failures` names each datanode that did not store it, and why; `slow` those
-    among them that nothing else was wrong with; `left_behind` those of these that were dropped only since enough others
-    were ahead."""
+    """The outcome of writing one block.
+
+    `failures` has the error of each datanode that did not store it. `slow` lists those that only timed out, and
+    `left_behind` those of them that were dropped because enough others were ahead.
+    """
 
     block: BlockId
     size: int
@@ -99,40 +108,44 @@ async def fan_out(client: BlockClient, delivery: Delivery, data: bytes) -> FanOu
     size, checksum = len(data), crc32c(data)
     headers = _headers(delivery) | {routes.HEADER_CRC32C: f"{checksum:08x}"}
     tasks = {
-        target.node: asyncio.create_task(client.put(target.url, delivery.block, [data], headers | _pass(target)))
+        target.node: asyncio.create_task(client.put(target.url, delivery.block, [data], headers | _auth_header(target)))
         for target in delivery.targets
     }
     return await _gather(delivery.block, size, checksum, tasks, delivery.patience, asyncio.get_running_loop().time())
 
 
 class FanOut:
-    """A block that is sent while it arrives: `send` its bytes in order, then `finish`, or `abort`."""
+    """A streaming write of one block. Call `send` for each chunk in order, then `finish` or `abort`."""
 
     def __init__(self, client: BlockClient, delivery: Delivery, size: int | None, here: Here | None = None) -> None:
-        """`size` is the block's length where it is known beforehand."""
+        """Start a request to each target. `size` is the block's length, or None if it is not known yet."""
         self.block = delivery.block
         self.size = 0
         self.crc32c = 0
-        """Of what was sent so far."""
+        """The checksum of the bytes sent so far."""
         self._patience = delivery.patience
         self._stalled: list[NodeId] = []
         self._left_behind: list[NodeId] = []
         self._began_s = asyncio.get_running_loop().time()
         self._held_up_s = dict.fromkeys((target.node for target in delivery.targets), 0.0)
-        """How long enough others have waited for each datanode."""
+        """How long each datanode has delayed the write while enough others were ready."""
         self._queues = {target.node: _Queue() for target in delivery.targets}
         headers = _headers(delivery)
         self._tasks: dict[NodeId, asyncio.Task[BlockBody]] = {}
         for target in delivery.targets:
-            own = headers | _pass(target) | ({routes.HEADER_CACHED: "true"} if target.node == delivery.home else {})
+            own = (
+                headers
+                | _auth_header(target)
+                | ({routes.HEADER_CACHED: "true"} if target.node == delivery.home else {})
+            )
             put = partial(client.put_stream, target.url, self.block, size=size, headers=own)
             store = here.store if here is not None and here.node == target.node else put
             self._tasks[target.node] = asyncio.create_task(self._queues[target.node].feed(store))
 
     async def send(self, chunk: bytes) -> None:
-        """Queue the next bytes for every datanode still in; returns when the slowest has room for them.
+        """Queue a chunk for every remaining datanode, waiting until the slowest has space for it.
 
-        Raises Unavailable once none is left.
+        Raises Unavailable if no datanode remains.
         """
         self.crc32c = crc32c(chunk, self.crc32c)
         self.size += len(chunk)
@@ -145,11 +158,11 @@ class FanOut:
             raise Unavailable("every datanode failed during the write")
 
     async def _offer_again(self, node: NodeId, queue: _Queue, chunk: bytes) -> bool:
-        """Wait until a datanode has room for the chunk. False where it is to be left out."""
+        """Wait until a datanode's queue accepts the chunk. Return False if the datanode should be dropped."""
         loop = asyncio.get_running_loop()
         began_s = seen_s = loop.time()
         while not queue.offer(chunk):
-            await queue.wait_for_room(_LOOK_EVERY_S)
+            await queue.wait_for_space(_POLL_INTERVAL_S)
             now_s = loop.time()
             if sum(other.is_ahead for other in self._queues.values()) >= self._patience.enough:
                 self._held_up_s[node] += now_s - seen_s
@@ -162,7 +175,7 @@ class FanOut:
         return True
 
     def _took_s(self, without: NodeId) -> float:
-        """How long the write has taken, but for the time that a datanode has held it up."""
+        """Return the write's duration so far, excluding the delay caused by the datanode `without`."""
         return asyncio.get_running_loop().time() - self._began_s - self._held_up_s[without]
 
     async def finish(self) -> FanOutResult:
@@ -174,14 +187,14 @@ class FanOut:
         return result._replace(slow=(*result.slow, *self._stalled), left_behind=tuple(self._left_behind))
 
     async def abort(self) -> None:
-        """Break off; the datanodes keep nothing of a body that was cut."""
+        """Cancel all requests. Datanodes discard an incomplete body."""
         for task in self._tasks.values():
             task.cancel()
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
 
 class _Queue:
-    """Chunks for one datanode, bounded in bytes; abandoned when its request has ended."""
+    """A queue of chunks for one datanode, bounded in bytes. It is abandoned when its request ends."""
 
     def __init__(self) -> None:
         self._chunks: deque[bytes] = deque()
@@ -189,10 +202,10 @@ class _Queue:
         self._closed = False
         self._abandoned = False
         self._filled = asyncio.Event()
-        self._room = asyncio.Event()
+        self._has_space = asyncio.Event()
 
     def offer(self, chunk: bytes) -> bool:
-        """Queue a chunk if there is room; an abandoned queue swallows it."""
+        """Queue a chunk, or return False if the queue is full. An abandoned queue discards it and returns True."""
         if self._abandoned:
             return True
         if self._bytes >= _QUEUE_BYTES:
@@ -204,15 +217,15 @@ class _Queue:
 
     @property
     def is_ahead(self) -> bool:
-        """Whether the datanode is about to wait for what comes next."""
+        """Whether the datanode is keeping up: its queue is less than half full."""
         return not self._abandoned and self._bytes < _QUEUE_BYTES // 2
 
-    async def wait_for_room(self, timeout_s: float) -> None:
-        """Return when something was taken out, or after the time."""
-        self._room.clear()
+    async def wait_for_space(self, timeout_s: float) -> None:
+        """Wait until a chunk is removed or the timeout expires."""
+        self._has_space.clear()
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                await self._room.wait()
+                await self._has_space.wait()
 
     def close(self) -> None:
         self._closed = True
@@ -225,7 +238,7 @@ class _Queue:
             self._abandoned = True
             self._chunks.clear()
             self._bytes = 0
-            self._room.set()
+            self._has_space.set()
 
     async def _drain(self) -> AsyncIterator[bytes]:
         while True:
@@ -233,7 +246,7 @@ class _Queue:
                 chunk = self._chunks.popleft()
                 self._bytes -= len(chunk)
                 if self._bytes < _QUEUE_BYTES:
-                    self._room.set()
+                    self._has_space.set()
                 yield chunk
             if self._closed:
                 return
@@ -248,7 +261,7 @@ def _headers(delivery: Delivery) -> dict[str, str]:
     return headers
 
 
-def _pass(target: Recipient) -> dict[str, str]:
+def _auth_header(target: Recipient) -> dict[str, str]:
     return {routes.HEADER_PASS: target.writing} if target.writing else {}
 
 
@@ -260,15 +273,15 @@ async def _gather(
     patience: Patience,
     began_s: float,
 ) -> FanOutResult:
-    """`began_s`: when the write began, on the loop's clock."""
+    """Wait for the datanodes' confirmations, drop late ones and return the result. `began_s` is in loop time."""
     loop = asyncio.get_running_loop()
     started = loop.time()
-    deadline = started + patience.stall_timeout_s * _SYNC_PATIENCE
+    deadline = started + patience.stall_timeout_s * _SYNC_TIMEOUT_FACTOR
     waiting = set(tasks.values())
     stored_count = 0
     try:
         while waiting and deadline > loop.time():
-            timeout_s = min(_LOOK_EVERY_S, deadline - loop.time())
+            timeout_s = min(_POLL_INTERVAL_S, deadline - loop.time())
             done, waiting = await asyncio.wait(waiting, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
             for node, task in tasks.items():
                 if task in waiting and patience.is_gone(node):
@@ -299,7 +312,7 @@ async def _gather(
 
 
 def _failure(task: asyncio.Task[BlockBody], size: int, checksum: int) -> DfsError | None:
-    """Why a datanode's answer does not count, or None if it does."""
+    """Return why a datanode's write failed, or None if it confirmed the right size and checksum."""
     if task.cancelled():
         return Unavailable("no progress within the stall timeout")
     error = task.exception()

@@ -1,4 +1,4 @@
-"""Failures as answers, alike for every server: our JSON, the code as a header, the traceback in the log."""
+"""Turn exceptions into HTTP responses for all servers: a JSON body, the code in a header, and a logged traceback."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ log = logging.getLogger("dfs.http")
 
 _JSON: Final = "application/json"
 _CLIENT_GONE: Final = 499
-"""Never seen by anyone; what is counted for a request whose client did not wait for the end."""
+"""The status counted for a request whose client disconnected. It is never sent."""
 
 _DISCARDED_MAX: Final = 64 << 10
-"""Of a body that nobody wants, with which a connection is still worth keeping."""
+"""The largest unread request body that is drained to keep the connection open."""
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 Listener = Callable[[web.Request, web.StreamResponse], None]
 
 
 def error_response(error: DfsError, headers: dict[str, str] | None = None, status: int = 0) -> web.Response:
-    """An error as JSON, and in headers too, because an answer to HEAD has no body."""
+    """Build an error response. The error is in the headers as well as the JSON body, because HEAD has no body."""
     challenge = {"WWW-Authenticate": 'Bearer realm="dfs"'} if error.http_status == 401 else {}  # RFC 9110, 11.6.1
     later = {"Retry-After": "1"} if isinstance(error, Unavailable) else {}
     if isinstance(error, LimitReached):
@@ -44,15 +44,15 @@ def error_response(error: DfsError, headers: dict[str, str] | None = None, statu
 
 
 def in_doubt(text: str) -> web.Response:
-    """To a change that may be done or not. It is none of DFS's own answers: clients take it for a lost one."""
+    """Build the response for a change with an unknown outcome: a plain 502, which clients treat as a lost response."""
     return web.Response(status=502, text=f"{text}\n")
 
 
 def answering(*listeners: Listener) -> Middleware:
-    """The middleware that makes our JSON of every failure, and tells the listeners of each answer. An unforeseen one is
-    logged with its traceback and is EIO outside.
+    """Return middleware that turns exceptions into JSON errors and calls `listeners` with every response.
 
-    Where the answer comes before the body, it says that the connection ends: a client that sees it stops sending.
+    An unexpected exception is logged with its traceback and reported as EIO. If a long request body is still unread,
+    the response closes the connection, so that the client stops sending.
     """
 
     @web.middleware
@@ -84,7 +84,7 @@ def _show_to_person(request: web.Request, response: web.StreamResponse) -> None:
 
 
 def _is_long(request: web.Request) -> bool:
-    """Whether the rest of the body may be long, or never come because the client waits for leave to send it."""
+    """Return whether the request body may be long, or may never come because the client awaits `100 Continue`."""
     length = request.content_length
     return length is None or length > _DISCARDED_MAX or "Expect" in request.headers
 
@@ -94,20 +94,20 @@ def _of_failure(request: web.Request, error: Exception) -> web.Response:
         return error_response(error)
     if isinstance(error, web.HTTPException):
         return _of_http(request, error)
-    if isinstance(error, ConnectionError):  # the client has gone, or was cut off on purpose: nobody to answer
+    if isinstance(error, ConnectionError):  # the client disconnected or was dropped on purpose
         log.debug(event("connection ended", method=request.method, path=request.path, error=error))
         if request.transport is not None:
             request.transport.abort()
         return web.Response(status=_CLIENT_GONE)
-    told = event("request failed", method=request.method, path=request.path, reason=repr(error))
-    log.error(told, exc_info=traceback_of(error))
+    line = event("request failed", method=request.method, path=request.path, reason=repr(error))
+    log.error(line, exc_info=traceback_of(error))
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return error_response(NoSpace("the server's disk is full"))
-    return error_response(InputOutput(f"unforeseen {type(error).__name__}; the server's log tells more"))
+    return error_response(InputOutput(f"unexpected {type(error).__name__}; see the server's log for details"))
 
 
 def _of_http(request: web.Request, error: web.HTTPException) -> web.Response:
-    """aiohttp's own refusals: no such route, no such method, a body too large for what asked for it."""
+    """Convert one of aiohttp's own errors, such as an unknown route, a wrong method or an oversized body."""
     if error.status == 404:
         return error_response(NoSuchAddress("there is no such address", request.path))
     headers = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}

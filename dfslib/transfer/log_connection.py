@@ -1,4 +1,4 @@
-"""The connection over which a datanode is sent the namenode's latest commits (wire/log.py)."""
+"""The WebSocket over which the namenode sends its latest commits to a datanode's standby log (see wire/log.py)."""
 
 from __future__ import annotations
 
@@ -20,28 +20,28 @@ class LogConnection:
         self._socket = socket
         self._patience = Patience()
 
-    async def send(self, batch: Batch, patience_s: float) -> None:
-        """Return once it is on the datanode's disk. Raises Unavailable where it says no, or nothing for so long."""
+    async def send(self, batch: Batch, timeout_s: float) -> None:
+        """Send a batch and wait until it is on the datanode's disk. Raises Unavailable on a refusal or timeout."""
         try:
-            with self._patience.of(patience_s):
+            with self._patience.of(timeout_s):
                 await self._socket.send_bytes(encode(batch))
                 answer = await self._socket.receive()
         except TimeoutError:
-            raise Unavailable(f"no answer for {patience_s:g} s") from None
+            raise Unavailable(f"no answer for {timeout_s:g} s") from None
         except (aiohttp.ClientError, OSError) as error:
             raise Unavailable(why_no_answer(error)) from error
         if answer.type is not aiohttp.WSMsgType.BINARY:
-            raise Unavailable(f"the datanode has ended the connection: {answer.extra or 'without a word'}")
+            raise Unavailable(f"the datanode closed the connection: {answer.extra or 'no reason given'}")
 
 
 @asynccontextmanager
-async def open_log(session: PeerSession, url: str, patience_s: float) -> AsyncIterator[LogConnection]:
-    """`url`: the datanode's. Raises Unavailable."""
+async def open_log(session: PeerSession, url: str, timeout_s: float) -> AsyncIterator[LogConnection]:
+    """Connect to the standby log of the datanode at `url`. Raises Unavailable."""
     try:
-        async with asyncio.timeout(patience_s):
+        async with asyncio.timeout(timeout_s):
             socket = await session.ws_connect(url.rstrip("/") + routes.LOG)
     except TimeoutError:
-        raise Unavailable(f"no connection within {patience_s:g} s") from None
+        raise Unavailable(f"no connection within {timeout_s:g} s") from None
     except (aiohttp.ClientError, OSError) as error:
         raise Unavailable(why_no_answer(error)) from error
     async with socket:

@@ -1,4 +1,4 @@
-"""Files of metadata to and from datanodes. Raises DfsError: what the datanode answered, or Unavailable."""
+"""Transfer metadata archives and log files to and from datanodes. Raises the datanode's DfsError, or Unavailable."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def put_file(
     checksum: int,
     position: Position | None,
 ) -> None:
-    """The file has `size` bytes of this CRC32C, and leads to `position`. Durable on the datanode when it returns."""
+    """Store a metadata file durably on a datanode. `position` is the log position that the file ends at."""
     headers = {routes.HEADER_CRC32C: f"{checksum:08x}", "Content-Length": str(size)}
     if position is not None:
         headers[routes.HEADER_POSITION] = str(position)
@@ -44,7 +44,7 @@ async def put_file(
 
 
 async def get_file(session: PeerSession, url: str, name: str, path: Path) -> None:
-    """Download to `path`; ChecksumMismatch where other bytes arrive than were announced."""
+    """Download a metadata file to `path`. Raises ChecksumMismatch if it arrives corrupted."""
     checksum = 0
     async with _request(session, "GET", _address(url, name)) as answer:
         with path.open("wb") as file:
@@ -57,7 +57,7 @@ async def get_file(session: PeerSession, url: str, name: str, path: Path) -> Non
 
 
 async def get_head(session: PeerSession, url: str, name: str, size: int) -> bytes:
-    """The first `size` bytes, or all of a file that is shorter. Its checksum is not compared."""
+    """Return up to `size` bytes from the start of a metadata file, without verifying its checksum."""
     return await _get_head(session, _address(url, name), size)
 
 
@@ -77,13 +77,13 @@ async def delete_file(session: PeerSession, url: str, name: str) -> None:
 
 
 async def list_log(session: PeerSession, url: str) -> LogFilesBody:
-    """The files that a datanode has of the namenode's log."""
+    """List the files of a datanode's standby log."""
     async with _request(session, "GET", _log_address(url)) as answer:
         return messages.decode(await answer.read(), LogFilesBody)
 
 
 async def get_log(session: PeerSession, url: str, name: str, path: Path) -> None:
-    """Download one of them to `path`; its frames have checksums (wire/log.py)."""
+    """Download a standby log file to `path`. Its frames carry their own checksums (see wire/log.py)."""
     async with _request(session, "GET", _log_address(url, name)) as answer:
         with path.open("wb") as file:
             async for piece in answer.content.iter_chunked(_PIECE_BYTES):
@@ -91,7 +91,7 @@ async def get_log(session: PeerSession, url: str, name: str, path: Path) -> None
 
 
 async def get_log_head(session: PeerSession, url: str, name: str, size: int) -> bytes:
-    """The first `size` bytes of one of them, or all of one that is shorter."""
+    """Return up to `size` bytes from the start of a standby log file."""
     return await _get_head(session, _log_address(url, name), size)
 
 

@@ -1,7 +1,7 @@
-"""Reading one block's file: its footer once, and then any range with its checksums checked.
+"""Read verified ranges from an open block file.
 
-Finding, sharing and closing open blocks is `datanode/store/block_store`'s, and `mount/local_blocks`'s for a mount that
-was given their descriptors.
+Open blocks are looked up, shared and closed by the datanode's block store, or by a mount that received their
+descriptors.
 """
 
 from __future__ import annotations
@@ -28,30 +28,32 @@ from dfslib.transfer.block_file import (
 )
 
 CHECK_BYTES: Final = 512 << 10
-"""Bytes read and checked at a time: what was copied is still in the core's cache for the checksum."""
+"""Bytes read and verified at a time: few enough to still be in the CPU cache for the checksum."""
 _HOT_BYTES: Final = 256 << 10
-"""The same, where the data is kept: it takes twice the room."""
+"""Half of CHECK_BYTES, for reads whose data is kept, which need twice the cache space."""
 _SCATTERED_BYTES: Final = 32 << 10
-"""A read this short is of a reader who wants no more: those who read in order ask for more at a time."""
+"""Reads up to this size count as random access and get no read-ahead. Sequential readers request more."""
 _DIRECT_BYTES: Final = 512 << 10
-"""Reads this long come several at a time, and keep a disk busy without the kernel's reading ahead."""
+"""Reads of this size or more may use O_DIRECT. They arrive several at a time, so they need no read-ahead."""
 _SECTOR_BYTES: Final = 4096
 ROTTEN: Final = frozenset({errno.EIO, errno.EUCLEAN})
-"""Errors of a read that say the disk lost the data, and not that the process lacks something."""
+"""Errnos that mean the disk lost the data, as opposed to the process lacking a resource."""
 
 _local = threading.local()
 
 
 class OpenBlock:
-    """A block's file, open. Safe to read from several threads at once: nothing moves a file position.
+    """An open block file. Reads are thread-safe, because none uses the file position.
 
-    Every reading method raises BadBlock where the file does not hold what its checksums say, and InputOutput
-    where the process cannot read for reasons of its own (out of memory).
+    Read methods raise BadBlock if the data is corrupt, and InputOutput for failures of the process, such as a lack of
+    memory.
     """
 
     def __init__(self, block: BlockId, file: Path | int, disk: Disk) -> None:
-        """Open and read the footer; `file` may be a descriptor, which is its own once this returns. Raises
-        FileNotFoundError, BadBlock or OSError."""
+        """Open a block file and read its footer. If `file` is a descriptor, this object takes ownership of it.
+
+        Raises FileNotFoundError, BadBlock or OSError.
+        """
         self.block = block
         self._disk = disk
         try:
@@ -61,7 +63,7 @@ class OpenBlock:
                 raise BadBlock(f"the disk cannot open it: {error.strerror}") from error
             raise
         self.references = 0
-        """Users at the moment; kept by the store under its lock."""
+        """The number of current users. The store maintains it under its lock."""
         self.cached = False
         self._reads_ahead = True
         try:
@@ -77,17 +79,16 @@ class OpenBlock:
         return self.footer.size
 
     def is_whole(self) -> bool:
-        """Whether the file still has a name and its length: what can be told without reading it. Does not wait
-        for the disk."""
+        """Return whether the file is still linked and has its original size. Does not wait for the disk."""
         status = os.fstat(self.file.fileno())
         return status.st_nlink > 0 and status.st_size == self._file_bytes
 
     def inode(self) -> int:
-        """The file's own number, to tell it from another one that took its name meanwhile."""
+        """Return the file's inode number, to distinguish it from a file that has replaced it."""
         return os.fstat(self.file.fileno()).st_ino
 
     def descriptor(self, flags: int = 0) -> int:
-        """Another one of the same file: whatever is done to it changes nothing here. Raises OSError."""
+        """Reopen the file and return a new descriptor with its own position and flags. Raises OSError."""
         return os.open(f"/proc/self/fd/{self.file.fileno()}", os.O_RDONLY | os.O_CLOEXEC | flags)
 
     def check(self, start: int, end: int) -> None:
@@ -100,7 +101,7 @@ class OpenBlock:
             check_slices(self.footer, position, view)
 
     def read(self, start: int, end: int) -> bytes:
-        """The checked bytes of [start, end)."""
+        """Read and verify bytes [start, end)."""
         low, high = aligned_range(self.footer, start, end)
         buffer = _thread_buffer()
         if high - low <= CHECK_BYTES:
@@ -114,8 +115,10 @@ class OpenBlock:
         return data if len(data) == end - start else data[start - low : end - low]
 
     def lend(self, start: int, end: int, use: Callable[[memoryview], None]) -> None:
-        """`use` is called with the checked bytes of [start, end), and has them no longer than it runs: so they are
-        passed on while the core has them in its cache."""
+        """Call `use` with the verified bytes [start, end), while they are still in the CPU cache.
+
+        The view is valid only during the call.
+        """
         low, high = aligned_range(self.footer, start, end)
         if (view := self._read_past_cache(low, high)) is None:
             view = _thread_buffer(high - low)[: high - low]
@@ -124,15 +127,17 @@ class OpenBlock:
         use(view[start - low : end - low])
 
     def read_if_in_memory(self, start: int, end: int) -> bytes | None:
-        """As `read`, or None where the disk would have to be waited for."""
+        """Like `read`, but return None instead of waiting for the disk."""
         if end - start > CHECK_BYTES - 2 * self.footer.slice_bytes:
             return None
         view = self.look_in_memory(start, end, _thread_buffer())
         return None if view is None else bytes(view)
 
     def look_in_memory(self, start: int, end: int, buffer: memoryview) -> memoryview | None:
-        """The checked bytes of [start, end), within `buffer`, which has room for all slices that they touch; None where
-        the disk would have to be waited for (preadv2(2), RWF_NOWAIT)."""
+        """Read and verify bytes [start, end) from the page cache (RWF_NOWAIT), or return None if they are not cached.
+
+        The result is a view into `buffer`, which must be large enough for all slices that the range touches.
+        """
         low, high = aligned_range(self.footer, start, end)
         self._advise(high - low)
         for position in range(low, high, _HOT_BYTES):
@@ -140,13 +145,13 @@ class OpenBlock:
             try:
                 if self._disk.read_in_memory(self.file.fileno(), view, position) != len(view):
                     return None
-            except OSError:  # not in memory, or a file system that cannot tell: `read` finds out what is wrong
+            except OSError:  # not cached, or RWF_NOWAIT is unsupported; `read` reports real errors
                 return None
             check_slices(self.footer, position, view)
         return buffer[start - low : end - low]
 
     def will_need(self, start: int, end: int) -> None:
-        """Have the disk read these bytes meanwhile: several such reads go on at a time."""
+        """Ask the kernel to prefetch bytes [start, end), so that several disk reads can run concurrently."""
         low, high = aligned_range(self.footer, start, end)
         if low < high:
             self._advise(high - low)
@@ -165,11 +170,13 @@ class OpenBlock:
                     raise BadBlock(f"the file ends at {position + done}")
                 done += count
         except OSError as error:
-            raise self._meaning(error, position + done) from error
+            raise self._read_error(error, position + done) from error
 
     def _read_past_cache(self, start: int, end: int) -> memoryview | None:
-        """A long range that is not in memory, with O_DIRECT: the kernel keeps it as pages of the mount's file, and need
-        not find pages for the block's, too. None where it is to be read as any other."""
+        """Read a long uncached range with O_DIRECT, or return None if a normal read should be used.
+
+        The kernel caches the data as pages of the mounted file, so caching the block file too would waste memory.
+        """
         if not _DIRECT_BYTES <= end - start <= HUGE_PAGE_BYTES or self._is_in_memory(start):
             return None
         if not hasattr(_local, "page"):
@@ -178,12 +185,12 @@ class OpenBlock:
         try:
             with io.FileIO(self.descriptor(os.O_DIRECT)) as direct:
                 count = os.preadv(direct.fileno(), [page[: end - start + -end % _SECTOR_BYTES]], start)
-        except OSError:  # the volume does not take it, or the other way finds out what is wrong
+        except OSError:  # O_DIRECT is unsupported, or the normal read will report the error
             return None
         return page[: end - start] if count >= end - start else None
 
     def _is_in_memory(self, position: int) -> bool:
-        """The kernel fetches the page that is asked for: so what is read a second time gets into its memory."""
+        """Return whether the page at `position` is cached. This also prefetches it, so a second read uses the cache."""
         self._advise(1)
         try:
             return self._disk.read_in_memory(self.file.fileno(), bytearray(1), position) == 1
@@ -191,23 +198,25 @@ class OpenBlock:
             return error.errno != errno.EAGAIN
 
     def _read_new(self, start: int, end: int) -> bytes:
-        """Into memory of its own, which nobody has to fill with zeros first."""
+        """Read into a new bytes object, which avoids zero-filling a buffer first."""
         self._advise(end - start)
         try:
             data = os.pread(self.file.fileno(), end - start, start)
         except OSError as error:
-            raise self._meaning(error, start) from error
+            raise self._read_error(error, start) from error
         if len(data) != end - start:
             raise BadBlock(f"the file ends at {start + len(data)}")
         return data
 
-    def _meaning(self, error: OSError, position: int) -> BadBlock | InputOutput:
+    def _read_error(self, error: OSError, position: int) -> BadBlock | InputOutput:
         if error.errno in ROTTEN:
             return BadBlock(f"the disk cannot read it at {position}: {error.strerror}")
         return InputOutput(f"block {format_block(self.block)} cannot be read: {error}")
 
     def _advise(self, count: int) -> None:
-        """Have the kernel read ahead for long reads only; it does for short ones, too, where it knows what is near."""
+        """Enable read-ahead for long reads only. By default the kernel also reads ahead for short reads near cached
+        pages.
+        """
         reads_ahead = count > _SCATTERED_BYTES
         if reads_ahead is not self._reads_ahead:
             self._reads_ahead = reads_ahead
@@ -227,7 +236,7 @@ class OpenBlock:
 
 
 def _thread_buffer(size: int = CHECK_BYTES) -> memoryview:
-    """At least so much scratch memory of this thread: what is checked need not be kept."""
+    """Return this thread's scratch buffer, with at least `size` bytes."""
     view: memoryview | None = getattr(_local, "buffer", None)
     if view is None or len(view) < size:
         view = _local.buffer = memoryview(bytearray(size))

@@ -1,4 +1,4 @@
-"""The connections of a server to datanodes: one pool a process, which shows there who asks."""
+"""The aiohttp session that a server uses for requests to datanodes: one pool per process, with authentication."""
 
 from __future__ import annotations
 
@@ -18,34 +18,35 @@ from dfslib.wire.messages import decode_error
 PeerSession = aiohttp.ClientSession
 
 _CONNECT_TIMEOUT_S: Final = 5
-"""A datanode on the same network answers in milliseconds, or is away."""
+"""A datanode on the same network connects within milliseconds, or is down."""
 _READ_BUFFER_BYTES: Final = 1 << 20
 _SYNC_TIMEOUT_S: Final = 60
-"""The fsync of whatever a busy disk has queued."""
+"""Long enough for an fsync of everything that a busy disk has queued."""
 
 
 Credentials = Callable[[str, str | None, int | None, str, Mapping[str, str]], Mapping[str, str]]
-"""What is to be shown with a request, as headers: by its method, the host and the port that it goes to, its target, and
-the headers that it has."""
+"""Returns the authentication headers for a request, given its method, host, port, target and headers."""
 
 
 def open_peer_session(
     credentials: Credentials | None = None, tls: ClientTls | None = None, connector: aiohttp.BaseConnector | None = None
 ) -> PeerSession:
-    """A pool without bounds on connections and without overall deadlines: whoever calls watches progress.
+    """Create a session without a connection limit or total timeout; callers must watch for progress themselves.
 
-    Must be called, and the pool closed, inside the running event loop. `connector`: in the place of TCP.
+    Create and close it inside the running event loop. `connector` replaces the default TCP connector.
     """
 
-    async def shown(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    async def authenticate(
+        request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
         url = request.url
         if credentials is not None:
             request.headers.update(credentials(request.method, url.host, url.port, url.raw_path_qs, request.headers))
         answer = await handler(request)
-        # A datanode does not have others do anything in our name.
+        # Never follow redirects: a datanode must not direct our authenticated requests elsewhere.
         if 300 <= answer.status < 400 and answer.status != HTTPStatus.NOT_MODIFIED:
             answer.close()
-            raise aiohttp.ClientConnectionError(f"it answers {answer.status}, and is to answer itself")
+            raise aiohttp.ClientConnectionError(f"it sent a redirect ({answer.status}), which is not allowed")
         return answer
 
     return aiohttp.ClientSession(
@@ -54,13 +55,13 @@ def open_peer_session(
         read_bufsize=_READ_BUFFER_BYTES,
         auto_decompress=False,
         max_field_size=routes.MAX_HEADER_BYTES,
-        cookie_jar=aiohttp.DummyCookieJar(),  # else one peer has headers sent to others, and fills our memory
-        middlewares=(shown,),
+        cookie_jar=aiohttp.DummyCookieJar(),  # otherwise a peer could inject headers for other peers, and fill memory
+        middlewares=(authenticate,),
     )
 
 
 def tls_error_of(error: Exception) -> ssl.SSLError | None:
-    """What is the matter with TLS, where it is that."""
+    """Return the TLS error inside a connection error, or None."""
     inner: BaseException | None = error
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         inner = error.certificate_error
@@ -70,19 +71,19 @@ def tls_error_of(error: Exception) -> ssl.SSLError | None:
 
 
 def why_no_answer(error: Exception) -> str:
-    """What the system says, as `Connection refused`, without what aiohttp puts around it."""
+    """Return a short reason for a failed request, such as `Connection refused`, without aiohttp's wrapping."""
     if (refusal := tls_error_of(error)) is not None:
         return f"it {why}" if (why := why_no_tls(refusal)) else str(refusal)
     if isinstance(error, aiohttp.ClientConnectorError):
         number = error.os_error.errno
-        if number is not None and number > 0:  # those of getaddrinfo(3) are negative, and have words of their own
+        if number is not None and number > 0:  # getaddrinfo(3) errors are negative and have their own messages
             return os.strerror(number)
         return error.os_error.strerror or str(error)
     return str(error) or type(error).__name__
 
 
 async def short_answer(answer: aiohttp.ClientResponse, most: int) -> bytes:
-    """All of a body, however it comes. Raises aiohttp.ClientError, also where it has more than `most` bytes."""
+    """Read a whole response body. Raises aiohttp.ClientError if that fails or the body exceeds `most` bytes."""
     data = bytearray()
     async for piece in answer.content.iter_any():
         data += piece
@@ -92,7 +93,7 @@ async def short_answer(answer: aiohttp.ClientResponse, most: int) -> bytes:
 
 
 async def sync_datanode(session: PeerSession, url: str) -> None:
-    """Have a datanode make all that it acknowledged durable. Raises what it answers, or Unavailable."""
+    """Make a datanode sync all acknowledged writes to disk. Raises the error that it reports, or Unavailable."""
     try:
         timeout = aiohttp.ClientTimeout(total=_SYNC_TIMEOUT_S)
         async with session.post(url.rstrip("/") + routes.SYNC, timeout=timeout) as answer:

@@ -1,4 +1,4 @@
-"""A line of the audit for each request that a server has refused to somebody."""
+"""Write an audit log line for each request that a server denies."""
 
 from __future__ import annotations
 
@@ -21,23 +21,25 @@ _AGAIN_S: Final = 60.0
 def telling_refusals(
     monotonic: Callable[[], float], name: Callable[[web.Request], str] = lambda _: NOBODY_KNOWN
 ) -> Listener:
-    """For `http_errors.answering`. `name`: of who asks."""
+    """Return a listener for the error middleware that audits denied requests. `name` identifies a request's client."""
     unproven = Rate(1 / _AGAIN_S, monotonic, burst_s=0.0)
 
-    def telling(request: web.Request, response: web.StreamResponse) -> None:
+    def audit_refusal(request: web.Request, response: web.StreamResponse) -> None:
         code = response.headers.get(routes.HEADER_ERROR)
-        if code not in _CODES or _is_told_for_whom(request, response):
+        if code not in _CODES or _is_handshake(request, response):
             return
-        # A datanode that waits to be let in asks every few seconds.
+        # Rate-limited, because a datanode that awaits approval retries every few seconds.
         if code != Unproven.code or unproven.take(f"{request.remote} {request.path}", 1, 0.0) <= 0:
             tell("refused", request, name(request), reason=_reason(response))
 
-    return telling
+    return audit_refusal
 
 
-def _is_told_for_whom(request: web.Request, response: web.StreamResponse) -> bool:
-    """Whether it was signed for another process than this one, or for none: the next one is right. So begins each who
-    speaks to a process that has just begun."""
+def _is_handshake(request: web.Request, response: web.StreamResponse) -> bool:
+    """Return whether the request was denied only because it did not name this process's instance id.
+
+    That is the normal first exchange with a newly started process, and the client's next request will be correct.
+    """
     life, _, _ = response.headers.get(routes.HEADER_CHALLENGE, "").partition(" ")
     shown = request.headers.get(routes.HEADER_SIGNATURE, "")
     signature = parse_signature(shown)

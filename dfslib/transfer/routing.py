@@ -1,7 +1,7 @@
-"""The addresses of a server's application, and what every other one is answered with.
+"""Register a server's routes, with handlers for unknown paths and methods.
 
-A client that asks before it sends a body (`Expect: 100-continue`) is answered by aiohttp before a handler has looked at
-the request, also where there is no handler. Here it gets leave only from who reads the body (body.py).
+By default aiohttp answers `Expect: 100-continue` before any handler has checked the request, even if there is no
+handler. Here `100 Continue` is sent only when a handler reads the body (see body.py).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _ANY: Final = "*"
 
 
 def add_routes(app: web.Application, routes: Iterable[web.RouteDef]) -> None:
-    """All routes of the application. Those of one address have to follow on one another."""
+    """Register all of the application's routes. Routes with the same path must be adjacent."""
     for route in routes:
         web.RouteDef(
             route.method, route.path, route.handler, {**route.kwargs, "expect_handler": decide_later}
@@ -30,14 +30,13 @@ def add_routes(app: web.Application, routes: Iterable[web.RouteDef]) -> None:
 
 
 def declared_path(request: web.Request) -> str | None:
-    """The address as it is declared (wire/api.py); None where the request has but refusals: there is no such
-    address, or not with this method."""
+    """Return the request's route pattern as declared in wire/api.py, or None for an unknown path or method."""
     route = request.match_info.route
     return None if route.method == _ANY or route.resource is None else route.resource.canonical
 
 
 async def decide_later(_: web.Request) -> None:
-    """Neither 100 nor a refusal yet: who reads the body gives leave to send it (body.py)."""
+    """Ignore the Expect header for now. `body.accept_body` sends `100 Continue` later."""
 
 
 def _refuse_method(allowed: set[str]) -> Handler:

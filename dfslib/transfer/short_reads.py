@@ -1,7 +1,7 @@
-"""Short reads from one datanode, those that come at the same time together.
+"""Batch concurrent short reads from one datanode.
 
-One request is under way at a time. What comes meanwhile waits for its answer, and goes with the next one: so a read
-that comes alone is not held up, and the busier everybody is, the less a read costs on both sides.
+One request is in flight at a time, and reads that arrive meanwhile share the next one. A lone read is therefore not
+delayed, and the cost per read falls as the load rises.
 """
 
 from __future__ import annotations
@@ -21,34 +21,37 @@ _CONTENT_RANGE: Final = re.compile(rb"bytes (\d+)-(\d+)/(\d+)")
 
 class PendingRead(Protocol):
     def give_up(self) -> None:
-        """Nobody wants the answer any more; nobody is told one."""
+        """Cancel the read. Its callback is not called."""
 
     def watch(self) -> None:
-        """From now on, fail with Unavailable where nothing comes for STALL_TIMEOUT_S."""
+        """Start the stall timer: the read fails with Unavailable after STALL_TIMEOUT_S without progress."""
 
 
 class ReadLine:
-    """`take` gives a connection if there is one at hand, `give_back` gets it with its answer. `request`: the head of
-    one, from method, path and header lines."""
+    """The queue of short reads for one datanode.
+
+    `take` returns an idle connection or None. `release` gets the connection back, with its response. `request` formats
+    a request from a method, a path and header lines.
+    """
 
     def __init__(
         self,
         url: str,
         take: Callable[[], Connection | None],
-        give_back: Callable[[Connection, DatanodeAnswer], None],
+        release: Callable[[Connection, DatanodeAnswer], None],
         request: Callable[[str, str, str], bytes],
     ) -> None:
         self.url = url
         self._take = take
-        self._give_back = give_back
+        self._release = release
         self._request = request
         self._waiting: deque[_Read] = deque()
-        self._under_way: _Together | None = None
+        self._in_flight: _Batch | None = None
 
     def begin(self, wanted: BlockRange, done: Callable[[bytearray | DfsError], None]) -> PendingRead | None:
-        """None where there is no connection. `done` is called later and once."""
+        """Start or queue a read, and call `done` once, later. Return None if no connection is available."""
         read = _Read(wanted, done)
-        if self._under_way is not None:
+        if self._in_flight is not None:
             self._waiting.append(read)
         elif not self._send([read]):
             return None
@@ -58,7 +61,7 @@ class ReadLine:
         connection = self._take()
         if connection is None:
             return False
-        self._under_way = _Together(reads, connection, self._ended)
+        self._in_flight = _Batch(reads, connection, self._ended)
         ranges = [read.wanted for read in reads]
         if len(ranges) == 1:
             ((block, start, end),) = ranges
@@ -66,20 +69,20 @@ class ReadLine:
         else:
             head = self._request("GET", reads_url(ranges), "")
         most = answer_bytes(sum(one.size for one in ranges), len(ranges) if len(ranges) > 1 else 0)
-        connection.begin(head, most, self._under_way.end)
+        connection.begin(head, most, self._in_flight.end)
         return True
 
-    def _ended(self, together: _Together, answer: DatanodeAnswer | DfsError | None) -> None:
-        self._under_way = None
+    def _ended(self, batch: _Batch, answer: DatanodeAnswer | DfsError | None) -> None:
+        self._in_flight = None
         if isinstance(answer, DatanodeAnswer):
-            self._give_back(together.connection, answer)
-            found = _found(answer, self.url, [read.wanted for read in together.reads])
+            self._release(batch.connection, answer)
+            found = _results(answer, self.url, [read.wanted for read in batch.reads])
         else:
-            together.connection.abort()
-            found = [answer or Unavailable("given up")] * len(together.reads)
+            batch.connection.abort()
+            found = [answer or Unavailable("the read was cancelled")] * len(batch.reads)
         self._send_waiting()
-        for read, one in zip(together.reads, found, strict=True):
-            read.tell(one)
+        for read, one in zip(batch.reads, found, strict=True):
+            read.complete(one)
 
     def _send_waiting(self) -> None:
         reads: list[_Read] = []
@@ -93,51 +96,51 @@ class ReadLine:
             reads += self._waiting
             self._waiting.clear()
             for read in reads:
-                read.tell(Unavailable(f"there is no connection to {self.url}"))
+                read.complete(Unavailable(f"there is no connection to {self.url}"))
 
 
 class _Read:
-    """One of those that wait or are under way; `together` from then on."""
+    """One queued or in-flight read. `batch` is set while it is in flight."""
 
     def __init__(self, wanted: BlockRange, done: Callable[[bytearray | DfsError], None]) -> None:
         self.wanted = wanted
         self.is_awaited = True
         self.is_watched = False
-        self.together: _Together | None = None
+        self.batch: _Batch | None = None
         self._done = done
 
-    def tell(self, found: bytearray | DfsError) -> None:
+    def complete(self, found: bytearray | DfsError) -> None:
         if self.is_awaited:
             self.is_awaited = False
             self._done(found)
 
     def give_up(self) -> None:
         self.is_awaited = False
-        if self.together is not None:
-            self.together.give_up_if_unwanted()
+        if self.batch is not None:
+            self.batch.give_up_if_unwanted()
 
     def watch(self) -> None:
-        """While it waits, those before it are watched by whoever waits for them."""
+        """Start the stall timer once this read is sent. Until then, the timers of earlier reads apply."""
         self.is_watched = True
-        if self.together is not None:
-            self.together.watch()
+        if self.batch is not None:
+            self.batch.watch()
 
 
-class _Together:
-    """Reads that went with one request."""
+class _Batch:
+    """The reads that share one request."""
 
     def __init__(
         self,
         reads: list[_Read],
         connection: Connection,
-        ended: Callable[[_Together, DatanodeAnswer | DfsError | None], None],
+        ended: Callable[[_Batch, DatanodeAnswer | DfsError | None], None],
     ) -> None:
         self.reads = reads
         self.connection = connection
         self._ended = ended
         self._is_watched = False
         for read in reads:
-            read.together = self
+            read.batch = self
             if read.is_watched:
                 self.watch()
 
@@ -147,20 +150,20 @@ class _Together:
             self.connection.watch()
 
     def give_up_if_unwanted(self) -> None:
-        """A datanode that hangs must not hold up those who come later for an answer that nobody waits for."""
+        """Abort the request if all its reads are cancelled, so that a hung request does not block later reads."""
         if not any(read.is_awaited for read in self.reads):
             self.connection.give_up()
             self.end(None)
 
     def end(self, answer: DatanodeAnswer | DfsError | None) -> None:
-        """None: it was given up."""
+        """Finish the batch with a response, an error, or None if it was cancelled."""
         for read in self.reads:
-            read.together = None
+            read.batch = None
         self._ended(self, answer)
 
 
-def _found(answer: DatanodeAnswer, url: str, ranges: Sequence[BlockRange]) -> Sequence[bytearray | DfsError]:
-    """What each of the reads came to."""
+def _results(answer: DatanodeAnswer, url: str, ranges: Sequence[BlockRange]) -> Sequence[bytearray | DfsError]:
+    """Split a response into the data or the error of each range."""
     try:
         if len(ranges) == 1:
             return [range_of(answer, url, ranges[0].start, ranges[0].end)]
@@ -172,17 +175,17 @@ def _found(answer: DatanodeAnswer, url: str, ranges: Sequence[BlockRange]) -> Se
 
 
 def range_of(answer: DatanodeAnswer, url: str, start: int, end: int) -> bytearray:
-    """The bytes asked for. Raises what the answer says, or InputOutput where it is another one."""
+    """Return the body of a range response. Raises the datanode's error, or InputOutput for a wrong range."""
     if answer.status != 206:
         raise error_of(answer)
     match = _CONTENT_RANGE.fullmatch(answer.headers.get(b"content-range", b""))
     if not match or (int(match[1]), int(match[2]) + 1) != (start, min(end, int(match[3]))):
-        raise InputOutput(f"{url} answered with another range than {start}-{end - 1}")
+        raise InputOutput(f"{url} did not return the requested range {start}-{end - 1}")
     if len(answer.body) != int(match[2]) + 1 - start:
-        raise InputOutput(f"{url} answered with {len(answer.body)} bytes of another number")
+        raise InputOutput(f"{url} returned {len(answer.body)} bytes, which does not match its Content-Range")
     return answer.body
 
 
 def error_of(answer: DatanodeAnswer) -> DfsError:
-    """What an answer that is none says."""
+    """Decode a datanode's error response."""
     return messages.decode_error(bytes(answer.body), answer.status)

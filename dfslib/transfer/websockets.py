@@ -1,6 +1,6 @@
-"""What comes on a WebSocket is passed on, to another one or to a socket.
+"""Relay a WebSocket to another WebSocket or to a socket.
 
-Nothing is taken from one side before the other has taken what came before it, so TCP holds a fast sender back.
+Each message is written before the next is read, so TCP flow control slows a fast sender down.
 """
 
 from __future__ import annotations
@@ -20,19 +20,21 @@ _PIECE_BYTES: Final = 256 << 10
 PIECE_MAX: Final = 2 * _PIECE_BYTES
 """The `max_msg_size` of a WebSocket that carries a stream."""
 _STALL_S: Final = 120.0
-"""Longer than those at the ends of a stream wait for a peer that takes nothing."""
+"""Longer than the endpoints' own timeouts for a peer that stops reading."""
 _CLOSE_S: Final = 10.0
-"""A peer that reads nothing does not hear the good-bye either."""
+"""The time limit for closing, since a peer that does not read never acknowledges the close frame."""
 
 
 async def carry_frames(one: WebSocket, other: WebSocket) -> None:
-    """Both ways, until one of them ends, or takes nothing for two minutes. Pings go from end to end where neither has
-    `autoping`."""
+    """Relay frames in both directions until one side closes or stops reading for two minutes.
+
+    Pings are relayed too, if `autoping` is off on both sides.
+    """
     await _until_one_ends(_frames(one, other), _frames(other, one))
 
 
 async def carry_stream(far: WebSocket, near: socket.socket) -> None:
-    """The bytes of `near` as binary frames, and the other way round, until one of them ends. Closes both."""
+    """Relay bytes between the socket `near` and binary frames on `far` until either ends. Closes both."""
     try:
         with near:
             near.setblocking(False)
@@ -42,7 +44,7 @@ async def carry_stream(far: WebSocket, near: socket.socket) -> None:
 
 
 async def hang_up(websocket: WebSocket) -> None:
-    """Close it, within a bound."""
+    """Close a WebSocket, with a time limit."""
     with suppress(TimeoutError):  # aiohttp has closed the connection then
         async with asyncio.timeout(_CLOSE_S):
             await websocket.close()
@@ -59,7 +61,7 @@ async def _until_one_ends(*ways: Coroutine[Any, Any, None]) -> None:
 async def _frames(source: WebSocket, target: WebSocket) -> None:
     with suppress(ConnectionError, aiohttp.ClientError, TimeoutError):
         async for message in source:
-            async with asyncio.timeout(_STALL_S):  # nobody notices meanwhile that the source has ended
+            async with asyncio.timeout(_STALL_S):  # a closed source goes unnoticed while this waits
                 if message.type is WSMsgType.BINARY:
                     await target.send_bytes(message.data)
                 elif message.type is WSMsgType.TEXT:
@@ -81,5 +83,5 @@ async def _send(near: socket.socket, far: WebSocket) -> None:
 async def _receive(far: WebSocket, near: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     while (message := await far.receive()).type is WSMsgType.BINARY:
-        with suppress(ConnectionError):  # `_send` passes on what the peer said last, and then ends both ways
+        with suppress(ConnectionError):  # `_send` forwards the peer's last bytes, then ends both directions
             await loop.sock_sendall(near, message.data)

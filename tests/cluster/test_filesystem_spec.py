@@ -123,7 +123,7 @@ def test_a_move_removes_nothing_that_has_no_copy(cluster: Cluster) -> None:
     assert list(fs.cat(fs.find("/moved/old")).values()) == [b"only"]
     fs.mv(["/moved/old"], ["/moved/new"], recursive=True)
     fs.pipe("/moved/file", b"other")
-    with pytest.raises(ValueError, match="place of its own"):
+    with pytest.raises(ValueError, match="a different target"):
         fs.mv(["/moved/new/deep/file", "/moved/file"], "/other/")
     assert fs.cat(fs.find("/moved")) == {"/moved/new/deep/file": b"only", "/moved/file": b"other"}
 

@@ -53,7 +53,7 @@ def test_nothing_is_left_of_one_that_never_arrives(dfs: HttpNameNode, cluster: F
     target = tmp_path / "backup"
     target.write_bytes(b"of yesterday")
     answer(cluster, reply(CHANGED))
-    with pytest.raises(ConnectionError, match="did not arrive as it was sent"):
+    with pytest.raises(ConnectionError, match="corrupted in transit"):
         dfs.backup(target, force=True)
     refusal = InputOutput("no backup could be made: the disk is full")
     answer(cluster, Reply(500, encode_error(refusal), {"Content-Type": "application/json"}))

@@ -48,7 +48,7 @@ def test_the_name_of_an_entry_is_not_taken_for_a_path_to_a_namesake(odd: FakeClu
         for text in (str(entry), f"{entry}", format(entry)):
             assert (text, len(text)) == (entry.name, len(entry.name))
             for call in (dfs.rm, dfs.cat, dfs.ls, lambda path: dfs.mv("/d", path), lambda path: dfs.tee(path, b"")):
-                with pytest.raises(TypeError, match="give the entry itself"):
+                with pytest.raises(TypeError, match="pass the entry itself"):
                     call(text)
         for way in (f"/d/{entry}", "/d/" + str(entry), Path("/d") / str(entry)):
             assert dfs.cat(way) == b"below"
