@@ -2,8 +2,8 @@
 ARG BASE_IMAGE=python:3.12-slim-bookworm
 
 FROM ${BASE_IMAGE} AS build
-# One virtual environment, exactly as locked. The final image has no pip, no compiler, no source maps, no syntax colouring,
-# and nothing that `dfs ca` needs, since the key of a CA belongs on no server.
+# One virtual environment, exactly as locked. The final image omits pip, compilers, source maps and syntax colouring.
+# It also omits the packages for `dfs ca`, since a CA's key should not be on a server.
 RUN python3 -m venv /opt/dfs
 COPY requirements/runtime.lock /tmp/runtime.lock
 RUN /opt/dfs/bin/python -m pip install --no-cache-dir --disable-pip-version-check --no-compile \
@@ -31,10 +31,10 @@ ENV PATH=/opt/dfs/bin:/opt/dfs/app:$PATH \
 USER dfs
 VOLUME /data
 EXPOSE 8180
-# Exec form: SIGTERM arrives at the server itself, which finishes what runs and tells the namenode.
+# Exec form, so that SIGTERM reaches the server, which finishes running requests and notifies the namenode.
 ENTRYPOINT ["/opt/dfs/bin/python"]
 CMD ["/opt/dfs/app/server.py"]
-# Swarm ends what is not healthy: the limits are those of a process that hangs, not of a host that has too much to do.
-# A datanode is healthy once the cluster is whole with it, which may take copies of hours; from then on, while it answers.
+# Swarm kills unhealthy containers, so these limits catch a hung process but tolerate an overloaded host.
+# A datanode first becomes healthy when replication has caught up, which can take hours, and stays so while it responds.
 HEALTHCHECK --interval=5s --timeout=30s --start-period=24h --retries=6 \
     CMD ["/opt/dfs/bin/python", "-I", "-S", "/opt/dfs/app/dfslib/runtime/healthcheck.py"]

@@ -1,4 +1,4 @@
-# DFS: every command of daily work. `make help` lists them.
+# Development and installation tasks. `make help` lists them.
 PYTHON ?= python3
 PORT ?= 8180
 MINUTES ?= 30
@@ -10,21 +10,21 @@ DESTDIR ?=
 SBINDIR ?= /sbin# where mount(8) looks for its helpers
 VENV := .venv
 BIN := $(VENV)/bin
-# A folder of downloads beside this file is no place for Python to import from: `copy` is the standard library's.
+# Keep the working directory off sys.path, so that a downloaded file such as copy.py cannot shadow the standard library.
 export PYTHONSAFEPATH := 1
-# Tests start thousands of processes, each of which would compile DFS anew.
+# Tests start thousands of processes, each of which would otherwise recompile DFS.
 unexport PYTHONDONTWRITEBYTECODE
-MODULE := $(BIN)/python dfslib/runtime/checkout.py# as python -m, for what lies here
-# A test that hangs for 15 minutes ends the run, with its name and what it was doing. Nobody takes the place of its
-# worker: pytest-xdist 3.8 would give the new one tests that are done, and wait for them for ever.
+MODULE := $(BIN)/python dfslib/runtime/checkout.py# like python -m, for this checkout's modules
+# A test that hangs for 15 minutes ends the run with its name and a traceback. Its worker is not restarted:
+# pytest-xdist 3.8 would assign finished tests to the new worker and wait for them forever.
 PARALLEL := -n $(WORKERS) --dist loadgroup --no-loadscope-reorder --max-worker-restart 0 \
 	-o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true
-# The folders of all tests have some 17 GB together, which would fill the disk for those that come later. So the
-# folder of one that has passed goes at once, and another test may get its name.
+# The tests' temporary directories total about 17 GB, which could fill the disk. So a passed test's directory is
+# removed at once, and another test may reuse its name.
 PARALLEL += -o tmp_path_retention_policy=failed
 RUNTIME := $(VENV)/.runtime-installed
 DEV := $(VENV)/.dev-installed
-PACKER := build/python# what make dist works with, and nobody else
+PACKER := build/python# the virtual environment used only by make dist
 PACKER_READY := $(PACKER)/.installed
 LOWEST := build/venv-lowest
 PYTHON_VERSION = $(shell sed -n 's/^ARG BASE_IMAGE=python:\([0-9.]*\).*/\1/p' Dockerfile)
@@ -37,12 +37,12 @@ SUITE = -m $(@:test-%=%) $(TESTS)
 
 .PHONY: help setup up $(ALL) test-all soak simulate lint bench dist lock clean install uninstall
 
-help: ## this list
+help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 17
 
-setup: $(RUNTIME) ## make .venv from the lock file
+setup: $(RUNTIME) ## create .venv from the lock file
 
-up: $(RUNTIME) ## a namenode, 3 datanodes and a mount at ./mnt (with FUSE), state in ./var, until Ctrl-C
+up: $(RUNTIME) ## run a namenode, 3 datanodes and a mount at ./mnt (with FUSE), state in ./var, until Ctrl-C
 	@$(BIN)/python dfs.py up --datanodes 3 --data ./var --port $(PORT) $(if $(wildcard /dev/fuse),--mount ./mnt)
 
 test: DFS_SEED ?= 1
@@ -56,7 +56,7 @@ test-plants: PARALLEL += -raP # shows the seeds to record
 test-plants: ## check that the simulator finds every planted fault
 test-cluster: ## clusters of real processes
 test-upgrade: ## stored clusters of every format, crashes during migrations, and the previous release: needs root
-test-faults: ## real servers under load that are killed, cut off and given failing disks: needs root
+test-faults: ## real servers under load, with kills, network partitions and disk failures: needs root
 test-database: ## namenodes on Redis and PostgreSQL
 test-mount: ## mounts, POSIX behaviour and programs on a mount: needs /dev/fuse and root
 test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount: $(DEV)
@@ -72,37 +72,37 @@ test-lowest: $(LOWEST)/.installed ## test the code that uses libraries with the 
 	@# The warning is about the test classes of an old fsspec.
 	$(LOWEST)/bin/python -m pytest -W 'ignore:Class-scoped fixture' $(PARALLEL) $(TESTS)
 
-test-dist: $(DEV) dist ## make dist, and run the tests of dist/dfs: needs root, Debian
+test-dist: $(DEV) dist ## build and test dist/dfs: needs root, Debian
 	$(PYTEST) $(SUITE)
 
 test-swarm: $(DEV) ## run the tests of the image and of stacks on a swarm: needs root, docker.io, docker-compose, docker-registry, debootstrap
 	$(PYTEST) $(SUITE)
 
-test-mesh: $(DEV) ## behind a swarm's true routing mesh, in a virtual machine: needs qemu-system-x86 and what test-swarm needs
+test-mesh: $(DEV) ## test behind a real swarm routing mesh, in a virtual machine: needs qemu-system-x86 and what test-swarm needs
 	$(PYTEST) -s $(SUITE)
 
-test-all: ## lint and every test target, one after the other; names those that failed at the end
+test-all: ## run lint and every test target in turn, then list those that failed
 	@failed=; for target in lint $(ALL); do $(MAKE) $$target || failed="$$failed $$target"; done; \
 	test -z "$$failed" || { echo "FAILED:$$failed"; exit 1; }
 
-soak: $(DEV) ## faults for MINUTES=30, with new seeds, until something is lost; TRIAL=group: against groups with Raft alone; TRIAL=database (or redis, postgres): against namenodes on a database
+soak: $(DEV) ## inject faults with new seeds for MINUTES=30, stopping on data loss; TRIAL=group: only Raft groups; TRIAL=database (or redis, postgres): namenodes on a database
 	$(MODULE) tests.faults.soak --minutes $(MINUTES) $(if $(TRIAL),--trial $(TRIAL))
 
-simulate: $(DEV) ## the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=group, orders, opens, locks, contents, views, late_changes, attributes, reads, ranges, failed_syncs, restores, members, power_cuts, sharing or watchers; PLANT=NAME: with a fault to find
+simulate: $(DEV) ## run the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=group, orders, opens, locks, contents, views, late_changes, attributes, reads, ranges, failed_syncs, restores, members, power_cuts, sharing or watchers; PLANT=NAME: plant a known fault
 	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS) $(if $(FIRST),--first $(FIRST))) $(if $(TRIAL),--trial $(TRIAL)) $(if $(PLANT),--plant $(PLANT))
 
 lint: $(DEV) ## ruff on all code, and mypy --strict on the source
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check -q .
-	@mkdir -p $(VENV)/sources # for mypy, which takes what lies in its folder for what is imported
+	@mkdir -p $(VENV)/sources # isolates mypy from stray files in the checkout, which it would import
 	@ln -sfn $(patsubst %,../../%,pyproject.toml dfslib dfs standalone server.py dfs.py name_node.py data_node.py export_node.py http_client.py) $(VENV)/sources
 	cd $(VENV)/sources && ../bin/mypy
 
-bench: $(DEV) ## measure beside what the machine can do
+bench: $(DEV) ## run the benchmarks and compare them with the machine's raw speed
 	$(MODULE) bench
 
-dist: $(PACKER_READY) ## make dist/dfs, one executable with all of DFS for Linux on x86-64, and a wheel for other systems
-	rm -rf build/lib # a wheel would get what is no more
+dist: $(PACKER_READY) ## build dist/dfs, a standalone executable for Linux on x86-64, and a wheel for other systems
+	rm -rf build/lib # otherwise the wheel would include deleted modules
 	$(PACKER)/bin/python -m pip wheel -q --disable-pip-version-check --no-deps --no-build-isolation -w dist .
 	$(PACKER)/bin/python dfslib/runtime/checkout.py standalone.build
 
@@ -112,7 +112,7 @@ BASH_COMPLETION = $(SHARE)/bash-completion/completions/dfs
 ZSH_COMPLETION = $(SHARE)/zsh/site-functions/_dfs
 FISH_COMPLETION = $(SHARE)/fish/vendor_completions.d/dfs.fish
 
-install: $(RUNTIME) ## the helpers for mount(8), umount(8), fstab and systemd, the command dfs, its man page and completion, as root: PREFIX=/usr/local DESTDIR=
+install: $(RUNTIME) ## install the dfs command, its man page, completions and the mount(8) and umount(8) helpers (needs root): PREFIX=/usr/local DESTDIR=
 	install -d "$(DESTDIR)$(SBINDIR)" "$(DESTDIR)$(PREFIX)/bin"
 	set -e; for verb in mount umount; do \
 		printf '#!/bin/sh\nPATH=$${PATH:-/usr/sbin:/usr/bin:/sbin:/bin}\nexport PATH\nexec "%s" --%s-helper "$$@"\n' "$(CURDIR)/dfs.py" $$verb > "$(DESTDIR)$(SBINDIR)/$$verb.dfs"; \
@@ -127,12 +127,12 @@ install: $(RUNTIME) ## the helpers for mount(8), umount(8), fstab and systemd, t
 	$(BIN)/python dfs.py completion zsh > "$(ZSH_COMPLETION)"
 	$(BIN)/python dfs.py completion fish > "$(FISH_COMPLETION)"
 
-uninstall: ## remove what install has made
+uninstall: ## remove the installed files
 	rm -f "$(DESTDIR)$(SBINDIR)/mount.dfs" "$(DESTDIR)$(SBINDIR)/mount.fuse.dfs" "$(DESTDIR)$(PREFIX)/bin/dfs"
 	rm -f "$(DESTDIR)$(SBINDIR)/umount.dfs" "$(DESTDIR)$(SBINDIR)/umount.fuse.dfs"
 	rm -f "$(MAN)" "$(BASH_COMPLETION)" "$(ZSH_COMPLETION)" "$(FISH_COMPLETION)"
 
-lock: ## resolve the lock files anew (needs uv)
+lock: ## regenerate the lock files (needs uv)
 	uv pip compile -q --universal --python-version 3.11 --generate-hashes pyproject.toml --extra all --group build -o requirements/runtime.lock
 	uv pip compile -q --universal --python-version 3.11 --generate-hashes pyproject.toml --extra all --group build --group dev -o requirements/dev.lock
 	uv pip compile -q --universal --python-version 3.11 --generate-hashes --group dist -c requirements/runtime.lock -o requirements/dist.lock
@@ -141,7 +141,7 @@ clean: ## remove .venv, build and dist (never ./var)
 	rm -rf $(VENV) build dist
 
 $(RUNTIME): requirements/runtime.lock pyproject.toml
-	@$(BIN)/python -m pip --version > /dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV) # one without pip is half made
+	@$(BIN)/python -m pip --version > /dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV) # recreate an incomplete environment
 	$(BIN)/python -m pip install -q --disable-pip-version-check --use-pep517 --require-hashes -r requirements/runtime.lock
 	$(BIN)/python -m pip install -q --disable-pip-version-check --no-deps --no-build-isolation -e .
 	@touch $@

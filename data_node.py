@@ -1,4 +1,4 @@
-"""`DFS_NODE_CLASS=data_node.DataNode`: the datanode for server.py. All of it lives in dfslib.datanode."""
+"""The datanode class for `DFS_NODE_CLASS=data_node.DataNode`. It is implemented in dfslib.datanode."""
 
 from dfslib.datanode.node import DataNode
 

@@ -6,7 +6,7 @@ import sys
 
 if __name__ == "__main__":
     try:
-        sys.path.insert(0, os.path.dirname(os.path.realpath(__file__)))  # not there with PYTHONSAFEPATH
+        sys.path.insert(0, os.path.dirname(os.path.realpath(__file__)))  # PYTHONSAFEPATH omits it
         from dfslib.runtime.checkout import import_only_ours
 
         import_only_ours(__file__)

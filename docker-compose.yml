@@ -8,14 +8,14 @@ x-logging: &logging
   driver: json-file
   options: {max-size: 10m, max-file: "3"}
 
-# Nothing is written but /data, and no process can become more than it is.
+# The root file system is read-only, and no process can gain privileges.
 x-confined: &confined
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
 services:
-  # Owns the metadata. One; on a manager, since those are the hosts that stay.
+  # The namenode, which owns the metadata. It runs on a manager, since managers are the most permanent hosts.
   name:
     <<: *confined
     image: ${DFS_IMAGE:-dfs:latest}
@@ -47,16 +47,16 @@ services:
     healthcheck:
       test: ["CMD", "/opt/dfs/bin/python", "-I", "-S", "/opt/dfs/app/dfslib/runtime/healthcheck.py"]
       interval: 2s
-      # Swarm ends what is not healthy: a process that hangs, not a host that has too much to do.
+      # Swarm kills unhealthy containers, so this catches a hung process but tolerates an overloaded host.
       timeout: 30s
       retries: 6
-      # Healthy as soon as it answers, also while it waits to be restored: until then nobody can resolve its name.
+      # Healthy as soon as it responds, even while waiting for a restore: swarm resolves only healthy services' names.
       start_period: 300s
     deploy:
       replicas: 1
       placement:
         constraints: [node.role == manager]
-      # Two namenodes on one volume refuse each other: the old one goes first.
+      # Two namenodes cannot share a volume, so the old one must stop first.
       # A failed update pauses and is not rolled back: the old image cannot open a volume that the new one has migrated.
       update_config: {order: stop-first, failure_action: pause, monitor: 20s}
       rollback_config: {order: stop-first}
@@ -64,7 +64,7 @@ services:
       resources:
         limits: {memory: "${NAME_MEMORY:-2G}"}
 
-  # Keep the bytes. One a host; all of them behind the routing mesh's one address.
+  # The datanodes, which store the blocks. One runs on each host, and all share the routing mesh's address.
   data:
     <<: *confined
     image: ${DFS_IMAGE:-dfs:latest}
@@ -82,7 +82,7 @@ services:
       - {target: 8181, published: "${DATA_PORT:-8181}", protocol: tcp, mode: ingress}
     volumes:
       - data:/data
-      # Its socket, by which mounts of the host read blocks from the disk.
+      # The socket through which this host's mounts read blocks directly from the disk.
       - local:/run/dfs
     logging: *logging
     stop_grace_period: 40s
@@ -92,12 +92,12 @@ services:
       interval: 5s
       timeout: 30s
       retries: 6
-      # Healthy once the cluster has been whole with it, and from then on while it answers. Copies may take hours.
+      # First healthy when replication has caught up, which can take hours, and then for as long as it responds.
       start_period: 24h
     deploy:
       mode: global
-      # One after the other, each when the cluster is whole with the one before: swarm waits for its health check.
-      # Without a delay swarm may begin with the next before it has seen that the one before does not start.
+      # Update one datanode at a time. Swarm waits for its health check, and therefore for replication to catch up.
+      # Without a delay, swarm may stop the next one before it notices that the previous one failed to start.
       update_config: {parallelism: 1, delay: 2s, order: stop-first, failure_action: pause, monitor: 10s}
       rollback_config: {parallelism: 1, order: stop-first}
       restart_policy: {condition: any, delay: 1s}
@@ -108,5 +108,5 @@ volumes:
   # With a driver, Docker does not ask the volume plugin, which reserves unknown names while DFS is down.
   name: {driver: local}
   data: {driver: local}
-  # One of this name on each host: mounts know it.
+  # A fixed name, so that mounts can find this volume on every host.
   local: {driver: local, name: "${LOCAL_VOLUME:-dfs-local}"}

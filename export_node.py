@@ -1,4 +1,4 @@
-"""`DFS_NODE_CLASS=export_node.ExportNode`: offers a folder of this machine. All of it lives in dfslib.export."""
+"""The exporter class for `DFS_NODE_CLASS=export_node.ExportNode`. It is implemented in dfslib.export."""
 
 from dfslib.export.node import ExportNode
 

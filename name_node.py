@@ -1,4 +1,4 @@
-"""The namenode, as `DFS_NODE_CLASS=name_node.NameNode` names it."""
+"""The namenode class for `DFS_NODE_CLASS=name_node.NameNode`. It is implemented in dfslib.namenode."""
 
 from dfslib.namenode.node import NameNode
 

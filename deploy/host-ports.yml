@@ -1,6 +1,6 @@
 # Overlay: datanodes published on their own hosts, under the hosts' names, instead of through the routing mesh.
-# Clients are redirected to the very datanode that has the bytes. For swarms whose hosts' names resolve for clients,
-# and for kernels without IPVS.
+# Clients are redirected straight to a datanode that has the data. Use it if clients can resolve the host names,
+# or on kernels without IPVS.
 #   DATA_HOST=unused docker stack deploy -c docker-compose.yml -c deploy/host-ports.yml dfs
 version: "3.8"
 

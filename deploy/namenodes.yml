@@ -1,6 +1,6 @@
-# Overlay: three namenodes, each on a manager of its own; the cluster goes on while two of them are there. `name` goes on
-# with the metadata that it has. All servers share a secret, in the file DFS_SECRET (./dfs.secret). Label the managers
-# first; `name` stays where its volume is:
+# Overlay: three namenodes on three managers. The cluster is available while two of them run. `name` keeps its existing
+# metadata. All servers share the secret in the file DFS_SECRET (./dfs.secret). Label the managers first, and give
+# label 1 to the host that has the volume of `name`:
 #   docker node update --label-add dfs.namenode=1 HOST        and 2 and 3 for the others
 #   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/namenodes.yml dfs
 version: "3.8"
@@ -20,7 +20,7 @@ x-namenode: &namenode
     options: {max-size: 10m, max-file: "3"}
   stop_grace_period: 40s
   restart: unless-stopped
-  # Healthy as soon as it answers: before that the others cannot resolve its name.
+  # Healthy as soon as it responds, because its peers cannot resolve its name until then.
   healthcheck:
     test: ["CMD", "/opt/dfs/bin/python", "-I", "-S", "/opt/dfs/app/dfslib/runtime/healthcheck.py"]
     interval: 2s
@@ -30,7 +30,7 @@ x-namenode: &namenode
 
 x-deploy: &deploy
   replicas: 1
-  # One that stops has another one lead first.
+  # A leader transfers leadership before it stops.
   update_config: {order: stop-first, failure_action: pause, monitor: 20s}
   rollback_config: {order: stop-first}
   restart_policy: {condition: any, delay: 1s}

@@ -1,5 +1,5 @@
-# Overlay: the metadata is in a Redis, and a second namenode stands by on another manager. The namenodes' volumes may be lost;
-# that of the Redis may not (docs/high-availability.md, "Metadata in a database").
+# Overlay: the metadata log is in Redis, with a standby namenode on another manager. The cluster survives the loss of
+# the namenodes' volumes, but not of the Redis volume (docs/high-availability.md).
 #   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/redis.yml dfs
 version: "3.8"
 
@@ -11,7 +11,7 @@ services:
     deploy:
       replicas: ${NAME_REPLICAS:-2}
       placement:
-        max_replicas_per_node: 1 # each has its host's volume
+        max_replicas_per_node: 1 # two namenodes cannot share a host's volume
 
   redis:
     image: ${REDIS_IMAGE:-redis:7}

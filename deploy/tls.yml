@@ -1,5 +1,5 @@
-# Overlay: HTTPS everywhere, by one certificate for all servers: $DFS_TLS.crt, with its key in $DFS_TLS.key (./dfs-tls.*), as
-# `dfs.py ca issue` makes them, and its CA in $DFS_TLS_CA (./ca/ca.crt). Swarm keeps them as secrets of these names.
+# Overlay: HTTPS everywhere, with one certificate from `dfs ca issue` for all servers: $DFS_TLS.crt and $DFS_TLS.key
+# (./dfs-tls.*). $DFS_TLS_CA (./ca/ca.crt) is the CA's certificate. Swarm stores these files as secrets.
 #   DATA_HOST=... docker stack deploy -c docker-compose.yml -c deploy/tls.yml dfs
 version: "3.8"
 
@@ -27,7 +27,7 @@ services:
       DFS_NAMENODE_URL: https://name:8190/
     secrets: *secrets
 
-# DFS_TLS_EXTERNAL=true: `docker secret create` has made them, and the files are not read.
+# With DFS_TLS_EXTERNAL=true, the secrets must already exist (`docker secret create`) and the files are not read.
 secrets:
   tls-certificate:
     name: ${DFS_TLS:-dfs-tls}.crt

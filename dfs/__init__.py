@@ -4,7 +4,7 @@
     dfs.write_text("/hello", "Hello, world!")
     print([entry.name for entry in dfs.ls("/")], dfs.read_text("/hello"))
 
-`http_client`, the module of a checkout, has the same names.
+The module `http_client` exports the same names.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def __getattr__(name: str) -> Any:
-    """The client is imported when it is asked for: `python -m dfs` has no use for all of it."""
+    """Import the client on first use, so that `python -m dfs` starts without loading it."""
     from dfslib.client import api
 
     return getattr(api, name) if name in ("__all__", *api.__all__) else api.later(name)

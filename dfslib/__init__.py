@@ -1,1 +1,1 @@
-"""DFS: a distributed file system over HTTP. docs/architecture.md is its map."""
+"""DFS: a distributed file system over HTTP. See docs/architecture.md for an overview."""

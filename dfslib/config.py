@@ -1,7 +1,7 @@
-"""Every `DFS_*` variable in one table: its form, its default, who reads it.
+"""The table of all `DFS_*` environment variables: their parsers, defaults and the processes that read them.
 
-The table in docs/configuration.md is checked against this one. A process reads its environment once, at start, through
-`load`; inside are typed structs.
+A test checks docs/configuration.md against this table. A process reads its environment once, at startup, through
+`load`, and passes typed values on.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from dfslib.server_urls import DEFAULT_PORT, check_url, full_url, full_urls
 from dfslib.units import parse_duration, parse_rate, parse_size
 
 NO_SOCKET: Final = "off"
-"""The value of `DFS_LOCAL_SOCKET` for no folder."""
+"""The value of `DFS_LOCAL_SOCKET` that disables local sockets."""
 
 T = TypeVar("T")
 
 
 class ConfigError(Exception):
-    """A variable is missing or malformed. The message is one line and names it."""
+    """A variable is missing or malformed. The message is one line and names the variable."""
 
 
 def _text(value: str) -> str:
@@ -35,7 +35,7 @@ def _text(value: str) -> str:
 
 
 def _domain(value: str) -> str | None:
-    """Return None for a swarm template: only swarm expands it, and Compose passes it on as it is."""
+    """Parse a failure domain name. Return None for a swarm template, which Compose passes on unexpanded."""
     name = value.strip().lower()
     if "{{" in name:
         return None
@@ -56,7 +56,7 @@ def _path(value: str) -> Path:
 
 def _folder_or_off(value: str) -> str:
     if value != NO_SOCKET and ("/" not in value or "\0" in value):
-        raise ValueError(f"must be the path of a folder, with a slash in it, or {NO_SOCKET}")
+        raise ValueError(f"must be a directory path that contains a slash, or {NO_SOCKET}")
     return value
 
 
@@ -65,7 +65,7 @@ def _folders(value: str) -> tuple[Path, ...]:
 
 
 def parse_tree_paths(value: str) -> tuple[tuple[str, bool], ...]:
-    """Of exports, one a line, each with whether others may change what is there. Raises ValueError."""
+    """Parse export paths, one per line, into (path, is writable) pairs. Raises ValueError."""
     found = []
     for line in value.split("\n"):
         path = line.removesuffix(":rw").removesuffix(":ro").rstrip("/")
@@ -89,7 +89,7 @@ def _seconds(value: str) -> float:
 
 def _count(value: str) -> int:
     if not value.isascii() or not value.isdigit() or int(value) < 1:
-        raise ValueError("must be a whole number from 1")
+        raise ValueError("must be a whole number, at least 1")
     return int(value)
 
 
@@ -106,7 +106,7 @@ def _limit(value: str) -> int:
 
 
 def _one_of(meanings: Mapping[str, T]) -> Callable[[str], T]:
-    """One of these words; what it stands for."""
+    """Return a parser that accepts only the keys of `meanings` and returns their values."""
 
     def parse(value: str) -> T:
         if value not in meanings:
@@ -124,17 +124,17 @@ def _flag(value: str) -> bool:
 
 def _rate(value: str) -> int:
     if (rate := parse_rate(value)) < 1:
-        raise ValueError("must be at least one byte a second")
+        raise ValueError("must be at least one byte per second")
     return rate
 
 
 def parse_replication(value: str) -> int:
-    """`all` or a number of copies, as stored in an inode. Raises ValueError."""
+    """Parse `all` or a number of replicas into the value that an inode stores. Raises ValueError."""
     if value == "all":
         return REPLICATION_ALL
     if value.isascii() and value.isdigit() and 1 <= int(value) <= REPLICATION_MAX:
         return int(value)
-    raise ValueError(f"must be 'all' or a number of copies from 1 to {REPLICATION_MAX}")
+    raise ValueError(f"must be 'all' or a number of replicas from 1 to {REPLICATION_MAX}")
 
 
 def _url(value: str) -> str:
@@ -151,15 +151,15 @@ def _urls(value: str) -> str:
 
 
 _POSTGRES_LOGIN: Final = re.compile(r"([^/?#\[\]@%\s]|%[0-9A-Fa-f]{2})*")
-"""A user and a password in which nothing delimits the parts of a URL (RFC 3986, 2.2)."""
+"""Matches a user and password that contain no URL delimiters (RFC 3986, 2.2)."""
 _REDIS_LOGIN: Final = re.compile(r"[^/?#\[\]]*")
-"""Its package ends the login at the last @, and takes a bare % or space as it is."""
+"""The same for redis-py, which ends the login at the last @ and accepts a bare % or space."""
 
 
 def _log_url(value: str) -> str:
     if not value.startswith(("redis://", "rediss://", "unix://", "postgresql://", "postgres://")):
         raise ValueError("must be a URL such as redis://host:6379/0 or postgresql://user@host/name")
-    if not _has_one_reading(value):
+    if not _is_unambiguous(value):
         raise ValueError(
             "has a wrong password, host or port; in a password write %2F for /, %3F for ?, %23 for #, %5B for [, "
             "%5D for ], %25 for %, %20 for a space; write %40 for each @ but the one before the host"
@@ -167,15 +167,17 @@ def _log_url(value: str) -> str:
     return value
 
 
-def _has_one_reading(url: str) -> bool:
-    """Whether every parser takes all before the last @ for the login. Else one may take a part of the password for a
-    host, a port or a database, and show it in an error."""
+def _is_unambiguous(url: str) -> bool:
+    """Return whether every URL parser reads everything before the last @ as the login.
+
+    Otherwise a parser could mistake part of the password for a host, port or database, and leak it in an error message.
+    """
     is_postgres = url.startswith("postgres")
     try:
         parts = urlsplit(url)
-        if not is_postgres:  # which may have several
+        if not is_postgres:  # PostgreSQL URLs may list several hosts and ports
             _ = parts.port
-    except ValueError:  # its text quotes the URL
+    except ValueError:  # not propagated, because its message quotes the URL
         return False
     if "password=" in parts.path:
         return False
@@ -185,7 +187,7 @@ def _has_one_reading(url: str) -> bool:
 
 
 class Peer(msgspec.Struct, frozen=True):
-    """A namenode of a group, as its operator names it. `id`: 1 to 255."""
+    """A namenode listed in `DFS_PEERS`. `id` is from 1 to 255."""
 
     id: int
     url: str
@@ -193,7 +195,7 @@ class Peer(msgspec.Struct, frozen=True):
 
 _PEER: Final = re.compile(r"(\d{1,3})@(.+)", re.ASCII)
 PEERS_MAX: Final = 9
-"""More make no group safer, and each change slower."""
+"""Limit on namenodes in a group. More would slow every commit without making the group safer."""
 
 
 def _node_id(value: str) -> int:
@@ -203,9 +205,9 @@ def _node_id(value: str) -> int:
 
 
 def parse_peer(value: str) -> Peer:
-    """`1@host:8180`. Raises ValueError."""
+    """Parse a peer such as `1@host:8180`. Raises ValueError."""
     if not (match := _PEER.fullmatch(value.strip())):
-        raise ValueError("must be a number and an address, as 1@host:8180")
+        raise ValueError("must be a number and an address, such as 1@host:8180")
     url = full_url(match[2])
     check_url(url)
     return Peer(_node_id(match[1]), url)
@@ -216,7 +218,7 @@ def _peers(value: str) -> tuple[Peer, ...]:
     if len({peer.id for peer in peers}) < len(peers) or len({peer.url for peer in peers}) < len(peers):
         raise ValueError("must name each number and each address once")
     if len(peers) > PEERS_MAX:
-        raise ValueError(f"must name {PEERS_MAX} namenodes at most")
+        raise ValueError(f"must name at most {PEERS_MAX} namenodes")
     return peers
 
 
@@ -241,28 +243,28 @@ def _origins(value: str) -> tuple[str, ...]:
 
 
 _SECRET_BYTES_MIN: Final = 16
-"""Shorter ones can be found by trying."""
+"""A shorter secret could be brute-forced."""
 _SECRETS_MAX: Final = 2
-"""While one takes the other's place."""
+"""Two secrets are accepted during a rotation."""
 
 
 def _secrets(value: str) -> tuple[bytes, ...]:
-    """What is in the file, without spaces and line ends around it: one secret, or, as text in two lines, two."""
+    """Read one secret from the file at `value`, or two if it is text with two lines. Whitespace is stripped."""
     try:
         data = Path(value).read_bytes().strip()
     except OSError as error:
         raise ValueError(f"cannot be read: {error.strerror}") from None
     secrets = _lines(data)
     if len(secrets) > _SECRETS_MAX:
-        raise ValueError(f"has {len(secrets)} lines, and each is a secret: {_SECRETS_MAX} at most")
+        raise ValueError(f"has {len(secrets)} lines, but may hold at most {_SECRETS_MAX} secrets, one per line")
     for secret in secrets:
         if len(secret) < _SECRET_BYTES_MIN:
-            raise ValueError(f"has a secret of {len(secret)} bytes, and one has {_SECRET_BYTES_MIN} at least")
+            raise ValueError(f"has a secret of {len(secret)} bytes; the minimum is {_SECRET_BYTES_MIN}")
     return secrets
 
 
 def _lines(data: bytes) -> tuple[bytes, ...]:
-    """All of it is one where it is no text: then it has line ends by chance."""
+    """Split text into its distinct non-empty lines. Binary data stays whole, since its newlines are accidental."""
     try:
         lines = [line.strip() for line in data.decode().split("\n")]
     except UnicodeDecodeError:
@@ -273,14 +275,14 @@ def _lines(data: bytes) -> tuple[bytes, ...]:
 
 
 def _pem(value: str) -> Path:
-    """A file with certificates or a key; absolute, since a mount leaves its working directory."""
+    """Check that `value` names a PEM file. Return an absolute path, since a mount changes its working directory."""
     path = Path(value).absolute()
     try:
         text = path.read_bytes()
     except (OSError, ValueError) as error:
         raise ValueError(f"cannot be read: {getattr(error, 'strerror', error)}") from None
     if b"-----BEGIN " not in text:
-        raise ValueError("is no PEM file")
+        raise ValueError("is not a PEM file")
     return path
 
 
@@ -288,7 +290,7 @@ _TOKEN: Final = re.compile(r"[!-~]{1,4096}", re.ASCII)
 
 
 def check_token(text: str) -> str:
-    """A token as it stands in a header. Raises ValueError, which does not repeat it."""
+    """Return `text` if it can be sent as a token in an HTTP header. Otherwise raise ValueError, without quoting it."""
     if not _TOKEN.fullmatch(text):
         raise ValueError("must be a token: one word, without spaces and control characters")
     return text
@@ -301,8 +303,11 @@ def _level(value: str) -> str:
 
 
 class Setting(msgspec.Struct, frozen=True):
-    """One variable. `default` is what the user would write, or None where there is none to fall back on. `secret`: no
-    message repeats its value."""
+    """One environment variable.
+
+    `default` is in the form that a user would write, or None. `readers` names the processes that read it. The value of
+    a `secret` variable never appears in messages.
+    """
 
     name: str
     parse: Callable[[str], Any]
@@ -322,24 +327,24 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting("DFS_LOG_LEVEL", _level, "INFO", ("server",), "least severe message that is logged"),
     Setting(
         "DFS_LOG_FORMAT", _one_of({"text": "text", "json": "json"}), "text", ("server",),
-        "`text`, or `json`: an object a line",
+        "`text`, or `json` for one object per line",
     ),
     Setting(
         "DFS_STOP_TIMEOUT", _seconds, "30", ("server", "namenode"),
-        "seconds that running requests have at SIGTERM, and before a namenode has another one lead",
+        "seconds that running requests get to finish on SIGTERM or before a leadership transfer",
     ),
     Setting(
         "DFS_ALLOWED_HOSTS", _hosts, None, ("namenode", "datanode", "exporter"),
-        "names by which browsers reach the server where it cannot know them, such as a proxy's; separated by commas",
+        "additional host names by which browsers reach the server, such as a proxy's; comma-separated",
     ),
     Setting(
         "DFS_CORS_ORIGINS", _origins, None, ("namenode", "datanode", "exporter"),
-        "origins whose pages may use the server, such as `https://app.example.org`; separated by commas; `*`: all",
+        "origins whose pages may use the server, such as `https://app.example.org`; comma-separated; `*`: all",
     ),
     Setting(
         "DFS_SECRET_FILE", _secrets, None, ("namenode", "datanode", "exporter"),
-        "file with a secret of at least 16 bytes, the same for all servers: who lacks it joins the cluster by "
-        "`dfs.py node approve` alone; of two, one a line, the first is used and both accepted; read again at SIGHUP",
+        "file with a secret of at least 16 bytes, shared by all servers; a server without it needs `dfs node approve`; "
+        "with two lines, the first secret is used and both are accepted; reloaded on SIGHUP",
     ),
     Setting(
         "DFS_JOIN", _one_of({"open": False, "approve": True}), None, ("namenode",),
@@ -358,21 +363,21 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_TLS_CERT", _pem, None, _SERVERS,
-        "PEM file of the server's certificate, with those between it and its CA: it speaks HTTPS, and nothing else; "
-        "read anew at SIGHUP",
+        "PEM file with the server's certificate and any intermediates; the server then accepts only HTTPS; reloaded on "
+        "SIGHUP",
     ),
-    Setting("DFS_TLS_KEY", _pem, None, _SERVERS, "PEM file of its key; unset: it is in that of the certificate"),
+    Setting("DFS_TLS_KEY", _pem, None, _SERVERS, "PEM file with the private key; unset: read from `DFS_TLS_CERT`"),
     Setting(
         "DFS_TLS_CA", _pem, None, (*_SERVERS, "dfs.py"),
-        "PEM file of the CAs whose certificates are believed where HTTPS is spoken; unset: those of the system",
+        "PEM file with the CAs to trust for HTTPS; unset: the system's CAs",
     ),
     Setting(
         "DFS_TLS_MUTUAL", _one_of({"0": False, "1": True}), "0", _SERVERS,
-        "`1`: what is for servers of the cluster alone takes one of their certificates, as `dfs.py ca` makes them, too",
+        "`1`: server-to-server routes also require a client certificate from the cluster's CA (see `dfs ca`)",
     ),
     Setting(
         "DFS_AUTH", _one_of({"required": True, "open": False}), None, ("namenode",),
-        "`required`: clients need a token; `open`: everybody may do everything; unset: `required`, but on loopback "
+        "`required`: clients need a token; `open`: anyone has full access; unset: `required`, but on loopback "
         "only once a token exists",
     ),
     Setting(
@@ -381,79 +386,79 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_LIMIT_REQUESTS", _limit, "20000", ("server", "namenode"),
-        "requests a second of each client: a token, or an address without one; with HTTPS a twentieth of it is for new "
-        "connections of each address; `0`: no limit",
+        "requests per second for each client (a token, or else an address); with HTTPS, each address may open a "
+        "twentieth as many new connections; `0`: no limit",
     ),
     Setting(
         "DFS_LIMIT_BYTES", parse_rate, "0", ("namenode",),
-        "bytes a second that each client uploads, and that files have to which he is redirected; `0`: no limit",
+        "per-client limit on uploads and redirected downloads, in bytes per second; `0`: no limit",
     ),
-    Setting("DFS_LIMIT_SESSIONS", _limit, "10000", ("namenode",), "mounts of each client at a time; `0`: no limit"),
-    Setting("DFS_DB_PATH", _path, None, ("namenode",), "folder of the metadata", required=True),
-    Setting("DFS_REPLICATION", parse_replication, "all", ("namenode",), "copies of each block, or `all`"),
+    Setting("DFS_LIMIT_SESSIONS", _limit, "10000", ("namenode",), "concurrent mounts per client; `0`: no limit"),
+    Setting("DFS_DB_PATH", _path, None, ("namenode",), "directory for the metadata", required=True),
+    Setting("DFS_REPLICATION", parse_replication, "all", ("namenode",), "replicas per block, or `all`"),
     Setting(
         "DFS_MIN_REPLICAS", _count, None, ("namenode",),
-        "copies on disk before a write is acknowledged; unset: 2, or 1 while there is a single datanode, and of small "
+        "replicas on disk before a write is acknowledged; unset: 2, or 1 if there is a single datanode and for small "
         "files with `DFS_LOG_COPIES=0`",
     ),
     Setting("DFS_SUSPECT_AFTER", _seconds, "5", ("namenode",), "seconds of silence until a datanode is avoided"),
     Setting("DFS_DEAD_AFTER", _seconds, "60", ("namenode",), "seconds of silence until a datanode counts as dead"),
     Setting(
         "DFS_STALL_TIMEOUT", _seconds, "10", ("namenode",),
-        "seconds without progress until a write goes on without a datanode",
+        "seconds without progress before a write skips a stalled datanode",
     ),
     Setting(
         "DFS_BODY_TIMEOUT", _seconds, "60", ("namenode", "datanode"),
-        "seconds without a byte until an upload is given up",
+        "seconds without data before an upload is aborted",
     ),
     Setting("DFS_GARBAGE_DELAY", _seconds, "60", ("namenode",), "seconds that unused blocks are kept"),
     Setting(
         "DFS_SESSION_GRACE", _seconds, "60", ("namenode",),
-        "seconds that others wait for a mount that has no connection or does not answer, before it is evicted",
+        "seconds that other clients wait for a disconnected or unresponsive mount before it is evicted",
     ),
     Setting(
-        "DFS_CHECKPOINT_EVERY", _seconds, "5", ("namenode",), "seconds between copies of the metadata to datanodes"
+        "DFS_CHECKPOINT_EVERY", _seconds, "5", ("namenode",), "seconds between metadata archive updates"
     ),
     Setting(
         "DFS_LOG_COPIES", _one_of({"0": 0, "1": 1}), None, ("namenode",),
-        "datanodes that have each change of the metadata before it is acknowledged, 0 or 1; unset: 1 where there are "
-        "several datanodes, also while some are away; with 0 small files reach datanodes after the answer; with "
-        "`DFS_MIN_REPLICAS` only those of mounts",
+        "datanodes that store each metadata change before it is acknowledged, 0 or 1; unset: 1 if the cluster has "
+        "several datanodes, even while some are down; with 0, small files reach datanodes after the acknowledgement "
+        "(if `DFS_MIN_REPLICAS` is set, only those written by mounts)",
     ),
     Setting(
         "DFS_NEW_CLUSTER", _flag, "false", ("namenode",),
-        "`true`: a namenode without metadata begins a new cluster at once, and restores none",
+        "`true`: a namenode without metadata starts a new cluster at once instead of restoring one",
     ),
     Setting(
         "DFS_PEERS", _peers, None, ("namenode",),
-        "all namenodes of a group, this one among them, as `1@host1:8180,2@host2:8180,3@host3:8180`: the cluster goes "
-        "on while most of them are there; unset: a single one",
+        "all namenodes of a group, including this one, such as `1@host1:8180,2@host2:8180,3@host3:8180`; the cluster "
+        "is available while a majority runs; unset: a single namenode",
     ),
-    Setting("DFS_NODE_ID", _node_id, None, ("namenode",), "which of `DFS_PEERS` this one is"),
+    Setting("DFS_NODE_ID", _node_id, None, ("namenode",), "this namenode's id in `DFS_PEERS`"),
     Setting(
         "DFS_LOG_URL", _log_url, None, ("namenode",),
-        "database that keeps each change of the metadata, as `redis://host:6379/0` or `postgresql://user@host/name`: "
-        "namenodes that share it are a group, and the folder of each may be lost; unset: `DFS_DB_PATH` alone",
+        "database that stores the metadata log, such as `redis://host:6379/0` or `postgresql://user@host/name`; "
+        "namenodes that share it form a group and survive the loss of their directories; unset: only `DFS_DB_PATH`",
         secret=True,
     ),
     Setting(
         "DFS_LOG_UNSAFE", _one_of({"0": False, "1": True}), "0", ("namenode",),
-        "`1`: also a database whose settings let it lose what it has said to have",
+        "`1`: accept a database that is configured so that it can lose acknowledged writes",
     ),
     Setting(
         "DFS_LOG_BEGIN_ANEW", _one_of({"0": False, "1": True}), "0", ("namenode",),
-        "`1`: what this namenode has is right, and the log in the database is begun with it, or with what the "
-        "datanodes have where its folder is empty; for one start",
+        "`1`: restart the database's log from this namenode's metadata, or from the datanodes' archive if its "
+        "directory is empty; set it for one start only",
     ),
     Setting(
         "DFS_INSECURE", _flag, "false", ("namenode",),
         "`true`: start a group (`DFS_PEERS`, `DFS_LOG_URL`) beyond loopback without a secret or a join port; anyone "
         "who reaches an empty Raft member can then take it over",
     ),
-    Setting("DFS_FS_ROOT", _path, None, ("datanode",), "folder of the blocks", required=True),
+    Setting("DFS_FS_ROOT", _path, None, ("datanode",), "directory for the blocks", required=True),
     Setting(
         "DFS_NAMENODE_URL", _urls, None, ("datanode", "exporter"),
-        "where the namenode answers; of a group, any of them or all, as `a:8180,b:8180`", required=True,
+        "the namenode's address; for a group, any or all of them, such as `a:8180,b:8180`", required=True,
     ),
     Setting(
         "DFS_ADVERTISE_HOST", _text, None, ("namenode", "datanode", "exporter"),
@@ -462,7 +467,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_PUBLIC_URL", _url, None, ("datanode", "exporter"),
-        "URL to which clients are redirected; unset: the one for peers",
+        "URL to which clients are redirected; unset: the URL that other servers use",
     ),
     Setting(
         "DFS_FAILURE_DOMAIN", _domain, None, ("datanode",),
@@ -474,45 +479,44 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "bytes per second that rebalancing moves in the whole cluster; `off`: no rebalancing",
     ),
     Setting(
-        "DFS_REPAIR_RATE", _rate, "256MiB", ("datanode",), "bytes a second at which a datanode copies what it lacks"
+        "DFS_REPAIR_RATE", _rate, "256MiB", ("datanode",), "bytes per second at which a datanode fetches replicas"
     ),
     Setting("DFS_RESERVED_SPACE", parse_size, "64MiB", ("datanode",), "free space that blocks never use"),
     Setting(
         "DFS_SCRUB_EVERY", _seconds, "604800", ("datanode",),
-        "seconds in which every block is read and checked once, at 1 to 64 MiB a second",
+        "seconds per scrub cycle, which reads and verifies every block at 1 to 64 MiB/s",
     ),
     Setting(
         "DFS_LOCAL_SOCKET", _folder_or_off, None, ("datanode", "dfs.py"),
-        "folder in which datanodes and mounts of one host meet, for mounts to read blocks from the disk; unset: "
-        "`/run/dfs`, or `dfs` in `XDG_RUNTIME_DIR` for who is not root; `off`: none",
+        "directory for the sockets through which mounts read blocks directly from datanodes on the same host; unset: "
+        "`/run/dfs`, or `dfs` in `XDG_RUNTIME_DIR` for non-root users; `off`: disabled",
     ),
     Setting(
         "DFS_EXPORT_ROOT", _folders, None, ("exporter",),
-        "folder whose files others are to see; several, one a line", required=True,
+        "local directories to export, one per line", required=True,
     ),
     Setting(
         "DFS_EXPORT_PATH", parse_tree_paths, None, ("exporter",),
-        "where it is to be in the tree, such as `/machines/alice/photos`, with `:rw` behind it where others may "
-        "change the files; of several folders, one a line each",
+        "each export's path in the tree, one per line, such as `/machines/alice/photos`; append `:rw` to allow writes",
         required=True,
     ),
     Setting(
         "DFS_EXPORT_STATE", _path, None, ("exporter",),
-        "folder by which the namenode knows this exporter again, outside of what is exported; unset: one for these "
-        "folders in `~/.local/state/dfs`",
+        "directory for the exporter's identity key, outside the exported directories; unset: a directory for these "
+        "exports in `~/.local/state/dfs`",
     ),
     Setting(
         "DFS_EXPORT_RELAY", _one_of({"auto": "auto", "always": "always"}), "auto", ("exporter",),
-        "when clients read through the namenode, over connections that the exporter makes; `auto`: where the namenode "
-        "cannot reach it, as behind NAT; `always`: for clients that cannot, although the namenode does",
+        "when reads are relayed through the namenode, over connections that the exporter opens; `auto`: if the "
+        "namenode cannot reach the exporter, as behind NAT; `always`: use this if only clients cannot reach it",
     ),
     Setting(
         "DFS_URL", _urls, f"http://localhost:{DEFAULT_PORT}/", ("dfs.py",),
-        "namenode that `dfs.py` talks to; of several, as `a:8180,b:8180`, the first that answers",
+        "the namenode's address; from a list such as `a:8180,b:8180`, the first that responds is used",
     ),
     Setting(
         "DFS_PROFILE", _text, None, ("dfs.py",),
-        "where there is no `DFS_URL`: the namenode's name, as `dfs.py profile add` was told it",
+        "the profile to use if `DFS_URL` is unset; see `dfs profile`",
     ),
     Setting(
         "DFS_TOKEN", check_token, None, ("dfs.py", "datanode", "exporter"),
@@ -521,7 +525,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_TOKEN_FILE", _path, None, ("dfs.py", "datanode", "exporter"),
-        "where there is no `DFS_TOKEN`: the file that holds it; read anew when the namenode refuses it",
+        "file that holds the token, if `DFS_TOKEN` is unset; reread when the namenode rejects the token",
     ),
     Setting(
         "DFS_FUSE_MINOR", _fuse_minor, None, ("dfs.py",),
@@ -533,10 +537,10 @@ _BY_NAME: Final = {setting.name: setting for setting in SETTINGS}
 
 
 def load(env: Mapping[str, str], *names: str) -> dict[str, Any]:
-    """The parsed values of these variables, by name; None where unset without a default.
+    """Return the parsed values of the named variables. An unset variable without a default is None.
 
     Raises ConfigError for the first one that is missing or malformed. An empty value counts as unset,
-    so that `DFS_PUBLIC_URL=` in a compose file does what it looks like.
+    so that a compose file can pass `DFS_PUBLIC_URL=` for a variable that the user did not set.
     """
     values: dict[str, Any] = {}
     for name in names:
@@ -555,5 +559,5 @@ def load(env: Mapping[str, str], *names: str) -> dict[str, Any]:
 
 
 def load_for(reader: str, env: Mapping[str, str]) -> dict[str, Any]:
-    """The parsed values of all variables that `reader` (server, namenode, datanode) reads."""
+    """Return the parsed values of all variables that `reader` (server, namenode, datanode or exporter) reads."""
     return load(env, *(setting.name for setting in SETTINGS if reader in setting.readers))

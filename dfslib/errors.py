@@ -1,11 +1,11 @@
-"""One tree of errors, from the metadata engine to the command line.
+"""The exception hierarchy of DFS, used from the metadata engine to the command line.
 
     DfsError
-     ├─ a class for each errno that a file operation can answer with (NotFound, Exists, ...)
+     ├─ a class for each errno that a file operation can fail with (NotFound, Exists, ...)
      ├─ ConditionFailed, RequestIdReused, RangeNotSatisfiable, ChecksumMismatch,
-     │  IncompleteBody, UnsupportedMedia                                          HTTP's own
+     │  IncompleteBody, UnsupportedMedia                                          HTTP errors
      └─ NotEnoughDatanodes, Unavailable, LimitReached, UnknownNode, ForeignVolume,
-        Fenced, Unproven                                                          the cluster's own
+        Fenced, Unproven                                                          cluster errors
 
 Each class carries what every boundary needs: the errno for FUSE and `OSError`, the HTTP status, the
 code on the wire, and whether the same request may succeed later. Message text is never matched.
@@ -19,7 +19,7 @@ from typing import ClassVar, Self
 
 
 class DfsError(Exception):
-    """Base of all errors. `path` names the file concerned as the user wrote it, or is empty."""
+    """Base class of all DFS errors. `path` is the affected file as the user wrote it, or empty."""
 
     code: ClassVar[str] = "EIO"
     errno: ClassVar[int] = _errno.EIO
@@ -35,11 +35,11 @@ class DfsError(Exception):
         return f"{self.path}: {self.message}" if self.path else self.message
 
     def again(self) -> Self:
-        """The same error, to be raised to one more of those whom it concerns: an exception grows with each raise."""
+        """Return a copy of this error to raise in another waiter. Reusing one instance would grow its traceback."""
         return type(self)(self.message, self.path)
 
     def as_os_error(self) -> OSError:
-        """The error Python raises for the same failure on a local file."""
+        """Return the OSError that Python raises for the same failure on a local file."""
         if self.path:
             return OSError(self.errno, self.message, self.path)
         return OSError(self.errno, self.message)
@@ -50,7 +50,7 @@ class NotFound(DfsError):
 
 
 class NoSuchAddress(DfsError):
-    """The server has nothing under this URL, whatever the tree has: the client's URL is wrong, or a later version's."""
+    """The server has no such route, as opposed to no such file. The URL is wrong or needs a newer server."""
 
     code, errno, http_status = "ENOADDRESS", _errno.EINVAL, 404
 
@@ -76,7 +76,7 @@ class AccessDenied(DfsError):
 
 
 class NoToken(DfsError):
-    """Who asks shows no token, or one that is not good any more."""
+    """The request has no token, or an expired or revoked one."""
 
     code, errno, http_status = "ENOTOKEN", _errno.EACCES, 401
 
@@ -106,37 +106,37 @@ class FileTooLarge(DfsError):
 
 
 class NoAttribute(DfsError):
-    """The extended attribute is not there."""
+    """The extended attribute does not exist."""
 
     code, errno, http_status = "ENODATA", _errno.ENODATA, 404
 
 
 class Stale(DfsError):
-    """The name that led to this inode leads elsewhere by now, or the session that opened it has ended."""
+    """The name now refers to a different inode, or the session that opened the file has ended."""
 
     code, errno, http_status = "ESTALE", _errno.ESTALE, 410
 
 
 class WouldBlock(DfsError):
-    """Somebody else holds the lock."""
+    """Another owner holds the lock."""
 
     code, errno, http_status = "EAGAIN", _errno.EAGAIN, 409
 
 
 class LockLost(DfsError):
-    """The lock under which this was written is somebody else's by now, or may have been meanwhile."""
+    """The write was made under a lock that has been lost, so another client may have held it since."""
 
     code, errno, http_status = "ELOCKLOST", _errno.EIO, 409
 
 
 class Deadlock(DfsError):
-    """Waiting for this lock would never end."""
+    """Waiting for this lock would deadlock."""
 
     code, errno, http_status = "EDEADLK", _errno.EDEADLK, 409
 
 
 class TooManyLocks(DfsError):
-    """A mount has, or waits for, as many locks as it may."""
+    """The mount has reached its limit of held and pending locks."""
 
     code, errno, http_status = "ENOLCK", _errno.ENOLCK, 409
 
@@ -152,15 +152,16 @@ class NotSupported(DfsError):
 
 
 class NoSuchOffset(DfsError):
-    """No data, or no hole, lies at or behind this offset: lseek(2)."""
+    """There is no data (SEEK_DATA) or no hole (SEEK_HOLE) at or after this offset; see lseek(2)."""
 
     code, errno, http_status = "ENXIO", _errno.ENXIO, 416
 
 
 class Exported(DfsError):
-    """What is meant lies in an export, on the disk of another machine, and cannot be one with what lies in the tree.
+    """The path is inside an export, on another machine's disk, so the namenode cannot perform the operation itself.
 
-    `export`: the inode of the export; `rest`: the names that lead on from there."""
+    `export` is the export's inode, and `rest` holds the remaining path components below it.
+    """
 
     code, errno, http_status = "EXDEV", _errno.EXDEV, 409
     export: int = 0
@@ -168,31 +169,31 @@ class Exported(DfsError):
 
 
 class ReadOnly(DfsError):
-    """The machine on whose disk it lies, or this mount, lets others read, and no more."""
+    """The export or the mount is read-only."""
 
     code, errno, http_status = "EROFS", _errno.EROFS, 403
 
 
 class ExporterAway(DfsError):
-    """The machine on whose disk the files lie does not answer. Others are not asked: nobody else has them."""
+    """The exporter that holds the files is unreachable. Not retried, since no other node has them."""
 
     code, errno, http_status = "EAWAY", _errno.EIO, 503
 
 
 class InUse(DfsError):
-    """Programs have the file open in a way that forbids this, until they close it."""
+    """The file is open in a way that forbids this operation until it is closed."""
 
     code, errno, http_status = "ETXTBSY", _errno.ETXTBSY, 409
 
 
 class BlockGone(DfsError):
-    """A block that was to be committed is not held for this session any more: its bytes have to be sent again."""
+    """A block being committed is no longer reserved for this session. Its data must be uploaded again."""
 
     code, errno, http_status = "EBLOCKGONE", _errno.EIO, 409
 
 
 class ShortWrite(DfsError):
-    """What a write fails with that too few datanodes take. `failed`: those to blame, where they are known."""
+    """Base class for writes that too few datanodes accepted. `failed` lists the datanodes at fault, if known."""
 
     failed: tuple[str, ...] = ()
 
@@ -202,7 +203,7 @@ class NoSpace(ShortWrite):
 
 
 class InputOutput(DfsError):
-    """No good replica could be read, or an unforeseen failure; never wrong bytes instead."""
+    """No intact replica could be read, or an unexpected failure occurred. Corrupt data is never returned."""
 
     code = "EIO"
 
@@ -214,7 +215,7 @@ class ConditionFailed(DfsError):
 
 
 class RequestIdReused(DfsError):
-    """Another request was done under this one's id. Nothing has changed."""
+    """This request id was already used for a different request. Nothing has changed."""
 
     code, errno, http_status = "EREQUESTID", _errno.EINVAL, 422
 
@@ -224,31 +225,31 @@ class RangeNotSatisfiable(DfsError):
 
 
 class ChecksumMismatch(DfsError):
-    """The bytes received are not those whose checksum was announced. Nothing was stored."""
+    """The received data does not match its announced checksum. Nothing was stored."""
 
     code, errno, http_status = "EBADMSG", _errno.EBADMSG, 400
 
 
 class IncompleteBody(DfsError):
-    """The request's body ended or stalled before its end. Nothing has changed."""
+    """The request body was cut short or stalled. Nothing has changed."""
 
     code, errno, http_status, retryable = "EINCOMPLETE", _errno.EIO, 400, True
 
 
 class UnsupportedMedia(DfsError):
-    """The body is not the bytes that are to be stored, but something made of them."""
+    """The request body is in an encoding or media type that the server does not accept, instead of raw bytes."""
 
     code, errno, http_status = "EMEDIATYPE", _errno.EINVAL, 415
 
 
 class NotEnoughDatanodes(ShortWrite):
-    """Fewer datanodes took a write than `DFS_MIN_REPLICAS`, or none can serve a read. Nothing changed."""
+    """Fewer than `DFS_MIN_REPLICAS` datanodes accepted a write, or none can serve a read. Nothing has changed."""
 
     code, errno, http_status, retryable = "ENODATANODES", _errno.EIO, 503, True
 
 
 class Unavailable(DfsError):
-    """The peer is not reachable, starting or stopping."""
+    """The peer is unreachable, starting or stopping."""
 
     code, errno, http_status, retryable = "EUNAVAILABLE", _errno.EIO, 503, True
 
@@ -266,8 +267,10 @@ class NotOpen(Unavailable):
 
 
 class SessionLost(Unavailable):
-    """A mount's session ended while a request was under way: whether that was done is not known. `request`: how it may
-    be asked after (wire.session.Commit.repeats), or ""."""
+    """A mount's session ended during a request, so its outcome is unknown.
+
+    `request` is the id with which to query the outcome (wire.session.Commit.repeats), or "".
+    """
 
     code = "ESESSIONLOST"
 
@@ -277,13 +280,13 @@ class SessionLost(Unavailable):
 
 
 class TokenRefused(Unavailable):
-    """A mount's token is not good any more: programs are refused, and what they wrote before waits for another one."""
+    """A mount's token has expired or was revoked. New calls fail, and earlier writes wait for a new token."""
 
     code, errno = "ETOKENREFUSED", _errno.EACCES
 
 
 class LimitReached(DfsError):
-    """This client asks for more than the namenode does for each. Nothing has changed."""
+    """The client exceeded a per-client limit of the namenode. Nothing has changed."""
 
     code, errno, http_status, retryable = "ELIMIT", _errno.EIO, 429, True
 
@@ -305,13 +308,13 @@ class ForeignVolume(DfsError):
 
 
 class Fenced(DfsError):
-    """Another process with this datanode's id belongs to the cluster, and this one does not (any more)."""
+    """Another process has joined the cluster with this datanode's id, so this process is excluded."""
 
     code, errno, http_status = "EFENCED", _errno.ESTALE, 409
 
 
 class Unproven(DfsError):
-    """A datanode or its namenode does not show that it is who it says."""
+    """A datanode or its namenode failed to prove its identity."""
 
     code, errno, http_status = "EUNPROVEN", _errno.EACCES, 403
 
@@ -324,12 +327,12 @@ def _tree(cls: type[DfsError]) -> list[type[DfsError]]:
 
 
 def error_classes() -> dict[str, type[DfsError]]:
-    """Every code on the wire and its class. `EIO` is `InputOutput`; a class without a code travels as its base."""
+    """Map each wire code to its class. `EIO` is `InputOutput`; a class without its own code is sent as its base."""
     return {cls.code: cls for cls in _tree(DfsError) if "code" in vars(cls)}
 
 
 def from_code(code: str, message: str, path: str = "") -> DfsError:
-    """The error a peer sent. A code unknown here (a newer peer) is an `InputOutput`."""
+    """Build the error that a peer sent. An unknown code, from a newer peer, becomes `InputOutput`."""
     return _BY_CODE.get(code, InputOutput)(message, path)
 
 

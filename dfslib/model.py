@@ -1,9 +1,9 @@
-"""The nouns of DFS as types: identifiers, inodes' attributes, extents, blocks. No behaviour, no I/O.
+"""The core data types of DFS: identifiers, inode attributes, extents and blocks. No I/O.
 
-Structs that the metadata engine stores are `array_like`: they are msgpack arrays on disk and evolve by
-appending fields with defaults. Times are nanoseconds since the epoch, sizes and offsets are bytes.
+Structs that the metadata engine stores are `array_like`: they are msgpack arrays on disk and evolve by appending fields
+with defaults. Times are nanoseconds since the epoch; sizes and offsets are bytes.
 
-What comes in thousands, and cannot be in a cycle, is none of the garbage collector's business (`gc=False`).
+Structs that are numerous and cannot form reference cycles opt out of garbage collection (`gc=False`).
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from typing import Final, NewType
 import msgspec
 
 InodeId = NewType("InodeId", int)
-"""Number of an inode; never used twice in the life of a cluster."""
+"""An inode number. A cluster never reuses one."""
 BlockId = NewType("BlockId", int)
-"""64 bits that grow with time; never used twice. 16 hexadecimal digits on the wire."""
+"""A 64-bit block id. Ids increase with time and are never reused. Sent as 16 hexadecimal digits."""
 NodeId = NewType("NodeId", str)
-"""A datanode's UUID, 32 hexadecimal digits; lies on its volume and moves with it."""
+"""A datanode's UUID, as 32 hexadecimal digits. It is stored on the datanode's volume and moves with it."""
 
 ROOT: Final = InodeId(1)
 FIRST_EXPORT_INODE: Final = 1 << 62
-"""Of exports. Inodes of the tree itself are below it."""
+"""Inode numbers from here up belong to exports. Those of the tree itself are lower."""
 
 BLOCK_SIZE: Final = 64 << 20
-"""The largest block, and the length of a chunk: the part of a file whose extents share one key."""
+"""The maximum block size, and the length of a chunk: the range of a file whose extents are stored under one key."""
 SHORT_EXTENT_BYTES: Final = 256 << 10
 TAIL_BYTES: Final = 8 << 20
-"""Of extents at a file's end that are shorter than that, so many bytes are merged at a time while it grows."""
+"""While a file grows, extents shorter than SHORT_EXTENT_BYTES at its end are merged in batches of this size."""
 NAME_MAX: Final = 255
 """Bytes in a name, as on ext4 and XFS."""
 PATH_MAX: Final = 4096
@@ -38,20 +38,20 @@ PATH_MAX: Final = 4096
 SYMLINKS_MAX: Final = 40
 """Symbolic links followed before ELOOP (path_resolution(7))."""
 ID_MAX: Final = (1 << 32) - 2
-"""Largest uid and gid; the next one means: leave it as it is (chown(2))."""
+"""The largest uid or gid. The next value means "unchanged" in chown(2)."""
 FILE_SIZE_MAX: Final = 1 << 60
 """Largest size of a file; far above any disk, below what would overflow an offset."""
 
 REPLICATION_DEFAULT: Final = 0
 """The cluster's setting applies."""
 REPLICATION_ALL: Final = -1
-"""A copy on every datanode."""
+"""One replica on every datanode."""
 REPLICATION_MAX: Final = 64
-"""More copies than this by number is taken for a mistake; `all` has no bound."""
+"""The largest numeric replication factor; anything higher is probably a mistake. `all` has no limit."""
 
 
 EXPORTER: Final = "e0e0e0e0"
-"""The end of exporters' ids. A key is good for one id: who was let in to offer files is no datanode by it."""
+"""The suffix of exporters' node ids. A key is valid for one id, so an approved exporter cannot join as a datanode."""
 
 
 class FileType(enum.IntEnum):
@@ -73,21 +73,21 @@ TYPE_BITS: Final = {
     FileType.BLOCK: stat.S_IFBLK,
     FileType.SOCKET: stat.S_IFSOCK,
 }
-"""As stat(2) has them."""
+"""The `st_mode` type bits of each file type (stat(2))."""
 
 
 class Rights(enum.StrEnum):
-    """What a token is for."""
+    """The access level of a token."""
 
     READ = "ro"
     WRITE = "rw"
-    """Reads as well."""
+    """Read and write access."""
     ADMIN = "admin"
-    """All that there is."""
+    """Full access, including administration."""
 
 
 class User(msgspec.Struct, frozen=True, array_like=True):
-    """As whom he acts, where that is not root: owners and modes hold for him."""
+    """The non-root identity that a token acts as. File owners and modes are enforced against it."""
 
     uid: int
     gid: int
@@ -101,10 +101,10 @@ class User(msgspec.Struct, frozen=True, array_like=True):
 class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An inode. `mode` holds permission bits only (07777); the type is `type`.
 
-    `version` changes with every change of content, and never takes a value twice.
-    `allocated` counts the bytes that extents cover; a hole counts nothing.
-    `parent` is set for directories alone, `target` for symbolic links alone.
-    `immutable`, of files alone: nobody changes anything of it.
+    `version` changes whenever the content does, and never repeats.
+    `allocated` counts the bytes that extents cover, excluding holes.
+    `parent` is set only for directories, and `target` only for symbolic links.
+    `immutable`, for files only, forbids all changes to the content and attributes.
     """
 
     ino: InodeId
@@ -131,13 +131,15 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def unprivileged_mode(self) -> int:
-        """The mode after a write by somebody who may not keep setuid and setgid, or a chown by anybody (inode(7)): no
-        setuid, and no setgid where the group may execute. On directories they mean something else, and stay."""
+        """The mode after an unprivileged write or any chown (inode(7)).
+
+        Setuid is cleared, and so is setgid if the group may execute. Directories keep both bits.
+        """
         return self.mode if self.is_dir else self.mode & ~(0o6000 if self.mode & 0o010 else 0o4000)
 
 
 def clamped_time(time_ns: int) -> int:
-    """The nearest time that an inode can have, from 1677 to 2262: what utimensat(2) does."""
+    """Clamp a time to the range that an inode can store, 1677 to 2262, as utimensat(2) does."""
     return max(-(1 << 63), min(time_ns, (1 << 63) - 1))
 
 
@@ -149,7 +151,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 class Extent(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`length` bytes of a file from `offset` lie in `block` from `block_offset`."""
+    """Maps `length` bytes at `offset` in a file to the bytes at `block_offset` in `block`."""
 
     offset: int
     length: int
@@ -171,9 +173,9 @@ class BlockRef(msgspec.Struct, frozen=True):
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
-    """For whom a piece of a block was written; kept in the block's file, to recognise it without metadata.
+    """The file range that part of a block was written for. Stored with the block, for recovery without metadata.
 
-    `ino` is 0 where the file did not exist yet when the block was written.
+    `ino` is 0 if the file did not exist yet when the block was written.
     """
 
     path: bytes
@@ -188,14 +190,14 @@ def format_block(block: BlockId) -> str:
 
 
 def parse_block(text: str) -> BlockId:
-    """The block named by 16 lower-case hexadecimal digits. Raises ValueError."""
+    """Parse a block id of 16 lower-case hexadecimal digits. Raises ValueError."""
     if len(text) != 16 or not set(text) <= set("0123456789abcdef"):
         raise ValueError(f"{text!r} is not a block id (16 hexadecimal digits)")
     return BlockId(int(text, 16))
 
 
 def format_etag(attr: Attr) -> str:
-    """The strong entity tag of a file's content (RFC 9110, 8.8.3), quotes included."""
+    """Return the strong ETag of a file's content (RFC 9110, 8.8.3), including the quotes."""
     return f'"{attr.ino:x}-{attr.version:x}"'
 
 
@@ -204,11 +206,11 @@ def is_exporter(node: str) -> bool:
 
 
 LOST_FOUND: Final = b"lost+found"
-"""The directory below the root in which the namenode and mounts store what has no other place."""
+"""The top-level directory in which the namenode and mounts store recovered and conflicting files."""
 _NUMBERED_MAX: Final = 10_000
 
 
 def numbered(name: bytes) -> Iterator[bytes]:
-    """The names to try in turn in LOST_FOUND: `name`, `name (2)`, `name (3)`."""
+    """Yield candidate names for a file in LOST_FOUND: `name`, `name (2)`, `name (3)` and so on."""
     yield name
     yield from (name[: NAME_MAX - 8] + b" (%d)" % number for number in range(2, _NUMBERED_MAX))

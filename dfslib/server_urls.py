@@ -1,4 +1,4 @@
-"""Addresses of servers, as settings and datanodes name them: checked before anybody is sent there."""
+"""Build and validate server URLs. Those from settings and datanodes are checked before clients are sent to them."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Final
 from urllib.parse import urlsplit
 
 DEFAULT_PORT: Final = 8180
-"""Of a namenode."""
+"""The namenode's default port."""
 URL_MAX: Final = 2048
-"""Bytes: a host's name has 253 at most, and what a proxy puts before our paths is short."""
+"""Maximum URL length in bytes: ample for a 253-byte host name and a proxy's path prefix."""
 _HOST: Final = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?", re.ASCII)
-"""RFC 1123, and the underscores of services' names in a swarm."""
+"""A host name as in RFC 1123, plus the underscores that swarm service names contain."""
 _PLAIN: Final = re.compile(r"[!-~]+", re.ASCII)
 _IPV6: Final = re.compile(r"\[?[0-9A-Fa-f.]*(:[0-9A-Fa-f.]*){2,}\]?", re.ASCII)
 _PLACE: Final = re.compile(r"(\[[^]/]*\]|[^][:/]+):[0-9]+/*")
@@ -27,22 +27,22 @@ def place_of(url: str) -> Place:
 
 
 def server_url(host: str, port: int | str, scheme: str = "http") -> str:
-    """Of a host's name or address, with or without the brackets of IPv6 (RFC 3986, 3.2.2)."""
+    """Build a server's base URL. An IPv6 host may be given with or without brackets (RFC 3986, 3.2.2)."""
     return f"{scheme}://[{host}]:{port}/" if ":" in host and not host.startswith("[") else f"{scheme}://{host}:{port}/"
 
 
 def with_scheme(url: str, scheme: str) -> str:
-    """The same server, where `http` or `https` is not said but follows from its certificate."""
+    """Return `url` with its scheme replaced by `scheme`."""
     return scheme + url[url.index(":") :]
 
 
 def full_url(text: str) -> str:
-    """A URL with its slash at the end, where `host:8180` is `http://host:8180/`. Does not check it."""
+    """Add a trailing slash, and `http://` to a bare `host:port`. The result is not validated."""
     return ("http://" if _PLACE.fullmatch(text) else "") + text.rstrip("/") + "/"
 
 
 def full_urls(text: str, port: int = DEFAULT_PORT) -> tuple[str, ...]:
-    """The same of one namenode or several, with commas between them. A host alone has `port`."""
+    """Expand comma-separated namenode addresses to full URLs. A bare host gets `port`."""
     return tuple(_namenode_url(part.strip(), port) for part in text.split(","))
 
 
@@ -52,7 +52,7 @@ def _namenode_url(text: str, port: int) -> str:
 
 
 def check_url(url: str) -> None:
-    """Raises ValueError, which says why, unless paths of ours can be put behind `url`: `http://host:8180/`."""
+    """Raise ValueError, with the reason, unless `url` is a valid server base URL such as `http://host:8180/`."""
     if len(url) > URL_MAX or not _PLAIN.fullmatch(url):
         raise ValueError(f"must be a URL of at most {URL_MAX} characters, without spaces and control characters")
     try:

@@ -12,21 +12,23 @@ _SECONDS: Final = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 8640
 
 
 def parse_size(text: str, bare_unit_bytes: int = 1) -> int:
-    """Return the bytes in `4096`, `512M` or `1.5GiB`, rounded up. Units are powers of 1024, in any case. A number
-    without one counts in `bare_unit_bytes`. Raises ValueError."""
+    """Parse a size such as `4096`, `512M` or `1.5GiB` into bytes, rounded up. Raises ValueError.
+
+    Units are case-insensitive powers of 1024. A number without a unit is multiplied by `bare_unit_bytes`.
+    """
     if match := _SIZE.fullmatch(text.strip()):
         number, exponent, prefix, in_bytes = match.groups()
         unit = 1024 ** ("kmgtp".index(prefix.lower()) + 1) if prefix else 1 if in_bytes else bare_unit_bytes
         whole, _, fraction = number.partition(".")
         power = int(exponent or 0) - len(fraction)  # in integers, since a float is inexact above 8 PiB
         size, rest = divmod(int(whole + fraction) * unit * 10 ** max(power, 0), 10 ** max(-power, 0))
-        if size < 1 << 63 and not (rest and unit == 1):  # `1.5` has lost its unit
+        if size < 1 << 63 and not (rest and unit == 1):  # reject fractional bytes: `1.5` is missing its unit
             return int(size) + bool(rest)
     raise ValueError("must be a size such as 4096, 512M or 1.5GiB")
 
 
 def parse_rate(text: str) -> int:
-    """Return the bytes per second in a size, which may end in `/s`. Raises ValueError."""
+    """Parse a size, which may end in `/s`, into bytes per second. Raises ValueError."""
     try:
         return parse_size(text.strip().lower().removesuffix("/s"))
     except ValueError:
@@ -34,7 +36,7 @@ def parse_rate(text: str) -> int:
 
 
 def parse_duration(text: str) -> float:
-    """Return the seconds in `90`, `500ms`, `1.5h` or `1h30m`. Raises ValueError."""
+    """Parse a duration such as `90`, `500ms`, `1.5h` or `1h30m` into seconds. Raises ValueError."""
     text = text.strip().lower()
     if re.fullmatch(_NUMBER, text):
         return float(text)

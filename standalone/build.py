@@ -1,4 +1,4 @@
-"""Makes `dist/dfs`, one executable with all of DFS and its Python: `make dist` runs it."""
+"""Build `dist/dfs`, a single executable that contains DFS and Python. `make dist` runs this module."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ LICENSES: Final = TARGET / "LICENSES.txt"
 MODULES: Final = sorted(OURS - {"server", "tests", "bench", "standalone"})
 _WORK: Final = ROOT / "build" / "standalone"
 SOURCES: Final = _WORK / "sources"
-"""Links to what is ours: whatever else lies in the checkout is not taken for a module."""
+"""Symbolic links to DFS's own modules, so that other files in the checkout are not bundled."""
 
 
 def main() -> None:
-    """Raises what PyInstaller raises, LookupError where a licence is not known, CalledProcessError."""
-    from PyInstaller.__main__ import run  # the specification imports this module, too
+    """Build the executable. Raises LookupError if a licence is unknown, and passes on PyInstaller and tar failures."""
+    from PyInstaller.__main__ import run  # imported late, because dfs.spec imports this module
 
     shutil.rmtree(SOURCES, ignore_errors=True)
     SOURCES.mkdir(parents=True)
     for module in MODULES:
         name = module if (ROOT / module).is_dir() else f"{module}.py"
         (SOURCES / name).symlink_to(ROOT / name)
-    sys.path.append(str(SOURCES))  # PyInstaller imports packages in processes of their own, which are given this
+    sys.path.append(str(SOURCES))  # PyInstaller's subprocesses inherit sys.path
     TARGET.mkdir(exist_ok=True)
     folders = [f"--workpath={_WORK / 'work'}", f"--distpath={_WORK}"]
     run([str(ROOT / "standalone" / "dfs.spec"), "--noconfirm", "--log-level=ERROR", *folders])
@@ -39,7 +39,7 @@ def main() -> None:
 
 
 def _pack(folder: Path, target: Path) -> None:
-    """The script that unpacks the folder, and the folder behind it."""
+    """Write `target` as the launcher script followed by a compressed tar archive of `folder`."""
     owner = ["--owner=0", "--group=0", "--mode=go-w"]
     packed = subprocess.run(["tar", "-C", folder, *owner, "-czf", "-", "."], check=True, capture_output=True).stdout
     digest = hashlib.sha256(packed).hexdigest()
@@ -50,7 +50,7 @@ def _pack(folder: Path, target: Path) -> None:
     part = target.with_suffix(".part")
     part.write_bytes(script.encode() + packed)
     part.chmod(0o755)
-    part.replace(target)  # who runs the old one goes on reading it
+    part.replace(target)  # a running launcher keeps reading the old file
 
 
 if __name__ == "__main__":

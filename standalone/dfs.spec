@@ -1,4 +1,4 @@
-# For PyInstaller, which build.py runs: the folder that the executable unpacks.
+# The PyInstaller specification that build.py uses. It describes the directory that the executable unpacks.
 from PyInstaller.utils.hooks import collect_data_files, collect_submodules
 
 from standalone.build import LICENSES, MODULES, ROOT, SOURCES
@@ -10,9 +10,9 @@ analysis = Analysis(
     hiddenimports=[name for module in MODULES for name in (module, *collect_submodules(module, on_error="raise"))],
     datas=collect_data_files("dfslib") + collect_data_files("swagger_ui_bundle", excludes=["**/*.map"]),
     excludes=[
-        "fsspec",  # for programs that have a Python of their own
-        "fuse", "mfusepy",  # Linux is spoken to without libfuse
-        "readline",  # nobody types into it, and its library is under the GPL
+        "fsspec",  # only useful as a library
+        "fuse", "mfusepy",  # the Linux binding needs no libfuse
+        "readline",  # unused, and its library is under the GPL
         "setuptools", "tkinter",
     ],
 )

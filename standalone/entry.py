@@ -1,5 +1,7 @@
-"""Where the program in `dist/dfs` begins. It is the command `dfs`, and also the interpreter for the processes that DFS
-starts itself: with `-m MODULE` and `-I -S -c CODE` it does what Python does.
+"""The entry point of `dist/dfs`.
+
+It is the `dfs` command, and also the interpreter for DFS's own subprocesses: it accepts `-m MODULE` and `-I -S -c CODE`
+as Python does.
 """
 
 import os
@@ -8,8 +10,8 @@ import sys
 
 
 def main() -> None:
-    """Ends the process, or returns when the code that was asked for is done."""
-    _give_back_environment()
+    """Run a module, a code string, `--licenses` or the `dfs` command, depending on the arguments."""
+    _restore_environment()
     if sys.argv[1:2] == ["-m"]:
         import runpy
 
@@ -20,7 +22,7 @@ def main() -> None:
         sys.argv[:5] = ["-c"]
         exec(code, {"__name__": "__main__"})
     elif sys.argv[1:] == ["--licenses"]:
-        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # who has read enough of them
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # exit quietly if the pager quits
         with open(os.path.join(os.path.dirname(sys.executable), "LICENSES.txt"), encoding="utf-8") as file:
             sys.stdout.write(file.read())
     else:
@@ -29,9 +31,11 @@ def main() -> None:
         sys.exit(run())
 
 
-def _give_back_environment() -> None:
-    """PyInstaller's loader has this process find its libraries by variables, which are not for the programs that it
-    starts: those would get our libraries, and this program itself, started anew, would take itself for its own child.
+def _restore_environment() -> None:
+    """Remove the variables that PyInstaller's loader set, so that subprocesses do not inherit them.
+
+    Otherwise other programs would load the bundled libraries, and a new instance of this program would mistake itself
+    for the loader's child.
     """
     before = os.environ.pop("LD_LIBRARY_PATH_ORIG", None)
     if before is None:

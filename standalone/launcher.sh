@@ -1,8 +1,8 @@
 #!/bin/sh
-# DFS @VERSION@ for Linux on x86-64: all that it runs, Python too, is in an archive behind this script. The first start
-# unpacks it, below $XDG_CACHE_HOME where that is set, else below /var/cache for root and ~/.cache for others, who take
-# what root has unpacked. Each start becomes the program that lies there. `dfs --licenses` shows what it is made of.
-PATH=${PATH:-/usr/sbin:/usr/bin:/sbin:/bin} # mount(8) may give its helpers none
+# DFS @VERSION@ for Linux on x86-64. An archive with DFS and Python follows this script. The first run unpacks it under
+# $XDG_CACHE_HOME if set, or else under /var/cache for root and ~/.cache for other users, who reuse root's copy if it
+# exists. The script then executes the unpacked program. `dfs --licenses` lists the bundled components.
+PATH=${PATH:-/usr/sbin:/usr/bin:/sbin:/bin} # mount(8) may run its helpers without PATH
 export PATH
 dfs_build=@BUILD@
 dfs_user=$(id -u)
@@ -12,7 +12,7 @@ dfs_fail() {
     exit 1
 }
 
-# Whether nobody but root and this user can change the folder $1, or put another one in its place.
+# Succeed if only root and this user can modify or replace the directory $1.
 dfs_is_safe() (
     path=$(cd -P -- "$1" 2>/dev/null && pwd -P) || exit 1
     set -- /
@@ -26,17 +26,17 @@ dfs_is_safe() (
             *) exit 1 ;;
         esac
         case $mode in
-            ?????????[tT]*) ;; # as in /tmp, only the owner of what lies in it can replace that
+            ?????????[tT]*) ;; # sticky, like /tmp: only an entry's owner can replace it
             ?????w* | ????????w*) exit 1 ;;
         esac
     done
 )
 
-# Whole or not at all: it gets its name when all of it is on the disk. Of two that unpack at once, one is dropped.
+# Unpack atomically: the directory gets its name only once it is synced. If two runs race, one copy is discarded.
 dfs_unpack() (
     umask "$([ "$dfs_user" = 0 ] && echo 022 || echo 077)"
     mkdir -p -- "$dfs_cache" || exit 1
-    dfs_is_safe "$dfs_cache" || exit 0 # which is said below, as of one that is unpacked
+    dfs_is_safe "$dfs_cache" || exit 0 # the check below reports this
     new=$(mktemp -d -- "$dfs_cache/new-XXXXXX") || exit 1
     trap 'rm -rf -- "$new"' EXIT
     trap 'exit 1' HUP INT TERM
@@ -53,13 +53,13 @@ else
     dfs_cache=$HOME/.cache/dfs
 fi
 if [ ! -x "$dfs_cache/$dfs_build/dfs" ]; then
-    [ "$(tail -n +@LINES@ -- "$0" | sha256sum)" = "@DIGEST@  -" ] || dfs_fail "$0 is damaged: get it anew"
-    dfs_unpack || dfs_fail "cannot unpack into $dfs_cache: set XDG_CACHE_HOME to a folder with 60 MB of room"
+    [ "$(tail -n +@LINES@ -- "$0" | sha256sum)" = "@DIGEST@  -" ] || dfs_fail "$0 is damaged: download it again"
+    dfs_unpack || dfs_fail "cannot unpack into $dfs_cache: set XDG_CACHE_HOME to a directory with 60 MB free"
 fi
 dfs_is_safe "$dfs_cache/$dfs_build" ||
-    dfs_fail "$dfs_cache: others could change it, or a folder above it; set XDG_CACHE_HOME to a folder of your own"
+    dfs_fail "$dfs_cache: other users can modify it or a parent; set XDG_CACHE_HOME to a private directory"
 case ${0##*/} in
-    mount.*) set -- --mount-helper "$@" ;; # a link of this name is what mount(8) calls
+    mount.*) set -- --mount-helper "$@" ;; # mount(8) calls a link with this name
     umount.*) set -- --umount-helper "$@" ;;
 esac
 exec "$dfs_cache/$dfs_build/dfs" "$@"

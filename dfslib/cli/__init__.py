@@ -1,1 +1,1 @@
-"""The command line: one file a command, and what they share. Knows DFS through `HttpNameNode` alone."""
+"""The `dfs` command line: one module per command, plus shared code. It accesses DFS only through `HttpNameNode`."""

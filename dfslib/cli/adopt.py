@@ -12,16 +12,16 @@ from dfslib.cli.transferring import add_transfer_arguments, transferring
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("source", metavar="SRC", type=remote_path, help="what another machine exports, or some of it")
-    parser.add_argument("destination", metavar="DST", type=remote_path, help="what it becomes in DFS")
+    parser.add_argument("source", metavar="SRC", type=remote_path, help="an exported file or directory")
+    parser.add_argument("destination", metavar="DST", type=remote_path, help="path of the copy in DFS")
     add_transfer_arguments(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    from dfslib.client.trees.copier import Mirroring, copy_trees  # help does not load the client
+    from dfslib.client.trees.copier import Mirroring, copy_trees  # imported late to keep --help fast
     from dfslib.client.trees.remote_side import RemoteSide
 
-    source = invocation.namenode.stat(args.source)  # what is not there is no empty directory
+    source = invocation.namenode.stat(args.source)  # a missing source must fail, not be copied as empty
     destination = args.destination
     if not source.is_dir and invocation.namenode.isdir(destination):
         destination = posixpath.join(destination, posixpath.basename(args.source))
@@ -34,10 +34,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 COMMAND = Command(
     examples="""\
   dfs adopt /machines/alice/photos/2024 /photos/2024
-  dfs adopt /machines/alice/photos/x.jpg /photos        a file goes into a directory that is there
+  dfs adopt /machines/alice/photos/x.jpg /photos        copy a file into an existing directory
 
-The files are on datanodes then, with as many copies as all others, and the exporter may go. Each is read on both sides
-before it counts. Run again, it does only what is left: files of the same size and time are done.""",
+The copies are stored on datanodes with the usual replication, so the exporter is no longer needed. Each copy is read
+back and compared with its source. A second run skips files that have the same size and modification time.""",
     configure=_configure,
     run=_run,
 )

@@ -13,7 +13,7 @@ from dfslib.cli.paths import remote_path
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("path", metavar="PATH", type=remote_path, help="file of DFS; a missing one is made")
+    parser.add_argument("path", metavar="PATH", type=remote_path, help="file in DFS; created if missing")
     parser.add_argument(
         "files",
         metavar="FILE",
@@ -22,12 +22,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         default=[],
         help="local file; - is standard input (the default)",
     )
-    parser.add_argument("--text", metavar="TEXT", help="add this, just as it is: $'one\\nline\\n' has its ends of line")
+    parser.add_argument("--text", metavar="TEXT", help="append TEXT exactly as given, without adding a newline")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.text is not None and args.files:
-        invocation.complain("either a FILE or --text is what is added, not both")
+        invocation.complain("give either FILE or --text, not both")
         raise SystemExit(2)
     if args.text is not None:
         with invocation.reporting():
@@ -38,7 +38,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             if file == "-":
                 invocation.namenode.append(args.path, sys.stdin.buffer)
             else:
-                with open(file, "rb") as content:  # noqa: PTH123  the name as it was written
+                with open(file, "rb") as content:  # noqa: PTH123  Path would normalize the name
                     invocation.namenode.append(args.path, content)
 
 
@@ -48,7 +48,7 @@ COMMAND = Command(
   dfs append /log yesterday.log today.log
   dfs append /log --text $'done\\n'
 
-Each addition is atomic: whoever reads sees all of it or nothing, and none is lost where several add at once.""",
+Each append is atomic: readers see all of it or none of it, and concurrent appends do not overwrite each other.""",
     configure=_configure,
     run=_run,
 )

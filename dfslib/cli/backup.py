@@ -19,22 +19,22 @@ if TYPE_CHECKING:
 
 
 def described(backup: BackupInfo) -> str:
-    """`1,234 files as of 2026-12-20 03:00:00, commit 5678 of cluster 3f2a…, 60K`."""
+    """Summarize a backup in one line: `1,234 files as of 2026-12-20 03:00:00, commit 5678 of cluster 3f2a…, 60K`."""
     files = "1 file" if backup.files == 1 else f"{backup.files:,} files"
     commit = f"commit {backup.commit} of cluster {backup.cluster_id}"
     return f"{files} as of {moment(backup.time)}, {commit}, {human(backup.bytes)}"
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("file", metavar="FILE", type=local_name, help="local file to be made; - is standard output")
-    parser.add_argument("-f", "--force", action="store_true", help="replace a file that is there")
+    parser.add_argument("file", metavar="FILE", type=local_name, help="local file to create; - is standard output")
+    parser.add_argument("-f", "--force", action="store_true", help="overwrite an existing file")
     add_json(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     to_output = args.file == "-" or is_special(resolved(args.file))
     if to_output and (args.json or (args.file == "-" and invocation.on_terminal)):
-        invocation.complain("a backup is no text: send it into a pipe or a file, and --json only beside a file")
+        invocation.complain("a backup is binary: write it to a pipe or a file; --json requires a regular file")
         raise SystemExit(2)
     with progress_bar(invocation, "backup") as progress:
         target = sys.stdout.buffer if args.file == "-" else args.file
@@ -49,10 +49,10 @@ COMMAND = Command(
     examples="""\
   dfs backup dfs-metadata.backup
   dfs backup - | ssh other-host 'cat > dfs-metadata.backup'
-  dfs backup "/backups/dfs-$(date +%F)"        one for each day
+  dfs backup "/backups/dfs-$(date +%F)"        a daily backup
 
-It has names, attributes, and which blocks files have: no contents. The file appears when it is whole and was checked.
-dfs restore FILE gives it to an empty namenode.""",
+A backup holds names, attributes and block lists, but no file contents. FILE appears only when it is complete and
+verified. To load it into an empty namenode, run dfs restore FILE.""",
     configure=_configure,
     run=_run,
 )

@@ -42,7 +42,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def table(balance: Balance) -> list[str]:
-    """Return one line for each disk, with its level now and after the plan."""
+    """Return one line for each disk, with its usage now and after the planned moves."""
     rows = [["DATANODES", "DOMAIN", "SIZE", "USED", "USE%", "CHANGE", "AFTER"]]
     for disk in balance.disks:
         change = f"{'+' if disk.change > 0 else '-'}{human(abs(disk.change))}" if disk.change else "0"

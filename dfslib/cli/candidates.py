@@ -1,6 +1,7 @@
-"""What may stand in the place of an unfinished word of a command line: for the completion of shells.
+"""Compute shell completions for a partial command line.
 
-It comes from the parsers themselves, so that no script lags behind them; paths of DFS come from the namenode.
+Commands and options come from the argument parsers, so the shell scripts never go stale. DFS paths come from the
+namenode.
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ from dfslib.cli.profiles import namenode_url, place, read
 from dfslib.cli.reading import add_common, build_parser, from_the_first_word
 from dfslib.config import ConfigError
 
-MOST: Final = 1000
-"""Nobody reads more, and a namenode gives so many names at once."""
-_PATIENCE_S: Final = 2.0
+MAX_CANDIDATES: Final = 1000
+"""Limit on completions. It equals one page of a directory listing."""
+_TIMEOUT_S: Final = 2.0
 
 
 def unquoted(word: str) -> str:
-    """A word as it was typed so far, without its quotes and backslashes."""
+    """Remove the quotes and backslashes from a partly typed word."""
     if (len(word) - len(word.rstrip("\\"))) % 2:
-        word = word[:-1]  # what it stands before is not typed yet
+        word = word[:-1]  # the escaped character has not been typed yet
     for end in ("", "'", '"'):
         with contextlib.suppress(ValueError):
             return "".join(shlex.split(word + end)[:1])
@@ -38,8 +39,10 @@ def unquoted(word: str) -> str:
 
 
 def run(words: list[str]) -> int:
-    """Write what may stand for the last one, a line each. `words`: the shell, and those behind the program's name, as
-    they were typed."""
+    """Print the completions of the last word, one per line, and return the exit status.
+
+    `words` is the shell's name followed by the arguments of `dfs` as typed.
+    """
     shell, *typed = words or [""]
     if shell == "bash":
         typed = joined(typed)
@@ -48,7 +51,7 @@ def run(words: list[str]) -> int:
     word = unquoted(word)
     try:
         found = _found(before, word)
-    except (OSError, ValueError, ConfigError, SystemExit):  # there is nobody to be told
+    except (OSError, ValueError, ConfigError, SystemExit):  # an error message would garble the prompt
         return 1
     cut = max(word.rfind(":"), word.rfind("=")) + 1 if shell == "bash" else 0
     output = Invocation("")
@@ -59,7 +62,7 @@ def run(words: list[str]) -> int:
 
 
 def joined(words: Sequence[str]) -> list[str]:
-    """bash gives `dfs:/x` and `--color=auto` in three parts each."""
+    """Rejoin words that bash split at `:` and `=`, such as `dfs:/x` and `--color=auto`."""
     found: list[str] = []
     goes_on = False
     for word in words:
@@ -84,16 +87,18 @@ def _found(before: list[str], word: str) -> list[str]:
 
 
 def _invocation(before: Sequence[str]) -> Invocation:
-    """With the namenode that the words before the unfinished one name."""
+    """Return an Invocation for the namenode that the preceding words select."""
     common = Parser(add_help=False)
     add_common(common, None)
     given, _ = common.parse_known_args(before)
-    return Invocation(namenode_url(given.url, given.profile, os.environ), _PATIENCE_S)
+    return Invocation(namenode_url(given.url, given.profile, os.environ), _TIMEOUT_S)
 
 
 def _candidates(parser: argparse.ArgumentParser, before: Sequence[str], word: str) -> list[str]:
-    """Words that begin with `word`, sorted. `before`: those between the command's name and it. Of paths, directories
-    end with a slash."""
+    """Return the sorted completions of `word`. Directories end with a slash.
+
+    `before` holds the words between the command name and `word`.
+    """
     option, equals, value = word.partition("=")
     if equals and option in _options(parser):
         return [f"{option}={text}" for text in _candidates(parser, [*before, option], value)]
@@ -108,9 +113,9 @@ def _candidates(parser: argparse.ArgumentParser, before: Sequence[str], word: st
             found += [name for name in read(place(os.environ)).urls if name.startswith(word)]
         for kind, paths in _PATHS.items():
             if action.type is kind:
-                with contextlib.suppress(OSError):  # one side may have what the other has not
+                with contextlib.suppress(OSError):  # the path may exist only locally or only in DFS
                     found += paths(before, word)
-    return sorted(set(found))[:MOST]
+    return sorted(set(found))[:MAX_CANDIDATES]
 
 
 def _options(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
@@ -119,8 +124,7 @@ def _options(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
 
 
 def _actions(parser: argparse.ArgumentParser, before: Sequence[str]) -> list[argparse.Action]:
-    """The arguments that the next word may be: the value of the option before it, or all of the positional ones that
-    can stand there."""
+    """Return the arguments that the next word could fill: the preceding option, or else every possible positional."""
     options = _options(parser)
     count = 0
     awaited = None
@@ -138,7 +142,7 @@ def _actions(parser: argparse.ArgumentParser, before: Sequence[str]) -> list[arg
     for action in parser._actions:
         if action.option_strings:
             continue
-        ends = most + (1 if action.nargs in (None, "?") else MOST)
+        ends = most + (1 if action.nargs in (None, "?") else MAX_CANDIDATES)
         if least <= count < ends:
             found.append(action)
         least, most = least + (action.nargs in (None, "+")), ends
@@ -146,27 +150,27 @@ def _actions(parser: argparse.ArgumentParser, before: Sequence[str]) -> list[arg
 
 
 def _remote(before: Sequence[str], word: str) -> list[str]:
-    """Names in the directory that `word` leads into, asked for from the first on that can match."""
+    """Complete a DFS path. The listing starts at the first name that can match."""
     scheme = SCHEME if word.startswith(SCHEME) else ""
-    directory, slash, begun = word.removeprefix(scheme).rpartition("/")
+    directory, slash, prefix = word.removeprefix(scheme).rpartition("/")
     found: list[str] = []
-    for entry in _invocation(before).namenode.scandir(directory or "/", begin=begun):
-        if not entry.name.startswith(begun) or len(found) == MOST:
+    for entry in _invocation(before).namenode.scandir(directory or "/", begin=prefix):
+        if not entry.name.startswith(prefix) or len(found) == MAX_CANDIDATES:
             break
         found.append(f"{scheme}{directory}{slash}{entry.name}{'/' if entry.is_dir else ''}")
     return found
 
 
 def _local(_before: Sequence[str], word: str) -> list[str]:
-    directory, slash, begun = word.rpartition("/")
+    directory, slash, prefix = word.rpartition("/")
     folder = Path(f"{directory}{slash}" or ".").expanduser()
     with os.scandir(folder) as entries:
-        names = [entry.name + "/" * entry.is_dir() for entry in entries if entry.name.startswith(begun)]
-    return [f"{directory}{slash}{name}" for name in names if begun or not name.startswith(".")]
+        names = [entry.name + "/" * entry.is_dir() for entry in entries if entry.name.startswith(prefix)]
+    return [f"{directory}{slash}{name}" for name in names if prefix or not name.startswith(".")]
 
 
 def _either(before: Sequence[str], word: str) -> list[str]:
-    """Where a path of DFS is marked the others are local; else it may still come to either."""
+    """Complete a local or DFS path. If another word has the `dfs:` prefix, an unprefixed one is local."""
     if word.startswith(SCHEME):
         return _remote(before, word)
     found = [f"{SCHEME}/"] if SCHEME.startswith(word) else []

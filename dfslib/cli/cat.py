@@ -15,21 +15,21 @@ from dfslib.client.parallel import Tally
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+", help="file of DFS; - is standard input")
+    parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+", help="file in DFS; - is standard input")
     parser.add_argument(
-        "--range", metavar="A-B", type=byte_range, default=(0, None), help="only the bytes from A to B: 0-99, 100-, -10"
+        "--range", metavar="A-B", type=byte_range, default=(0, None), help="print only bytes A to B: 0-99, 100-, -10"
     )
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if "-" in args.paths and args.range != (0, None):
-        invocation.complain("--range is for files of DFS: standard input is read as a whole")
+        invocation.complain("--range applies only to files in DFS, not to standard input")
         raise SystemExit(2)
     write_out(args.paths, invocation, *args.range)
 
 
 class _Output:
-    """Standard output, which takes so many bytes a second at most."""
+    """Standard output with an optional rate limit."""
 
     def __init__(self, invocation: Invocation, rate_bytes_s: int | None) -> None:
         self._invocation = invocation
@@ -47,7 +47,7 @@ def write_out(
     end: int | None = None,
     rate_bytes_s: int | None = None,
 ) -> None:
-    """Files, or their bytes `[start:end]`, to standard output."""
+    """Write the bytes `[start:end]` of each file to standard output."""
     output = _Output(invocation, rate_bytes_s)
     for word in paths:
         if word == "-":

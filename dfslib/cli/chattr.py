@@ -12,17 +12,17 @@ from dfslib.cli.paths import remote_path, to_change
 from dfslib.cli.subtree import subtree
 
 IMMUTABLE: Final = "trusted.dfs.immutable"
-"""In which form the namenode shows and takes it."""
+"""The extended attribute that holds the immutable flag."""
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("change", metavar="+i|-i", type=str.strip, choices=("+i", "-i"), help="immutable, or no more")
+    parser.add_argument("change", metavar="+i|-i", type=str.strip, choices=("+i", "-i"), help="set or clear the flag")
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-R", "--recursive", action="store_true", help="all files in directories")
+    parser.add_argument("-R", "--recursive", action="store_true", help="change all files below directories")
 
 
 def _rewrite(words: list[str]) -> list[str]:
-    """`-i` is no option: argparse takes what begins with a space for a value."""
+    """Prefix `-i` with a space so that argparse reads it as a value and not as an option."""
     return [" -i" if word == "-i" else word for word in words]
 
 
@@ -45,7 +45,7 @@ def _change(invocation: Invocation, path: str, change: str) -> None:
     try:
         invocation.namenode.removexattr(path, IMMUTABLE)
     except OSError as error:
-        if error.errno != errno.ENODATA:  # it was none
+        if error.errno != errno.ENODATA:  # ENODATA: the flag was not set
             raise
 
 
@@ -56,8 +56,8 @@ COMMAND = Command(
 
 An immutable file cannot be written, renamed, linked or removed, and its mode, owner and times are fixed. If the cluster
 uses tokens, only an admin token can clear the flag. Mounts on a host with a datanode let the kernel read such
-files directly. While there are immutable files, rm -r removes no directory with more than 10,000 names below it in
-one step. dfs lsattr shows which files are immutable.""",
+files directly. While any immutable file exists, the namenode does not remove a directory with more than 10,000 entries
+below it in a single step. dfs lsattr shows which files are immutable.""",
     configure=_configure,
     run=_run,
     rewrite=_rewrite,

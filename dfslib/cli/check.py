@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+", help="file, or directory with all below")
+    parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+", help="file or directory tree")
     parser.add_argument(
-        "-j", "--jobs", metavar="N", type=whole_number(1, 256), default=JOBS, help=f"files at once (default: {JOBS})"
+        "-j", "--jobs", metavar="N", type=whole_number(1, 256), default=JOBS, help=f"parallel files (default: {JOBS})"
     )
     add_json(parser)
 
@@ -47,7 +47,7 @@ class _Check:
 
 
 def _files(invocation: Invocation, path: str) -> Iterator[tuple[str, FileInfo]]:
-    """The regular files at a path and below."""
+    """Yield the regular files at or below `path`."""
     pending = [(path, invocation.namenode.lstat(path))]
     while pending:
         place, info = pending.pop()
@@ -68,10 +68,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         tally.expect(sum(info.size for info in found.values()))
         check = _Check(invocation, tally)
         run_all((functools.partial(check.run, path, info) for path, info in found.items()), args.jobs, tally)
-    _tell(invocation, sorted(check.files, key=lambda file: file[0]), as_json=args.json)
+    _print_results(invocation, sorted(check.files, key=lambda file: file[0]), as_json=args.json)
 
 
-def _tell(invocation: Invocation, files: list[tuple[str, Copies]], *, as_json: bool) -> None:
+def _print_results(invocation: Invocation, files: list[tuple[str, Copies]], *, as_json: bool) -> None:
     bad = [(path, copies) for path, copies in files if copies.problems]
     invocation.failed = invocation.failed or bool(bad)
     if as_json:
@@ -81,7 +81,7 @@ def _tell(invocation: Invocation, files: list[tuple[str, Copies]], *, as_json: b
         for problem in copies.problems:
             invocation.line(f"{invocation.name(path)}: {problem}")
     count = "1 file" if len(files) == 1 else f"{len(files)} files"
-    verdict = f"{len(bad)} not right" if bad else "all copies are right"
+    verdict = f"{len(bad)} with problems" if bad else "all replicas are intact"
     invocation.line(f"{count}, {human(sum(copies.bytes for _, copies in files))}B read: {verdict}")
 
 
@@ -94,8 +94,8 @@ COMMAND = Command(
   dfs check /notes.txt
   dfs check '/archive/2024-*'
 
-Each datanode reads what it has and compares it with its checksums; what is damaged is replaced from another copy. The
-datanodes have to be reached from here. fsck counts the copies of everything, and reads none.""",
+Each datanode reads its replicas and verifies their checksums. A damaged replica is replaced from a good one. This
+machine must be able to reach the datanodes. In contrast, dfs fsck counts the replicas of all blocks but reads none.""",
     configure=_configure,
     run=_run,
 )

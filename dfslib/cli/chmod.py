@@ -13,19 +13,19 @@ from dfslib.cli.paths import remote_path, to_change
 from dfslib.cli.subtree import subtree
 from dfslib.client.owners import own_umask
 
-_TAKES_AWAY: Final = re.compile(r"-[rwxXst]+(,.*)?")
+_MINUS_MODE: Final = re.compile(r"-[rwxXst]+(,.*)?")
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("mode", metavar="MODE", type=mode_change, help="755, or u+x, go-w, a=rX, ... with commas")
+    parser.add_argument("mode", metavar="MODE", type=mode_change, help="octal (755) or symbolic (u+x,go-w,a=rX)")
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-R", "--recursive", action="store_true", help="directories with all that is in them")
+    parser.add_argument("-R", "--recursive", action="store_true", help="change directories and their contents")
 
 
 def _rewrite(words: list[str]) -> list[str]:
-    """`-x` before any other mode is one, and no option: argparse takes what begins with a space for a value."""
+    """Prefix a mode such as `-x` with a space so that argparse reads it as a value and not as an option."""
     for at, word in enumerate(words):
-        if _TAKES_AWAY.fullmatch(word):
+        if _MINUS_MODE.fullmatch(word):
             return [*words[:at], f" {word}", *words[at + 1 :]]
         if not word.startswith("-") or word == "--":
             break
@@ -51,7 +51,7 @@ COMMAND = Command(
     examples="""\
   dfs chmod 600 /secret.txt
   dfs chmod u+x,go-w /bin/run
-  dfs chmod -R a+rX /public                 x for directories, and where there is one""",
+  dfs chmod -R a+rX /public                 X sets x only on directories and executables""",
     configure=_configure,
     run=_run,
     rewrite=_rewrite,

@@ -13,12 +13,12 @@ from dfslib.model import ID_MAX
 try:
     import grp
     import pwd
-except ImportError:  # Windows has no such names
+except ImportError:  # not available on Windows
     grp = pwd = None  # type: ignore[assignment]
 
 
 def _owner(text: str) -> tuple[int, int]:
-    """User and group of `USER`, `USER:GROUP`, `:GROUP` or `USER:`, which is the user's own group; -1 for none."""
+    """Parse `USER`, `USER:GROUP`, `:GROUP` or `USER:` (the login group) into (uid, gid); -1 means unchanged."""
     user, colon, group = text.partition(":")
     if not user and not group:
         raise argparse.ArgumentTypeError(f"{text!r} is not an owner such as user, user:group, :group or 1000:1000")
@@ -31,21 +31,19 @@ def _owner(text: str) -> tuple[int, int]:
         elif colon:
             gid = pwd.getpwuid(uid).pw_gid
     except (KeyError, AttributeError, OverflowError, ValueError):
-        raise argparse.ArgumentTypeError(
-            f"{text!r}: no such user or group on this machine; numbers do always"
-        ) from None
+        raise argparse.ArgumentTypeError(f"{text!r}: no such user or group on this machine; use numeric ids") from None
     if max(uid, gid) > ID_MAX:
-        raise argparse.ArgumentTypeError(f"{text!r}: ids end at {ID_MAX}")
+        raise argparse.ArgumentTypeError(f"{text!r}: ids must be at most {ID_MAX}")
     return uid, gid
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "owner", metavar="OWNER", type=_owner, help="user, user:group or :group, by names of this machine or by numbers"
+        "owner", metavar="OWNER", type=_owner, help="user, user:group or :group, as local names or numeric ids"
     )
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-R", "--recursive", action="store_true", help="directories with all that is in them")
-    parser.add_argument("--no-dereference", action="store_true", help="symbolic links themselves, as with -R")
+    parser.add_argument("-R", "--recursive", action="store_true", help="change directories and their contents")
+    parser.add_argument("--no-dereference", action="store_true", help="change a symbolic link, not its target")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:

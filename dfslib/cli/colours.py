@@ -1,4 +1,4 @@
-"""Names in the colours of ls: by the kind of file, as `LS_COLORS` says (dircolors(1)). No I/O."""
+"""Colour file names by type, as ls does with `LS_COLORS` (dircolors(1)). No I/O."""
 
 from __future__ import annotations
 
@@ -10,39 +10,41 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from dfslib.client.results import FileInfo
 
-_OWN: Final = "di=01;34:ln=01;36:pi=33:so=01;35:bd=01;33:cd=01;33:su=37;41:sg=30;43:tw=30;42:ow=34;42:st=37;44:ex=01;32"
-"""Those of ls where `LS_COLORS` says nothing."""
+_DEFAULT_COLOURS: Final = (
+    "di=01;34:ln=01;36:pi=33:so=01;35:bd=01;33:cd=01;33:su=37;41:sg=30;43:tw=30;42:ow=34;42:st=37;44:ex=01;32"
+)
+"""The default colours of ls. `LS_COLORS` overrides them."""
 _KINDS: Final = {"symlink": "ln", "fifo": "pi", "socket": "so", "block": "bd", "character": "cd"}
 
 
 def add_colour(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--color", metavar="WHEN", choices=("auto", "always", "never"), default="auto",
-        help="names in colours: always, never, or auto: on a terminal, unless NO_COLOR is set",
+        help="colour names: always, never, or auto (on a terminal, unless NO_COLOR is set)",
     )  # fmt: skip
 
 
 def rewrite(words: list[str]) -> list[str]:
-    """`--color` alone is `--color=always`; a word behind it is a path."""
+    """Expand a bare `--color` to `--color=always`, so that the next word stays a path."""
     end = words.index("--") if "--" in words else len(words)
     return ["--color=always" if word == "--color" else word for word in words[:end]] + words[end:]
 
 
 class Colours:
-    """Paints names, or leaves them as they are."""
+    """Adds ANSI colours to file names, if colour is enabled."""
 
     def __init__(self, when: str, on_terminal: bool, env: Mapping[str, str] = os.environ) -> None:
         auto = on_terminal and not env.get("NO_COLOR") and env.get("TERM") != "dumb"
         self._kinds: dict[str, str] = {}
-        self._endings: dict[str, str] = {}
+        self._suffixes: dict[str, str] = {}
         if when == "always" or (when == "auto" and auto):
-            for item in f"{_OWN}:{env.get('LS_COLORS', '')}".split(":"):
+            for item in f"{_DEFAULT_COLOURS}:{env.get('LS_COLORS', '')}".split(":"):
                 key, _, code = item.partition("=")
                 if code and set(code) <= set("0123456789;"):
-                    (self._endings if key.startswith("*") else self._kinds)[key.lstrip("*")] = code
+                    (self._suffixes if key.startswith("*") else self._kinds)[key.lstrip("*")] = code
 
     def paint(self, text: str, info: FileInfo, name: str = "") -> str:
-        """`text`, which stands for a file called `name`."""
+        """Return `text` in the colour for a file with attributes `info` and name `name` (default: `text`)."""
         code = self._code(info, name or text) if self._kinds else ""
         return f"\033[{code}m{text}\033[0m" if code.strip("0;") else text
 
@@ -54,7 +56,7 @@ class Colours:
         else:
             special = "su" if info.mode & 0o4000 else "sg" if info.mode & 0o2000 else "ex" if info.mode & 0o111 else ""
         for kind in (special, "di") if info.is_dir else (special,):
-            if self._kinds.get(kind, "").strip("0;"):  # what has no colour of its own may have that of its ending
+            if self._kinds.get(kind, "").strip("0;"):  # otherwise fall back to the suffix's colour
                 return self._kinds[kind]
-        found = [ending for ending in self._endings if name.endswith(ending)]
-        return self._endings[max(found, key=len)] if found else self._kinds.get("fi", "")
+        found = [suffix for suffix in self._suffixes if name.endswith(suffix)]
+        return self._suffixes[max(found, key=len)] if found else self._kinds.get("fi", "")

@@ -1,4 +1,4 @@
-"""What a command's file exports."""
+"""The `Command` that each command module exports, and options that many commands share."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ if TYPE_CHECKING:
 
 
 class Command(NamedTuple):
-    """A subcommand. `configure` adds its arguments; `run` works, and reports what fails to the invocation.
+    """A subcommand of `dfs`.
 
-    `examples` are shown at the end of its help. `rewrite` gives the words behind the command's name the form that
-    argparse reads, where tradition has another one (`head -5`); it raises ValueError for bad usage.
-    Without `needs_cluster` it runs also where settings name no namenode.
+    `configure` adds its arguments. `run` executes it and reports failures to the invocation. `examples` ends its help
+    text. `rewrite` converts traditional syntax (`head -5`) to a form that argparse reads, and raises ValueError for bad
+    usage. If `needs_cluster` is false, the command also runs when the namenode settings are invalid.
     """
 
     examples: str
@@ -30,4 +30,4 @@ def add_json(parser: argparse.ArgumentParser) -> None:
 
 
 def add_human(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("-h", "--human-readable", dest="human", action="store_true", help="sizes such as 1.5G")
+    parser.add_argument("-h", "--human-readable", dest="human", action="store_true", help="print sizes like 1.5G")

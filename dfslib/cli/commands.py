@@ -1,4 +1,4 @@
-"""All commands of `dfs`, with a line about each. Their files are read when they are needed: a help text needs one."""
+"""The table of `dfs` commands. Each command's module is imported on demand, to keep startup fast."""
 
 from __future__ import annotations
 
@@ -13,24 +13,26 @@ if TYPE_CHECKING:
     from dfslib.cli.invocation import Invocation
 
 _PACKAGES: Final = {"server": ("crc32c", "lmdb", "prometheus_client"), "mount": ("crc32c",), "ca": ("cryptography",)}
-"""By extra, what a client has no use for: pyproject.toml has them all."""
+"""Packages that indicate whether an extra is installed. pyproject.toml has the full lists."""
 
 
 def require_extra(name: str, extra: str) -> None:
-    """Raises OSError where packages are missing that the command needs."""
+    """Raise OSError if the packages of `extra`, which command `name` needs, are not installed."""
     packages = _PACKAGES.get(extra, ())
     if not packages:
         return
-    from importlib.util import find_spec  # reads much, and most commands need no extra
+    from importlib.util import find_spec  # slow to import, and most commands need no extra
 
     if any(find_spec(package) is None for package in packages):
-        text = f"{name} needs more than the client: pip install 'dfs[{extra}]'"
+        text = f"{name} needs packages that are not installed: pip install 'dfs[{extra}]'"
         raise OSError(errno.ENOPKG, text)
 
 
 class Listed(NamedTuple):
-    """A command in the list. `module`: its file in this folder, where that has another name. `extra`: with which DFS
-    has to be installed for it."""
+    """An entry of the command table.
+
+    `module` is the module in this package, if it differs from `name`. `extra` is the pip extra that the command needs.
+    """
 
     name: str
     summary: str
@@ -52,69 +54,67 @@ class Listed(NamedTuple):
 COMMANDS: Final = (
     Listed("up", "start a namenode and datanodes on this machine, until Ctrl-C", extra="server"),
     Listed("datanode", "run a datanode, until Ctrl-C", extra="server"),
-    Listed("export", "have others read folders of this machine, where they are, until Ctrl-C", extra="server"),
+    Listed("export", "share local directories in the tree without copying them, until Ctrl-C", extra="server"),
     Listed("mount", "mount the tree at a local directory", "mount_command", "mount"),
-    Listed("umount", "take a mount off; what was closed is on the datanodes"),
-    Listed("login", "store a token for a cluster, with its setup code or a token"),
+    Listed("umount", "unmount, and wait until closed files are stored"),
+    Listed("login", "log in to a cluster with its setup code or a token"),
     Listed("logout", "remove the stored token"),
     Listed("ls", "list directories"),
     Listed("put", "upload files and directories"),
     Listed("get", "download files and directories"),
-    Listed("cat", "write files to standard output, one after the other"),
+    Listed("cat", "write files to standard output"),
     Listed("rm", "remove files, and directories with -r"),
-    Listed("mv", "move or rename, each atomically; also from and to local disks"),
-    Listed("cp", "copy within DFS, where no data moves, and from and to local disks"),
-    Listed("adopt", "copy what another machine exports into DFS, and check it"),
-    Listed("sync", "make a directory equal to another one, in DFS or on a local disk"),
-    Listed("diff", "show what differs between two files or directories, in DFS or on a local disk"),
-    Listed("check", "read every copy of files, and say which are not right"),
-    Listed("mkdir", "make directories"),
+    Listed("mv", "move or rename files, within DFS or to and from local disks"),
+    Listed("cp", "copy files, within DFS (no data is transferred) or to and from local disks"),
+    Listed("adopt", "copy exported files into DFS and verify them"),
+    Listed("sync", "update a directory to match another, in DFS or on a local disk"),
+    Listed("diff", "compare two files or directories, in DFS or on a local disk"),
+    Listed("check", "verify the checksums of every replica of files"),
+    Listed("mkdir", "create directories"),
     Listed("stat", "show all attributes of files", "show_stat"),
-    Listed("df", "show how much room there is"),
-    Listed("du", "show how much directories hold"),
+    Listed("df", "show used and free space"),
+    Listed("du", "show the space that directories use"),
     Listed("status", "show the cluster's health, its servers and its mounts"),
     Listed("top", "show live traffic by token and by mount"),
-    Listed("fsck", "check the metadata and count the copies of every block"),
-    Listed("touch", "make empty files, or set the times of those that are there"),
-    Listed("ln", "make links"),
-    Listed("tree", "draw directories and all that is below them"),
-    Listed("find", "find files by name, size, age, ..., and do something with them"),
+    Listed("fsck", "check the metadata and count the replicas of every block"),
+    Listed("touch", "create empty files or update timestamps"),
+    Listed("ln", "create hard or symbolic links"),
+    Listed("tree", "list directories recursively as a tree"),
+    Listed("find", "search for files by name, size or age, and act on them"),
     Listed("head", "show the beginning of files"),
-    Listed("tail", "show the end of files, and with -f what is added"),
-    Listed("watch", "show changes as they are made, until Ctrl-C"),
-    Listed("append", "add to the end of files"),
+    Listed("tail", "show the end of files, or follow them with -f"),
+    Listed("watch", "show changes as they happen, until Ctrl-C"),
+    Listed("append", "append data to a file"),
     Listed("chmod", "change permissions"),
     Listed("chown", "change owners"),
     Listed("rmdir", "remove empty directories"),
     Listed("xattr", "show, set and remove extended attributes"),
-    Listed("chattr", "make files immutable, or ordinary ones again"),
+    Listed("chattr", "set or clear the immutable flag of files"),
     Listed("lsattr", "show which files are immutable"),
-    Listed("setrep", "set how many copies files have"),
-    Listed("completion", "have the shell complete commands, options and paths"),
-    Listed("profile", "keep names for namenodes, for --profile", "keep_profiles"),
-    Listed("balance", "show how blocks move to even out the disks"),
-    Listed("drain", "move a datanode's blocks elsewhere, so that it can be taken away"),
-    Listed("forget", "strike a datanode that is gone for good"),
+    Listed("setrep", "set the number of replicas of files"),
+    Listed("completion", "print a shell completion script"),
+    Listed("profile", "manage named namenode addresses for --profile", "keep_profiles"),
+    Listed("balance", "show the progress of disk rebalancing"),
+    Listed("drain", "move a datanode's blocks elsewhere so that it can be removed"),
+    Listed("forget", "remove a permanently stopped datanode from the cluster"),
     Listed("evict", "end the session of a mount that others are waiting for"),
-    Listed("node", "show who is a datanode, let new ones in, and keep others out"),
-    Listed("backup", "store the cluster's metadata as a file, to be kept elsewhere"),
-    Listed("restore", "give an empty namenode the metadata that the datanodes keep, or that of a backup"),
-    Listed("namenode", "run a namenode, until Ctrl-C, or show and change the namenodes of a group"),
+    Listed("node", "list, approve and revoke datanodes"),
+    Listed("backup", "save the cluster's metadata to a file"),
+    Listed("restore", "restore an empty namenode's metadata from the datanodes or a backup"),
+    Listed("namenode", "run a namenode, until Ctrl-C, or manage a group of namenodes"),
     Listed("server", "run the node that DFS_NODE_CLASS names, until Ctrl-C", "run_server", "server"),
-    Listed("release", "end the time after a restore in which nothing is deleted"),
-    Listed("token", "make, list and revoke the tokens that clients show", "tokens"),
-    Listed("ca", "make a CA of your own, and certificates for servers", extra="ca"),
-    Listed("upgrade", "show which version the namenode, each datanode and each mount runs"),
-    Listed(
-        "volume-plugin", "serve Docker volumes that are directories of the tree, until Ctrl-C", "volume_plugin", "mount"
-    ),
+    Listed("release", "resume the deletion of unused blocks after a restore"),
+    Listed("token", "create, list and revoke access tokens", "tokens"),
+    Listed("ca", "create a private CA and issue server certificates", extra="ca"),
+    Listed("upgrade", "show the version of the namenode, each datanode and each mount"),
+    Listed("volume-plugin", "serve Docker volumes backed by DFS directories, until Ctrl-C", "volume_plugin", "mount"),
 )
 
 ALIASES: Final = (
-    Listed("upload", "upload files and directories: another word for put"),
-    Listed("download", "download files and directories: another word for get"),
-    Listed("delete", "remove files, and directories with -r: another word for rm", "rm"),
-    Listed("master", "say how a namenode is run", "other_servers"),
-    Listed("volume", "say how a datanode is run", "other_servers"),
+    Listed("upload", "upload files and directories (alias of put)"),
+    Listed("download", "download files and directories (alias of get)"),
+    Listed("delete", "remove files, and directories with -r (alias of rm)", "rm"),
+    Listed("master", "explain how to run a namenode", "other_servers"),
+    Listed("volume", "explain how to run a datanode", "other_servers"),
 )
-"""They work, and are in no list."""
+"""Commands that work but are not listed in the help."""

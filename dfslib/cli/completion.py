@@ -1,4 +1,4 @@
-"""`dfs completion`: for each shell a few lines that ask `dfs --complete` what an unfinished word may become."""
+"""`dfs completion`: print a shell script that gets its completions from `dfs --complete`."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 COMMAND = Command(
     examples="""\
   source <(dfs completion bash)             in ~/.bashrc
-  source <(dfs completion zsh)              in ~/.zshrc, behind compinit
+  source <(dfs completion zsh)              in ~/.zshrc, after compinit
   dfs completion fish | source              in ~/.config/fish/config.fish
 
-Commands, options, local files and the paths of the cluster are completed. make install puts all three where their
-shells look for them.""",
+The script completes commands, options, local files and DFS paths. make install installs the scripts for all three
+shells.""",
     configure=_configure,
     run=_run,
     needs_cluster=False,

@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("sources", metavar="SRC", type=either_path, nargs="+", help="beside dfs:/x others are local")
+    parser.add_argument("sources", metavar="SRC", type=either_path, nargs="+", help="file or directory; see below")
     parser.add_argument(
         "destination", metavar="DST", type=either_path, help="existing directory, or the new name of a single source"
     )
-    parser.add_argument("-r", "-R", "--recursive", action="store_true", help="directories with all that is in them")
+    parser.add_argument("-r", "-R", "--recursive", action="store_true", help="copy directories recursively")
     add_archive_argument(parser)
     add_transfer_arguments(parser)
 
@@ -50,10 +50,10 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def two_sides(invocation: Invocation, sources: Sequence[str], destination: str) -> tuple[list[SidedPath], SidedPath]:
-    """The paths of a command that copies between DFS and local disks, or within DFS. Raises SystemExit."""
+    """Classify the sources and destination as local or in DFS. Raises SystemExit if the sources are mixed."""
     *found, place = beside_local([*sources, destination])
     if any(source.is_remote != found[0].is_remote for source in found):
-        invocation.complain("some sources are local and some are of DFS: give them to two commands")
+        invocation.complain("some sources are local and some are in DFS: use a separate command for each kind")
         raise SystemExit(2)
     return found, place
 
@@ -61,7 +61,7 @@ def two_sides(invocation: Invocation, sources: Sequence[str], destination: str) 
 def pairs_across(
     invocation: Invocation, sources: Sequence[SidedPath], destination: SidedPath, *, recursive: bool
 ) -> list[tuple[str, str]]:
-    """Each source with its exact place on the other side. Raises OSError."""
+    """Return (source, destination path) pairs for an upload or a download. Raises OSError."""
     paths = [source.path for source in sources]
     if destination.is_remote:
         uploads = upload_pairs(invocation, paths, destination.path, recursive=recursive)
@@ -73,7 +73,7 @@ def pairs_across(
 def copy_across(
     invocation: Invocation, pairs: Sequence[tuple[str, str]], options: TransferOptions, *, to_remote: bool
 ) -> Summary:
-    """Upload or download."""
+    """Upload the (source, destination) pairs if `to_remote` is set, and otherwise download them."""
     if to_remote:
         return invocation.namenode.upload([(source, os.fsencode(place)) for source, place in pairs], options)
     return invocation.namenode.download([(os.fsencode(source), place) for source, place in pairs], options)
@@ -105,14 +105,14 @@ def _copy_within(args: argparse.Namespace, invocation: Invocation, sources: Sequ
 
 COMMAND = Command(
     examples="""\
-  dfs cp /notes.txt /notes.bak            within DFS, where no data moves
+  dfs cp /notes.txt /notes.bak            within DFS; no data is transferred
   dfs cp -r /projects/site /archive
-  dfs cp -a /home /home.old               also times, hard links and extended attributes
+  dfs cp -a /home /home.old               also keep times, hard links and extended attributes
   dfs cp notes.txt dfs:/                  from a local disk
   dfs cp -r 'dfs:/projects/*' backup      to a local disk
 
-Paths that begin with dfs: are of DFS, and the others beside them local ones. Without any all are of DFS. A symbolic
-link inside the destination is not followed: a file replaces it, and a directory is not copied there.""",
+If any path begins with dfs:, the paths without that prefix are local. Otherwise all paths are in DFS. A symbolic link
+inside the destination is not followed: a file replaces it, and a directory is not copied over it.""",
     configure=_configure,
     run=_run,
 )

@@ -17,12 +17,12 @@ _PORT: Final = DEFAULT_PORT + 1
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     add_server_options(parser, _PORT, "blocks")
-    parser.add_argument("--namenode", metavar="URL", type=nonempty, help="where the namenode answers: host:8180")
+    parser.add_argument("--namenode", metavar="URL", type=nonempty, help="namenode address, such as host:8180")
     parser.add_argument(
         "--public-url",
         metavar="URL",
         type=nonempty,
-        help="to which clients are sent (default: that for other datanodes)",
+        help="URL that clients are redirected to (default: the URL that other datanodes use)",
     )
 
 
@@ -41,8 +41,8 @@ COMMAND = Command(
   dfs datanode --data-dir ./d1 --port 8181 --namenode localhost:8180
   dfs datanode --data-dir /srv/dfs --namenode 10.0.0.1:8180
 
-It runs until Ctrl-C or SIGTERM, and listens on all addresses where the namenode is on another machine. Every DFS_*
-variable of a datanode holds beside the options; DFS_LOG_LEVEL=INFO shows what it does.""",
+The datanode runs until Ctrl-C or SIGTERM. If the namenode is on another machine, it listens on all addresses. All DFS_*
+variables for datanodes also apply; set DFS_LOG_LEVEL=INFO for more logging.""",
     configure=_configure,
     run=_run,
 )

@@ -1,6 +1,6 @@
-"""Where sources go, as cp(1) and mv(1) have it: into a directory that exists, else to the name given.
+"""Resolve destinations as cp(1) and mv(1) do: into the destination if it is a directory, otherwise to that name.
 
-One rule for both sides, remote and local; asks what is at the destination once.
+The same rule serves local and DFS paths. The destination is looked up once.
 """
 
 from __future__ import annotations
@@ -13,29 +13,29 @@ from pathlib import Path
 from dfslib.cli.invocation import Invocation
 
 IsDirectory = Callable[[str], bool | None]
-"""Whether there is a directory; None where there is nothing."""
+"""Returns whether a path is a directory, or None if it does not exist."""
 
 
 def remote_is_directory(invocation: Invocation) -> IsDirectory:
-    def ask(path: str) -> bool | None:
+    def check(path: str) -> bool | None:
         try:
             return invocation.namenode.stat(path).is_dir
         except FileNotFoundError:
             return None
 
-    return ask
+    return check
 
 
 def remote_source_is_directory(invocation: Invocation) -> IsDirectory:
-    """Of a source, which is taken as it is: a symbolic link is no directory."""
+    """Return an is-directory test for DFS sources. It does not follow symbolic links."""
 
-    def ask(path: str) -> bool | None:
+    def check(path: str) -> bool | None:
         try:
             return invocation.namenode.lstat(path).is_dir
         except FileNotFoundError:
             return None
 
-    return ask
+    return check
 
 
 def local_is_directory(path: str) -> bool | None:
@@ -45,7 +45,7 @@ def local_is_directory(path: str) -> bool | None:
 
 
 def local_source_is_directory(path: str) -> bool | None:
-    """Of a source, which is taken as it is: a symbolic link is no directory."""
+    """Return whether a local source is a directory, or None if it is missing. Symbolic links are not followed."""
     return False if Path(path).is_symlink() else local_is_directory(path)
 
 
@@ -56,12 +56,13 @@ def places(
     *,
     source_is_directory: IsDirectory | None = None,
 ) -> list[tuple[str, str]]:
-    """Each source with its exact place.
+    """Pair each source with its full destination path.
 
-    Several sources, and a destination that ends in a slash, need a directory; where `source_is_directory` is given, a
-    single source that is a directory itself may get a new name with a slash. Raises NotADirectoryError and
-    FileNotFoundError; not for a source that is missing, which whoever takes it says. A source without a name of its
-    own (`.`, `/`) gives its content to the directory.
+    The destination must be a directory if there are several sources or it ends in a slash. The exception is a single
+    directory source, as judged by `source_is_directory`, which may get a new name that ends in a slash. A source
+    without a name (`.`, `/`) maps to the destination directory itself.
+
+    Raises NotADirectoryError or FileNotFoundError for a bad destination. The caller reports missing sources.
     """
     found = is_directory(destination)
     if found:

@@ -40,8 +40,8 @@ COMMAND = Command(
     examples="""\
   dfs df -h
 
-Size, Used and Free add up the disks of the live datanodes; a shared disk counts once. Available is what new files
-can take, with their replicas, until writes are refused. Content is what all files hold, each counted once.""",
+Size, Used and Free add up the disks of the live datanodes; a shared disk counts once. Available is how much new data
+fits, allowing for replicas, before writes are refused. Content is the total size of all files, without replicas.""",
     configure=_configure,
     run=_run,
 )

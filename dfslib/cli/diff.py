@@ -13,12 +13,10 @@ from dfslib.cli.tree_pairs import add_selection_arguments, selection_of, two_tre
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "a", metavar="A", type=either_path, help="file or directory: dfs:/x is of DFS, another one local"
+        "a", metavar="A", type=either_path, help="file or directory: dfs:/x is in DFS, any other path is local"
     )
-    parser.add_argument("b", metavar="B", type=either_path, help="what it is compared with")
-    parser.add_argument(
-        "-c", "--checksum", action="store_true", help="also read files that have the same size and time"
-    )
+    parser.add_argument("b", metavar="B", type=either_path, help="file or directory to compare with A")
+    parser.add_argument("-c", "--checksum", action="store_true", help="compare contents even if size and time match")
     add_selection_arguments(parser)
     add_json(parser)
 
@@ -31,17 +29,17 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     is_file = found is not None and not stat.S_ISDIR(found.st_mode)
     reading = Reading.ALWAYS if args.checksum or is_file else Reading.UNSURE
     outcome = compare(a, b, Options(reading, selection_of(args), on_error=invocation.report))
-    told = outcome.differences
-    invocation.failed = invocation.failed or bool(told)
+    differences = outcome.differences
+    invocation.failed = invocation.failed or bool(differences)
     if args.json:
-        invocation.json([{"path": step.path, "difference": step.kind.value} for step in told])
+        invocation.json([{"path": step.path, "difference": step.kind.value} for step in differences])
         return
-    said = "\0"  # no path has one
-    for step in told:
-        if step.path.startswith(said):
-            continue  # what is in a directory that the other side does not have
+    reported_prefix = "\0"  # matches no path
+    for step in differences:
+        if step.path.startswith(reported_prefix):
+            continue  # inside a directory that was already reported
         if step.kind is not Kind.CONTENT:
-            said = f"{step.path}/"
+            reported_prefix = f"{step.path}/"
         if step.kind in (Kind.ONLY_A, Kind.ONLY_B):
             invocation.line(f"only in {args.a if step.kind is Kind.ONLY_A else args.b}: {invocation.name(step.path)}")
         else:
@@ -54,8 +52,8 @@ COMMAND = Command(
   dfs diff dfs:/projects dfs:/archive/projects
   dfs diff --checksum --exclude .git src dfs:/src
 
-Contents of two files are compared. In directories they are where sizes are the same and times are not, with --checksum
-always. Modes and times are not compared. The exit status is 1 where anything differs.""",
+Two files are compared by content. Within directories, contents are compared if sizes match but times differ, or always
+with --checksum. Differences in mode or time are not reported. The exit status is 1 if anything differs.""",
     configure=_configure,
     run=_run,
 )

@@ -1,4 +1,4 @@
-"""`dfs download`: `get` for who expects this word, also without a place: then into the working directory."""
+"""`dfs download`: an alias of `get` whose destination defaults to the working directory."""
 
 from __future__ import annotations
 

@@ -25,21 +25,21 @@ class _Directory:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="*", default=["/"])
-    parser.add_argument("-s", "--summarize", action="store_true", help="one total for each path")
-    parser.add_argument("-b", "--bytes", action="store_true", help="in bytes")
+    parser.add_argument("-s", "--summarize", action="store_true", help="print only a total for each path")
+    parser.add_argument("-b", "--bytes", action="store_true", help="print sizes in bytes")
     add_human(parser)
     add_json(parser)
 
 
 class _Counter:
-    """Content once: a file of several names is counted at the first."""
+    """Sums disk usage. A file with several hard links counts once, at its first name."""
 
     def __init__(self, invocation: Invocation) -> None:
         self._invocation = invocation
         self._seen: set[int] = set()
 
     def totals(self, path: str) -> Iterator[tuple[str, int]]:
-        """(path, bytes) of every directory below `path`, and last of itself, as du orders them."""
+        """Yield (path, bytes) for every directory below `path` and then for `path` itself, in the order of du(1)."""
         info = self._invocation.namenode.lstat(path)
         if not info.is_dir:
             yield path, self._count(info)

@@ -10,7 +10,7 @@ from dfslib.cli.invocation import Invocation
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("mount", metavar="MOUNT", type=nonempty, help="its name as dfs status shows it")
+    parser.add_argument("mount", metavar="MOUNT", type=nonempty, help="mount name from dfs status")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -22,9 +22,9 @@ COMMAND = Command(
     examples="""\
   dfs evict node7:/mnt/dfs
 
-Use it when others wait for a mount whose host is down; without it they wait for DFS_SESSION_GRACE. The mount's locks
-and directories go to others. If it comes back it replays its unflushed changes, and stores those that conflict under
-/lost+found/MOUNT/. If several mounts have the name, those that are away are evicted, or else all of them.""",
+Use this when clients are waiting for a mount whose host is down; otherwise they wait for DFS_SESSION_GRACE. The mount
+loses its locks and delegated directories. If it reconnects, it replays its unflushed changes and stores conflicting
+ones under /lost+found/MOUNT/. If several mounts share the name, the disconnected ones are evicted, or else all.""",
     configure=_configure,
     run=_run,
 )

@@ -26,35 +26,35 @@ _MODE: Final = re.compile(r"[:,](ro|rw|wr|r|w)/?\Z", re.IGNORECASE)
 
 
 class Folder(NamedTuple):
-    """`folder` of this machine is to be `path` in the tree."""
+    """An export: the local directory `folder` appears at `path` in the tree."""
 
     folder: str
     path: str
 
 
 def _word(text: str) -> Folder | str | int:
-    """A folder with its path, a port, or else a host."""
+    """Parse a positional argument as FOLDER=/path, a port or a host."""
     if text.isdigit():
         return whole_number(1, 65535)(text)
     return folder_of(text) if "=" in text else nonempty(text)
 
 
 def folder_of(text: str) -> Folder:
-    """For argparse: `./photos=/machines/alice/photos`."""
+    """Parse an argument such as `./photos=/machines/alice/photos`."""
     found = _EXPORT.fullmatch(text)
     if found is None:
         raise argparse.ArgumentTypeError(f"{text!r} is not FOLDER=/path, such as ./photos=/machines/alice/photos")
     if (mode := _MODE.search(found["path"])) and mode[0] not in (":ro", ":rw"):
-        raise argparse.ArgumentTypeError(f"{text!r} would be a name with {mode[0]!r} in it: write :ro or :rw")
+        raise argparse.ArgumentTypeError(f"{text!r} ends in the unknown access mode {mode[0]!r}: write :ro or :rw")
     folder = Path(found["folder"])
     if "\n" in f"{folder.absolute()}{found['path']}":
-        raise argparse.ArgumentTypeError(f"{text!r}: neither the folder nor its path can have a newline in it")
+        raise argparse.ArgumentTypeError(f"{text!r}: neither the folder nor its path may contain a newline")
     try:
         parse_tree_paths(found["path"])
     except ValueError as error:
         raise argparse.ArgumentTypeError(f"{found['path']!r} {error}") from None
     if not folder.is_dir():
-        raise argparse.ArgumentTypeError(f"{folder}: there is no such directory")
+        raise argparse.ArgumentTypeError(f"{folder}: no such directory")
     return Folder(str(folder.absolute()), found["path"])
 
 
@@ -64,18 +64,20 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         metavar="FOLDER=/path",
         type=_word,
         nargs="+",
-        help="a folder of this machine, and where it is to be in the tree; behind the last one the namenode's "
-        "HOST [PORT], as for dfs mount",
+        help="a local directory and its path in the tree; the namenode's HOST [PORT] may follow the last one",
     )
-    add_server_options(parser, PORT, "exporter's key, by which the namenode knows it again")
+    add_server_options(parser, PORT, "exporter's identity key")
     parser.add_argument(
-        "--public-url", metavar="URL", type=nonempty, help="to which clients are sent (default: this machine's address)"
+        "--public-url",
+        metavar="URL",
+        type=nonempty,
+        help="URL that clients connect to (default: this machine's address)",
     )
     parser.add_argument(
         "--relay",
         action="store_true",
-        help="have clients read through the namenode, and listen for no other machine (default: through the namenode "
-        "where that cannot reach this machine)",
+        help="always relay reads through the namenode, and accept no remote connections (default: relay only if the "
+        "namenode cannot reach this machine)",
     )
 
 
@@ -97,7 +99,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         case [str(hosts), int(their_port)] if folders:
             namenode = ",".join(full_urls(hosts, their_port))
         case _:
-            invocation.complain("what is to be where? dfs export FOLDER=/path... [HOST [PORT]]")
+            invocation.complain("invalid arguments; usage: dfs export FOLDER=/path... [HOST [PORT]]")
             raise SystemExit(2)
     options = {
         **{name: ("FOLDER=/path", value) for name, value in variables_of(folders).items()},
@@ -112,12 +114,12 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def host_for(namenode: str, relay: str | None) -> str:
-    """Where to listen unless that is said. `relay`: as DFS_EXPORT_RELAY."""
+    """Return the exporter's default listen address. `relay` is the value of DFS_EXPORT_RELAY."""
     return HERE if relay == "always" or is_here(namenode.partition(",")[0]) else "0.0.0.0"
 
 
 def free_port(host: str) -> int:
-    """The first one that nobody has: several exporters may be on one machine. Raises OSError."""
+    """Return the first free exporter port, since one machine may run several exporters. Raises OSError."""
     for port in range(PORT, PORT + _PORTS):
         if not _claim(port):
             continue
@@ -128,11 +130,14 @@ def free_port(host: str) -> int:
             except OSError:
                 continue
             return port
-    raise OSError(errno.EADDRINUSE, f"no port from {PORT} on is free: name one with --port or DFS_PORT")
+    raise OSError(errno.EADDRINUSE, f"no port from {PORT} on is free: choose one with --port or DFS_PORT")
 
 
 def _claim(port: int) -> bool:
-    """Whether no other exporter is about to listen there. What says so ends with this process (unix(7), abstract)."""
+    """Reserve `port` against other starting exporters, and return whether that succeeded.
+
+    The reservation is an abstract socket (unix(7)), so it ends with this process.
+    """
     claim = socket.socket(socket.AF_UNIX)
     try:
         claim.bind(f"\0dfs-exporter-{port}")
@@ -149,12 +154,12 @@ COMMAND = Command(
   dfs export ./photos=/machines/alice/photos 10.0.0.1 8280
   dfs export ~/music=/music /srv/films=/films:rw --port 9000
 
-Everybody who uses the tree sees the files, and reads them where they are: nothing is copied. Others change them only
-where the path ends in :rw. What is changed here is seen at once. While this does not run, they cannot be read; it may
-come back with another address. It listens on all addresses where the namenode is on another machine: others read
-there. Where the namenode cannot reach it, as behind NAT, they read through the namenode.
+All clients see the files and read them from this machine; nothing is copied. The export is read-only unless the path
+ends in :rw. Local changes are visible at once. The files are unavailable while this command is not running, and it may
+restart at another address. If the namenode is on another machine, the exporter listens on all addresses. If the
+namenode cannot reach it, for example behind NAT, reads are relayed through the namenode.
 
-dfs adopt copies files that are to outlive this machine into DFS.""",
+To keep files available without this machine, copy them into DFS with dfs adopt.""",
     configure=_configure,
     run=_run,
 )

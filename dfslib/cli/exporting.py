@@ -1,6 +1,7 @@
-"""Folders of this machine are offered by the process that mounts the tree, in a thread of its own.
+"""Run an exporter inside the mount process, for `dfs mount --export`.
 
-So neither waits for the other: the mount reads also what is offered here, and the exporter reads the disk.
+It has its own thread, so neither blocks the other: the mount may read the exported files, and the exporter does disk
+I/O.
 """
 
 from __future__ import annotations
@@ -19,17 +20,20 @@ from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.export")
 
-_OFFERED_S: Final = 15.0
+_START_TIMEOUT_S: Final = 15.0
 _STOP_S: Final = 5.0
-_GREETINGS: Final = 1000
-"""Of one address in a second, where HTTPS is spoken."""
+_HANDSHAKES_PER_S: Final = 1000
+"""Limit on TLS handshakes per second from one address."""
 
 
 class Exporting:
-    """Entered, once others see the folders. Raises DfsError, OSError, ConfigError where they cannot be offered."""
+    """Context manager that exports local directories. Entering blocks until other clients can see them.
+
+    Raises DfsError, OSError or ConfigError if the export fails.
+    """
 
     def __init__(self, folders: Sequence[Folder], namenode: str, environment: Mapping[str, str]) -> None:
-        """`namenode`: its URL, or those of a group."""
+        """Prepare the exporter. `namenode` is a URL, or the comma-separated URLs of a group."""
         host = environment.get("DFS_HOST") or host_for(namenode, environment.get("DFS_EXPORT_RELAY"))
         self._environment = {
             **with_login({**environment, "DFS_NAMENODE_URL": namenode}),
@@ -37,8 +41,8 @@ class Exporting:
             "DFS_HOST": host,
             "DFS_PORT": environment.get("DFS_PORT") or str(free_port(host)),
         }
-        self._is_there = threading.Event()
-        """Offered, or failed."""
+        self._started = threading.Event()
+        """Set when the export is ready or has failed."""
         self._failure: BaseException | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stop: asyncio.Event
@@ -46,9 +50,9 @@ class Exporting:
 
     def __enter__(self) -> None:
         self._thread.start()
-        if not self._is_there.wait(_OFFERED_S):
+        if not self._started.wait(_START_TIMEOUT_S):
             self._end()
-            raise Unavailable("the namenode does not take the exported folders: is it there, and has it let this in?")
+            raise Unavailable("the export timed out: check that the namenode is running and has approved this exporter")
         if self._failure is not None:
             self._thread.join()
             raise self._failure
@@ -64,12 +68,12 @@ class Exporting:
     def _run(self) -> None:
         try:
             asyncio.run(self._serve())
-        except BaseException as error:  # noqa: BLE001 - it is raised where this was started
+        except BaseException as error:  # noqa: BLE001 - re-raised by __enter__
             self._failure = error
-            if self._is_there.is_set():  # nobody waits for it any more
-                log.error(event("folders are exported no more", reason=error))  # noqa: TRY400
+            if self._started.is_set():  # __enter__ has returned, so only the log can report it
+                log.error(event("export stopped", reason=error))  # noqa: TRY400
         finally:
-            self._is_there.set()
+            self._started.set()
 
     async def _serve(self) -> None:
         from dfslib.config import load_for
@@ -81,7 +85,7 @@ class Exporting:
         node = node.from_env(self._environment)
         settings = load_for("exporter", self._environment)
         files = TlsFiles.of(settings)
-        tls = None if files.certificate is None else ServerTls(files, _GREETINGS)
+        tls = None if files.certificate is None else ServerTls(files, _HANDSHAKES_PER_S)
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         host, port = settings["DFS_HOST"], settings["DFS_PORT"]
-        await serve_in_loop(node, host, port, _STOP_S, self._is_there.set, tls, stop=self._stop)
+        await serve_in_loop(node, host, port, _STOP_S, self._started.set, tls, stop=self._stop)

@@ -1,4 +1,4 @@
-"""`dfs find`: find(1) for the tree, with its expressions but for parentheses."""
+"""`dfs find`: find(1) for DFS. It supports the same expression syntax, except parentheses."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ _WITH_VALUE: Final = {
 }  # fmt: skip
 _ACTIONS: Final = frozenset({"print", "print0", "delete", "exec"})
 _Part = tuple[str, Any]
-"""A word of the expression, and its argument or the test made from that."""
+"""An operator of the expression, with its argument or the test built from that argument."""
 _BATCH_BYTES: Final = 100_000
-"""Of paths for one command of `-exec … +`: any system takes 128 KiB."""
+"""Limit on the paths passed to one `-exec … +` command. Every system allows at least 128 KiB."""
 
 
 class _Word(argparse.Action):
-    """A word of the expression. Their order counts."""
+    """Appends an operator to `namespace.expression`, preserving the command-line order."""
 
     def __call__(
         self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, values: Any, option: str | None = None
@@ -44,30 +44,35 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(*names, action=_Word, default=argparse.SUPPRESS, dest=name, help=text, **more)
 
     parser.set_defaults(expression=[])
-    parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="*", default=["/"], help="where (default: /)")
-    word("name", "the name matches, as '*.txt'", metavar="PATTERN", type=find_tests.name)
-    word("iname", "the same, in capitals or not", metavar="PATTERN", type=find_tests.name_in_any_case)
+    parser.add_argument(
+        "paths", metavar="PATH", type=remote_path, nargs="*", default=["/"], help="start path (default: /)"
+    )
+    word("name", "name matches, such as '*.txt'", metavar="PATTERN", type=find_tests.name)
+    word("iname", "like -name, ignoring case", metavar="PATTERN", type=find_tests.name_in_any_case)
     word("path", "the whole path matches", metavar="PATTERN", type=find_tests.path)
     word("type", "f: a file, d: a directory, l: a symbolic link", metavar="TYPE", type=find_tests.file_type)
-    word("size", "+10M: larger, -4k: smaller; c k M G T, else 512 bytes", metavar="N", type=find_tests.size)
-    word("mtime", "changed N days ago; +7: longer ago, -1: within a day", metavar="N", type=find_tests.days_old)
-    word("mmin", "the same in minutes", metavar="N", type=find_tests.minutes_old)
-    word("newer", "changed after this file of DFS", metavar="PATH", type=remote_path)
-    word("empty", "a file or a directory with nothing in it", nargs=0)
-    word("not", "not what follows; also !", nargs=0)
-    word("o", "or, between two expressions", nargs=0)
-    word("print", "write the path (the default)", nargs=0)
-    word("print0", "the same, ended by a null byte, for xargs -0", nargs=0)
-    word("delete", "remove it; comes last", nargs=0)
-    word("exec", "run a command with the path for {}, or with '+' for ';' with many paths", metavar="COMMAND {} ;")
-    for name, text in (("maxdepth", "go only N levels down"), ("mindepth", "leave out the first N levels")):
+    word("size", "+10M: larger, -4k: smaller; units c k M G T (default: 512 bytes)", metavar="N", type=find_tests.size)
+    word("mtime", "modified N days ago; +7: over 7 days ago, -1: within a day", metavar="N", type=find_tests.days_old)
+    word("mmin", "like -mtime, in minutes", metavar="N", type=find_tests.minutes_old)
+    word("newer", "modified after this file in DFS", metavar="PATH", type=remote_path)
+    word("empty", "an empty file or directory", nargs=0)
+    word("not", "negate the next test; also !", nargs=0)
+    word("o", "match either of two expressions", nargs=0)
+    word("print", "print the path (the default)", nargs=0)
+    word("print0", "print the path and a null byte, for xargs -0", nargs=0)
+    word("delete", "remove the file; must follow the tests", nargs=0)
+    word(
+        "exec",
+        "run a command with {} replaced by the path; end with + to pass many paths at once",
+        metavar="COMMAND {} ;",
+    )
+    for name, text in (("maxdepth", "descend at most N levels"), ("mindepth", "skip the first N levels")):
         parser.add_argument(f"-{name}", f"--{name}", metavar="N", type=whole_number(0, ANY_DEPTH), help=text)
     add_json(parser)
 
 
 def _rewrite(words: list[str]) -> list[str]:
-    """`-size -4k` as `--size=-4k`, and the command of `-exec` as one word: argparse would take their parts for options
-    of ours."""
+    """Join operators with their arguments (`-size -4k`, `-exec ...`), so that argparse does not see options."""
     left = iter(words)
     found: list[str] = []
     for word in left:
@@ -75,7 +80,7 @@ def _rewrite(words: list[str]) -> list[str]:
         if word == "--":
             return [*found, word, *left]
         if word in ("(", ")", "\\(", "\\)"):
-            raise ValueError("find has no parentheses: say it without, or in two commands")
+            raise ValueError("find does not support parentheses: rewrite the expression or run two commands")
         if word == "!":
             found.append("--not")
         elif name in ("or", "a", "and"):
@@ -91,28 +96,31 @@ def _rewrite(words: list[str]) -> list[str]:
 
 
 def _command(left: Iterator[str]) -> list[str]:
-    """The words up to the one that ends the command, and that one."""
+    """Consume and return the words of an `-exec` command, including its terminator."""
     command: list[str] = []
     for word in left:
         command.append(word)
         if len(command) > 1 and (word == ";" or (word == "+" and command[-2] == "{}")):
             return command
-    raise ValueError("-exec needs a command, and a ';' in quotes or {} + at its end")
+    raise ValueError("-exec needs a command that ends with a quoted ';' or with {} +")
 
 
 def _alternatives(words: Sequence[_Part]) -> list[list[_Part]]:
-    """The parts between each -o; what matches is printed where nothing else is to be done with it. Raises ValueError
-    for what find(1) refuses, and for `-delete -name x`, which it takes at its word: everything would be removed."""
+    """Split the expression at each -o, and add -print if it has no action.
+
+    Raises ValueError for a malformed expression. Unlike find(1), it also rejects `-delete -name x`, which would delete
+    everything.
+    """
     rows: list[list[_Part]] = [[]]
     for word in words:
         if word[0] == "o":
             rows.append([])
             continue
         if rows[-1] and rows[-1][-1][0] == "delete" and word[0] not in _ACTIONS:
-            raise ValueError(f"-delete comes last: before -{word[0]} it would remove what that leaves out")
+            raise ValueError(f"-delete must come last: before -{word[0]} it would also remove files that do not match")
         rows[-1].append(word)
     if words and not all(row and row[-1][0] != "not" for row in rows):
-        raise ValueError("-o stands between tests, -not before one")
+        raise ValueError("-o needs a test on each side, and -not needs a test after it")
     if not any(name in _ACTIONS for name, _ in words):
         for row in rows:
             row.append(("print", None))
@@ -120,10 +128,10 @@ def _alternatives(words: Sequence[_Part]) -> list[list[_Part]]:
 
 
 class _Expression:
-    """Alternatives, each a row of tests and actions that goes on as long as they hold."""
+    """A find expression: alternatives, each a sequence of tests and actions that stops at the first false one."""
 
     def __init__(self, invocation: Invocation, words: Sequence[_Part], *, json: bool) -> None:
-        """Raises ValueError for bad usage, and OSError for a file to compare with, or a command, that is not there."""
+        """Compile the expression. Raises ValueError for bad usage, and OSError for a missing -newer file or command."""
         self._invocation = invocation
         self._batches: list[_Batch] = []
         self._json = json
@@ -142,8 +150,8 @@ class _Expression:
             negate = False
         return tests
 
-    def look_at(self, found: Found) -> None:
-        """Do what is to be done with it."""
+    def evaluate(self, found: Found) -> None:
+        """Evaluate the expression for one file, running its actions."""
         any(all(test(found) for test in row) for row in self._rows)
 
     def finish(self) -> None:
@@ -181,7 +189,7 @@ class _Expression:
 
     def _delete(self, found: Found) -> bool:
         if not found.path.strip("/"):
-            return True  # the root stays, as find leaves the current directory
+            return True  # never remove the root, just as find(1) skips "."
         with self._invocation.reporting():
             remove = self._invocation.namenode.rmdir if found.info.is_dir else self._invocation.namenode.rm
             remove(found.path)
@@ -191,7 +199,7 @@ class _Expression:
     def _exec(self, command: list[str]) -> Test:
         *words, end = command
         if "{}" not in words[0] and shutil.which(words[0]) is None:
-            raise FileNotFoundError(errno.ENOENT, "there is no such command", words[0])
+            raise FileNotFoundError(errno.ENOENT, "no such command", words[0])
         if end == "+":
             batch = _Batch(self._invocation, words[:-1])
             self._batches.append(batch)
@@ -200,7 +208,7 @@ class _Expression:
 
 
 class _Batch:
-    """A command that gets many paths at once."""
+    """Collects paths for `-exec … +` and runs the command on many at once."""
 
     def __init__(self, invocation: Invocation, command: list[str]) -> None:
         self._invocation = invocation
@@ -209,7 +217,7 @@ class _Batch:
         self._size = 0
 
     def take(self, found: Found) -> bool:
-        size = len(os.fsencode(found.path)) + 9  # its end, and the pointer to it
+        size = len(os.fsencode(found.path)) + 9  # plus the null terminator and the argv pointer
         if self._size + size > _BATCH_BYTES:
             self.run()
         self._paths.append(found.path)
@@ -223,7 +231,7 @@ class _Batch:
 
 
 def _run_command(invocation: Invocation, command: list[str]) -> int:
-    """Its exit status. A dfs that it runs talks to the cluster that this one does."""
+    """Run a command and return its exit status. DFS_URL is set so that a nested `dfs` uses the same cluster."""
     invocation.flush()
     with invocation.reporting():
         return subprocess.run(command, env={**os.environ, "DFS_URL": invocation.url}, check=False).returncode
@@ -246,7 +254,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         with invocation.reporting():
             for found in subtree(invocation, path, deepest=deepest, contents_first=deletes):
                 if found.depth >= (args.mindepth or 0):
-                    expression.look_at(found)
+                    expression.evaluate(found)
     expression.finish()
     if args.json:
         invocation.json(expression.found)
@@ -260,8 +268,8 @@ COMMAND = Command(
   dfs find /logs -name '*.log' -exec dfs tail -n 1 {} ';'
   dfs find / -name '*.csv' -o -name '*.json' --json
 
-As find(1) has it, with one dash or two: numbers are N, +N (more) and -N (less), tests that stand side by side have to
-hold all. Commands of -exec run here, with paths of DFS.""",
+The syntax follows find(1), with one dash or two. Numbers are N (exactly), +N (more) or -N (less). Adjacent tests must
+all match. -exec runs commands on this machine and passes them DFS paths.""",
     configure=_configure,
     run=_run,
     rewrite=_rewrite,

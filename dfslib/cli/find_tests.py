@@ -1,4 +1,4 @@
-"""What `dfs find` asks of a file: find(1)'s tests, each made from its argument. No I/O."""
+"""The tests of `dfs find`. Each function builds a predicate from the test's argument. No I/O."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _NUMBER: Final = re.compile(r"([+-]?)([0-9]{1,18})([a-zA-Z]?)")
 
 
 def name(pattern: str) -> Test:
-    """The last component matches, also one that begins with a dot."""
+    """Match the last path component against a glob. Wildcards also match a leading dot."""
     match = re.compile(fnmatch.translate(pattern)).match
     return lambda found: match(_name(found)) is not None
 
@@ -35,13 +35,13 @@ def name_in_any_case(pattern: str) -> Test:
 
 
 def path(pattern: str) -> Test:
-    """The whole path matches; `*` matches slashes too."""
+    """Match the whole path against a glob. `*` also matches slashes."""
     match = re.compile(fnmatch.translate(pattern)).match
     return lambda found: match(found.path) is not None
 
 
 def file_type(letters: str) -> Test:
-    """One of `f,d,l,p,s,b,c`."""
+    """Match any of the comma-separated file types in `letters`: f, d, l, p, s, b or c."""
     types = [_TYPES.get(letter) for letter in letters.split(",")]
     if None in types:
         raise argparse.ArgumentTypeError(f"{letters!r} is not one of f (file), d (directory), l (link), p, s, b, c")
@@ -49,8 +49,11 @@ def file_type(letters: str) -> Test:
 
 
 def size(text: str) -> Test:
-    """As in find(1), the size is rounded up to the unit: -1M matches only empty files. A size that find(1) does not
-    have, such as 1.5G or 10MiB, is compared in bytes."""
+    """Match by file size.
+
+    As in find(1), the size is rounded up to the unit, so -1M matches only empty files. A size that find(1) does not
+    accept, such as 1.5G or 10MiB, is compared in bytes.
+    """
     exact = text
     if not text.lstrip("+-").rstrip("".join(_UNITS)).isdigit():
         sign = text[0] if text.startswith(("+", "-")) else ""
@@ -61,7 +64,7 @@ def size(text: str) -> Test:
 
 
 def days_old(text: str) -> Test:
-    """Whole days since the content changed: +0 is what is older than one."""
+    """Match by whole days since the last modification: +0 means at least one day old."""
     return _age(text, 86400)
 
 
@@ -76,7 +79,7 @@ def _age(text: str, unit_s: int) -> Test:
 
 
 def _number(text: str, units: dict[str, int], expected: str) -> tuple[Callable[[int], bool], int]:
-    """`+N` is more than N, `-N` less; and the unit."""
+    """Parse `N`, `+N` (more than N) or `-N` (less than N). Return the comparison and the size of the unit."""
     match = _NUMBER.fullmatch(text)
     if match is None or match[3] not in units:
         raise argparse.ArgumentTypeError(f"{text!r} is not {expected}")

@@ -1,4 +1,4 @@
-"""What a start makes on the disk, so that one that fails can take it away again; what was there before stays."""
+"""Track the files and directories that a server start creates, so that a failed start can remove them."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ from pathlib import Path
 
 
 class Footprint:
-    """Paths that were not there."""
+    """The paths created during a start. Paths that already existed are never recorded or removed."""
 
     def __init__(self) -> None:
         self._folders: list[Path] = []
         self._trees: list[Path] = []
 
     def make_folder(self, path: Path, mode: int = 0o777) -> None:
-        """With its parents. Raises OSError. What is there is not looked at: it may be a mount that does not answer."""
+        """Create a directory and its parents, and record the new ones. Raises OSError.
+
+        An existing path is not examined, because it may be an unresponsive mount.
+        """
         try:
             path.mkdir(mode)
         except FileExistsError:
@@ -26,12 +29,12 @@ class Footprint:
         self._folders.append(path)
 
     def expect(self, path: Path) -> None:
-        """Somebody else is going to make it, and all below it."""
+        """Record a file or tree that another process is about to create, unless it already exists."""
         if not path.exists() and not path.is_symlink():
             self._trees.append(path)
 
     def remove(self) -> None:
-        """Folders stay where something is in them that was not expected."""
+        """Remove the recorded paths. A directory that contains unrecorded files is kept."""
         for tree in self._trees:
             with contextlib.suppress(FileNotFoundError):
                 shutil.rmtree(tree) if tree.is_dir() else tree.unlink()

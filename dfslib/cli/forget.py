@@ -11,7 +11,7 @@ from dfslib.cli.invocation import Invocation
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("node", metavar="NODE", type=nonempty, help="its id as dfs status shows it, or its URL")
+    parser.add_argument("node", metavar="NODE", type=nonempty, help="datanode id from dfs status, or its URL")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -25,9 +25,9 @@ COMMAND = Command(
     examples="""\
   dfs drain 3f2a77c1 --wait && ssh node7 systemctl stop dfs-datanode && dfs forget 3f2a77c1
 
-One that is still there is refused. The copies that it had no longer count; if it was not drained, blocks may be short
-of copies or lost: dfs fsck tells. A datanode that comes back after all joins again; to keep one out, though it runs:
-dfs node revoke.""",
+A running datanode cannot be forgotten. The replicas of a forgotten datanode no longer count, so if it was not drained,
+blocks may be under-replicated or lost: check with dfs fsck. A forgotten datanode rejoins if it restarts. To exclude a
+datanode, even a running one, use dfs node revoke.""",
     configure=_configure,
     run=_run,
 )

@@ -18,12 +18,12 @@ from dfslib.cli.transferring import transferring
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("sources", metavar="SRC", type=remote_path, nargs="*", help="file or directory of DFS")
+    parser.add_argument("sources", metavar="SRC", type=remote_path, nargs="*", help="file or directory in DFS")
     parser.add_argument(
         "destination",
         metavar="DST",
         type=local_name,
-        help="existing local directory, or the new name of a single source; - is for standard output",
+        help="existing local directory, or the new name of a single source; - is standard output",
     )
     add_tree_arguments(parser)
 
@@ -31,7 +31,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     args.recursive |= args.archive
     if not args.sources:
-        invocation.complain(f"what is to be had, and where? As in: dfs get {quote(args.destination)} .")
+        invocation.complain(f"missing destination; for example: dfs get {quote(args.destination)} .")
         raise SystemExit(2)
     if args.destination == "-":
         write_out(args.sources, invocation, rate_bytes_s=args.bwlimit)
@@ -47,7 +47,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 def download_pairs(
     invocation: Invocation, sources: Sequence[str], destination: str, *, recursive: bool
 ) -> list[tuple[bytes, str]]:
-    """Each source in DFS, patterns too, with its exact local place. Raises OSError."""
+    """Expand glob patterns in the DFS sources and pair each source with its local destination path. Raises OSError."""
     found = to_change(invocation, sources, whole=recursive)
     is_directory = remote_source_is_directory(invocation) if recursive else None
     pairs = places(found, destination, local_is_directory, source_is_directory=is_directory)
@@ -62,9 +62,9 @@ COMMAND = Command(
   dfs get -a /home /restored
   dfs get /src.tar - | tar x
 
-Modes and times are kept. With -r what is there already with the same size and time is skipped, and counted. A large
-file that broke off (.NAME.dfs-part) is taken up where it was; Ctrl-C leaves no parts behind. A device, a FIFO and
-/dev/stdout are written to, and not replaced. dfs download is another word for it.""",
+Modes and times are preserved. With -r, files that already exist with the same size and time are skipped. A failed
+download of a large file resumes from .NAME.dfs-part; Ctrl-C removes partial files. Devices, FIFOs and /dev/stdout are
+written to, not replaced. dfs download is an alias.""",
     configure=_configure,
     run=_run,
 )

@@ -1,4 +1,4 @@
-"""`dfs namenode ls`, `add`, `remove` and `transfer`: the namenodes of a group."""
+"""`dfs namenode ls`, `add`, `remove` and `transfer`: manage a group of namenodes."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from dfslib.client.results import GroupState, NamenodeInfo
 
 ACTIONS: Final = ("ls", "add", "remove", "transfer")
-_ALONE: Final = "this namenode is alone: it begins a group once it is started with --id and --peers"
-_BY_DATABASE: Final = "the others that share its database stand by: any of them leads when this one ends"
+_ALONE: Final = "this namenode is not in a group: to form one, restart it with --id and --peers"
+_BY_DATABASE: Final = "other namenodes that share this database are standbys: one takes over if the leader stops"
 
 
 def run(args: argparse.Namespace, invocation: Invocation) -> None:
-    """What `args.action` says, one of ACTIONS."""
-    if problem := _misused(args):
+    """Run `args.action`, which is one of ACTIONS."""
+    if problem := _usage_error(args):
         invocation.complain(problem)
         raise SystemExit(2)
     if args.action == "ls":
@@ -30,10 +30,10 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
         done = "added; it votes once it has caught up"
     elif args.action == "remove":
         found = invocation.namenode.remove_namenode(int(args.namenode))
-        done = "removed; its process has ended, or will when it hears of it"
+        done = "removed; its process exits when it learns of the removal"
     else:
         found = invocation.namenode.transfer_leadership(int(args.namenode))
-        done = "leads"
+        done = "is now the leader"
     if args.json:
         invocation.json([one.as_json() for one in found])
     else:
@@ -43,8 +43,8 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
 def _list(args: argparse.Namespace, invocation: Invocation) -> None:
     status = invocation.namenode.status()
     group, metadata = status.group, status.metadata
-    waiting = "" if metadata.state == "open" else f"nothing is served: {metadata.detail or metadata.state}"
-    if waiting and not group.namenodes:  # it may be alone, or of a group that has not begun
+    waiting = "" if metadata.state == "open" else f"the metadata is not open: {metadata.detail or metadata.state}"
+    if waiting and not group.namenodes:  # a single namenode, or a group that has not formed yet
         invocation.complain(waiting)
     elif args.json:
         invocation.json([one.as_json() for one in group.namenodes])
@@ -53,15 +53,15 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
             invocation.line(line)
 
 
-def _misused(args: argparse.Namespace) -> str:
-    """What is wrong with the arguments, or ""."""
+def _usage_error(args: argparse.Namespace) -> str:
+    """Return a usage error message, or "" if the arguments are valid."""
     if args.action == "ls":
         return f"too many arguments: {args.namenode}" if args.namenode is not None else ""
     number, at, url = (args.namenode or "").partition("@")
     if args.action == "add" and not (number.isdecimal() and url):
-        return "which namenode? dfs namenode add ID@HOST:PORT"
+        return "missing or invalid namenode; usage: dfs namenode add ID@HOST:PORT"
     if args.action != "add" and (at or not number.isdecimal()):
-        return f"which namenode? dfs namenode {args.action} ID; dfs namenode ls shows them"
+        return f"missing or invalid id; usage: dfs namenode {args.action} ID (see dfs namenode ls)"
     return ""
 
 

@@ -22,7 +22,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     sign, count = args.lines if args.bytes is None else args.bytes
     for path in paths:
         with invocation.reporting():
-            if path == "-" and sign != "-":  # what comes is shown as it comes
+            if path == "-" and sign != "-":  # stream the input instead of waiting for its end
                 headings.show(path)
                 _show(invocation, sys.stdin.buffer, count, in_bytes=args.bytes is not None)
                 continue

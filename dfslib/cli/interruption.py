@@ -1,7 +1,7 @@
-"""Ctrl-C and SIGTERM: one line and the status that a shell knows (128 and the signal's number), never a traceback.
+"""Handle Ctrl-C and SIGTERM: print one line and exit with 128 plus the signal number, without a traceback.
 
-While Python imports and arguments are parsed nothing is half done, and the process ends where it is. While a command
-runs, the first signal is a KeyboardInterrupt, so that it can clean up. Imports nothing that takes time.
+During imports and argument parsing there is nothing to clean up, so the process exits at once. While a command runs,
+the first signal raises KeyboardInterrupt so that it can clean up. This module must stay quick to import.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from typing import Final, NoReturn
 from dfslib.runtime.held_signals import SIGNALS, release
 
 _CLEANING_S: Final = 5.0
-"""Cleaning up takes less; who presses Ctrl-C after that wants the end, whatever is left behind."""
+"""Time allowed for cleanup. A second signal after this exits at once, even if that leaves partial files."""
 
 
 class Interrupted(KeyboardInterrupt):
-    """`number`: the signal."""
+    """Raised on SIGINT or SIGTERM. `number` is the signal."""
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
@@ -30,8 +30,8 @@ class Interrupted(KeyboardInterrupt):
 
 
 def end_at_once() -> None:
-    """From here on a signal ends the process with its line. One that is ignored (nohup, a job of a script) stays so."""
-    for number in _heeded():
+    """Install handlers that print one line and exit. Signals that are ignored (nohup, background jobs) stay ignored."""
+    for number in _handled_signals():
         signal.signal(number, lambda number, _frame: _end(number))
     sys.unraisablehook = _unraisable
     release()
@@ -39,7 +39,7 @@ def end_at_once() -> None:
 
 @contextlib.contextmanager
 def cleaning_up() -> Iterator[None]:
-    """Within, the first signal raises Interrupted, and those that follow do not disturb what cleans up."""
+    """Within this context, raise Interrupted on the first signal and ignore further ones while cleanup runs."""
     first: float | None = None
 
     def on_signal(number: int, _frame: FrameType | None) -> None:
@@ -50,22 +50,22 @@ def cleaning_up() -> Iterator[None]:
         if time.monotonic() - first > _CLEANING_S:
             _end(number)
 
-    before = {number: signal.signal(number, on_signal) for number in _heeded()}
+    before = {number: signal.signal(number, on_signal) for number in _handled_signals()}
     try:
         yield
     finally:
-        for number, handler in before.items() if first is None else ():  # else the process ends, and is not disturbed
+        for number, handler in before.items() if first is None else ():  # after a signal, keep the handler until exit
             signal.signal(number, handler)
 
 
 def leave_to_python() -> None:
-    """As in any program of Python, for what has an event loop: that takes its own measures."""
-    for number in _heeded():
+    """Restore Python's default signal handlers, for commands whose event loop installs its own."""
+    for number in _handled_signals():
         signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
 
 
 def words(number: int) -> str:
-    """What is said of it."""
+    """Return the message to print for a signal."""
     return "dfs: interrupted" if number == signal.SIGINT else "dfs: terminated"
 
 
@@ -73,18 +73,18 @@ def status_of(number: int) -> int:
     return 128 + number
 
 
-def _heeded() -> list[signal.Signals]:
+def _handled_signals() -> list[signal.Signals]:
     return [number for number in SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
 
 
 def _end(number: int) -> NoReturn:
-    with contextlib.suppress(OSError):  # nobody is there to read it
+    with contextlib.suppress(OSError):  # standard error may be closed
         os.write(2, f"{words(number)}\n".encode())
     os._exit(status_of(number))
 
 
 def _unraisable(unraisable: sys.UnraisableHookArgs) -> None:
-    """An interruption in a finalizer would be printed, and lost."""
+    """Exit on an interruption raised in a finalizer, which Python would otherwise print and discard."""
     if isinstance(unraisable.exc_value, KeyboardInterrupt):
         _end(getattr(unraisable.exc_value, "number", signal.SIGINT))
     sys.__unraisablehook__(unraisable)

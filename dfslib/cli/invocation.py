@@ -1,4 +1,4 @@
-"""What a running command has: the namenode, standard output, and errors reported in one line each."""
+"""The context of a running command: the namenode client, standard output and one-line error reports."""
 
 from __future__ import annotations
 
@@ -21,13 +21,16 @@ if TYPE_CHECKING:
     from dfslib.client.namenode import HttpNameNode
     from dfslib.runtime.shown_token import TokenSource
 
-_LISTENER_S: Final = 5.0
+_CONNECT_TIMEOUT_S: Final = 5.0
 _QUIET_WAIT_S: Final = 1.0
-"""Trouble that is over sooner is not mentioned."""
+"""Retries that succeed within this time are not reported."""
 
 
 class OutputFailed(Exception):
-    """Standard output takes no more. Not an OSError: that is about one file, and the next one is tried after it."""
+    """Writing to standard output failed.
+
+    It is not an OSError, because commands report an OSError and continue with the next file.
+    """
 
     def __init__(self, error: OSError) -> None:
         super().__init__(str(error))
@@ -35,7 +38,7 @@ class OutputFailed(Exception):
 
 
 def describe(error: OSError | ValueError) -> str:
-    """`PATH: No such file or directory`."""
+    """Format an error as one line, such as `PATH: No such file or directory`."""
     if not isinstance(error, OSError) or error.strerror is None:
         return str(error)
     names = [os.fsdecode(name) for name in (error.filename, error.filename2) if isinstance(name, (str, bytes))]
@@ -44,7 +47,7 @@ def describe(error: OSError | ValueError) -> str:
 
 
 class Invocation:
-    """One run of a command. `failed` is set by every error that was reported."""
+    """One run of a command. Reporting an error sets `failed`."""
 
     def __init__(
         self,
@@ -55,24 +58,27 @@ class Invocation:
         quiet: bool = False,
         shows_requests: bool = False,
     ) -> None:
-        """`wait`: also for a namenode that is not there yet. `quiet`: nothing but errors is said beside the output."""
+        """With `wait`, wait for a namenode that is not listening yet. With `quiet`, suppress informational messages."""
         self.quiet = quiet
         self._shows_requests = shows_requests
         self.url = url
         self.timeout_s = timeout_s
         self._wait = wait
         self.token: TokenSource | None = None
-        """What the namenode is shown; None: what the environment says."""
+        """The token to send to the namenode. None uses the environment or the stored login."""
         self.failed = False
         self.write_error: Callable[[str], None] = write_error
         self._lock = threading.Lock()
         self._waiting_since: float | None = None
-        self._told = False
+        self._wait_reported = False
 
     @cached_property
     def namenode(self) -> HttpNameNode:
-        """Raises ConnectionError where nobody listens there. One that goes away later is waited for: it restarts."""
-        from dfslib.client.namenode import HttpNameNode  # a fifth of a second, which help and bad usage do not take
+        """The client, created on first use. Raises ConnectionError if no namenode is listening.
+
+        If the namenode goes down later, requests are retried, since it is probably restarting.
+        """
+        from dfslib.client.namenode import HttpNameNode  # takes 0.2 s to import, which --help should not pay
         from dfslib.client.retrying import Timing
 
         if self._shows_requests:
@@ -85,65 +91,65 @@ class Invocation:
         return sys.stdout.isatty()
 
     def name(self, text: str) -> str:
-        """A name for standard output: quoted on a terminal where it needs to be, raw in a pipe."""
+        """Format a file name for standard output: quoted if necessary on a terminal, raw in a pipe."""
         return quote(text) if self.on_terminal else text
 
     def line(self, text: str = "") -> None:
-        """A line on standard output; names keep their bytes."""
+        """Write a line to standard output, preserving the bytes of file names that are not UTF-8."""
         self.write(os.fsencode(text) + b"\n")
 
     def write(self, data: bytes) -> None:
-        """Raises OutputFailed."""
+        """Write bytes to standard output. Raises OutputFailed."""
         try:
             write_all(sys.stdout.buffer, data)
         except OSError as error:
             raise OutputFailed(error) from error
 
     def flush(self) -> None:
-        """Have what was written so far be seen before the command goes on."""
+        """Flush standard output."""
         flush_output()
 
     def pause(self, seconds: float) -> None:
-        """Wait. Raises OutputFailed when nobody reads the output any more."""
+        """Sleep for `seconds`. Raises OutputFailed if the reader of standard output exits meanwhile."""
         if not hasattr(select, "poll"):
             time.sleep(seconds)
             return
         output = select.poll()
-        output.register(sys.stdout.fileno(), 0)  # reports nothing but that its reader has gone
+        output.register(sys.stdout.fileno(), 0)  # with an empty mask, poll reports only errors and hangups
         if output.poll(seconds * 1000):
-            raise OutputFailed(BrokenPipeError(errno.EPIPE, "nobody reads the output"))
+            raise OutputFailed(BrokenPipeError(errno.EPIPE, "standard output was closed"))
 
     def json(self, value: Any) -> None:
-        """JSON on standard output; bytes of names that are no UTF-8 are lone surrogates, as json.loads has them."""
-        import json  # help and bad usage do not take the time, as for what is imported below
+        """Write JSON to standard output. Name bytes that are not UTF-8 appear as escaped lone surrogates."""
+        import json  # imported late, like those below, to keep --help fast
 
         self.line(json.dumps(value, indent=2))
 
     def report(self, error: OSError | ValueError) -> None:
-        """One line on standard error; the run has failed. May be called by any thread.
+        """Print an error on standard error and mark the run as failed. Thread-safe.
 
-        Where nobody answers there is no sense in going on, nor where a token is asked for: that is raised again.
+        Connection errors and missing-token errors are re-raised instead, because every further request would fail too.
         """
         if isinstance(error, ConnectionError) or isinstance(error.__cause__, NoToken):
             raise error
         self.complain(describe(error))
 
     def complain(self, text: str) -> None:
-        """`dfs: text` on standard error; the run has failed."""
+        """Print `dfs: text` on standard error and mark the run as failed."""
         with self._lock:
             self.failed = True
             self.write_error(f"dfs: {text}")
 
     @contextlib.contextmanager
     def reporting(self) -> Iterator[None]:
-        """Report an error of the block, and go on after it."""
+        """Report an OSError or ValueError raised in the `with` block, and continue after the block."""
         try:
             yield
         except (OSError, ValueError) as error:
             self.report(error)
 
     def confirmed(self, question: str) -> bool:
-        """Whether the user at the terminal says yes; what was written so far is seen before."""
+        """Flush the output, prompt with `question`, and return whether the user answers yes."""
         self.flush()
         sys.stderr.write(question)
         sys.stderr.flush()
@@ -154,14 +160,14 @@ class Invocation:
             now = time.monotonic()
             if self._waiting_since is None:
                 self._waiting_since = now
-            elif not (self._told or self.quiet) and now - self._waiting_since > _QUIET_WAIT_S:
-                self._told = True
+            elif not (self._wait_reported or self.quiet) and now - self._waiting_since > _QUIET_WAIT_S:
+                self._wait_reported = True
                 self.write_error(f"dfs: {reason}; trying for another {left_s:.0f} s")
 
 
 def _show_requests() -> None:
-    """On standard error, as the HTTP library tells them."""
-    import logging  # a hundredth of a second
+    """Log each HTTP request on standard error, using urllib3's debug messages."""
+    import logging  # takes 10 ms to import
 
     log = logging.getLogger("urllib3.connectionpool")
     handler = logging.StreamHandler()
@@ -172,7 +178,7 @@ def _show_requests() -> None:
 
 
 def _listening_first(urls: list[str]) -> str:
-    """The URLs, that of a server first which is there. Raises ConnectionError where none is."""
+    """Join the URLs with commas, with one that accepts connections first. Raises ConnectionError if all refuse."""
     import socket
     from urllib.parse import urlsplit
 
@@ -181,7 +187,7 @@ def _listening_first(urls: list[str]) -> str:
         parts = urlsplit(url)
         port = parts.port or (443 if parts.scheme == "https" else 80)
         try:
-            socket.create_connection((parts.hostname or "", port), _LISTENER_S).close()
+            socket.create_connection((parts.hostname or "", port), _CONNECT_TIMEOUT_S).close()
             return ",".join([*urls[at:], *urls[:at]])
         except TimeoutError:
             pass  # it may be slow; the first request finds out
@@ -193,7 +199,7 @@ def _listening_first(urls: list[str]) -> str:
 
 
 def flush_output() -> None:
-    """Raises OutputFailed."""
+    """Flush standard output. Raises OutputFailed."""
     try:
         sys.stdout.flush()
     except OSError as error:
@@ -201,7 +207,7 @@ def flush_output() -> None:
 
 
 def write_error(text: str) -> None:
-    """A line on standard error. Where nobody can be told, the exit status tells."""
+    """Write a line to standard error. Write errors are ignored; the exit status still reports the failure."""
     with contextlib.suppress(OSError):
         sys.stderr.write(text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace") + "\n")
         sys.stderr.flush()

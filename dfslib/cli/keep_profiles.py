@@ -1,4 +1,4 @@
-"""`dfs profile`: names for namenodes."""
+"""`dfs profile`: manage named namenode addresses."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ _USAGE: Final = {"add": "add NAME URL", "ls": "ls", "rm": "rm NAME", "default": 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("action", choices=tuple(_USAGE), metavar="add|ls|rm|default")
-    parser.add_argument("name", metavar="NAME", nargs="?", help="for --profile and DFS_PROFILE")
-    parser.add_argument("address", metavar="URL", nargs="?", help="the namenode's: host:8180, or several with commas")
-    parser.add_argument("--default", action="store_true", help="with add: also use it where nothing else is said")
+    parser.add_argument("name", metavar="NAME", nargs="?", help="name to use with --profile and DFS_PROFILE")
+    parser.add_argument("address", metavar="URL", nargs="?", help="host:8180, or a comma-separated list")
+    parser.add_argument("--default", action="store_true", help="with add: make it the default profile")
     add_json(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     given = sum(word is not None for word in (args.name, args.address))
     if given != _USAGE[args.action].count(" "):
-        invocation.complain(f"it is: dfs profile {_USAGE[args.action]}")
+        invocation.complain(f"usage: dfs profile {_USAGE[args.action]}")
         raise SystemExit(2)
     path = profiles.place(os.environ)
     try:
@@ -69,8 +69,8 @@ COMMAND = Command(
   dfs profile default home                  and then: dfs ls
   dfs profile ls
 
-Which namenode is meant is said by --url or --profile, else by DFS_URL, else by DFS_PROFILE, else by the default
-profile; else it is http://localhost:8180/. The file is ~/.config/dfs/profiles.json, or XDG_CONFIG_HOME has it.""",
+The namenode is chosen by the first of these that is set: --url or --profile, DFS_URL, DFS_PROFILE, the default profile,
+http://localhost:8180/. Profiles are stored in ~/.config/dfs/profiles.json, or under XDG_CONFIG_HOME if that is set.""",
     configure=_configure,
     run=_run,
     needs_cluster=False,

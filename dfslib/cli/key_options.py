@@ -10,7 +10,7 @@ from dfslib.cli.invocation import Invocation
 
 
 def add_key_options(parser: argparse.ArgumentParser, *, has_data_dir: bool = False) -> None:
-    """`has_data_dir`: the command defines that option itself."""
+    """Add --secret-file, and --data-dir unless the command already defines it (`has_data_dir`)."""
     if not has_data_dir:
         parser.add_argument(
             "--data-dir",
@@ -27,12 +27,12 @@ def use_key(args: argparse.Namespace, invocation: Invocation) -> None:
     """Send the cluster's key if an option names it. Raises OSError, and SystemExit for bad usage."""
     if args.data_dir is None and args.secret_file is None:
         return
-    from dfslib.cli import root_key  # help and bad usage do not need these
+    from dfslib.cli import root_key  # imported late to keep --help fast
     from dfslib.config import ConfigError
     from dfslib.security.keys import ROOT_FILE
 
     if args.data_dir is not None and args.secret_file is not None:
-        invocation.complain("either --data-dir or --secret-file shows the cluster's key, not both")
+        invocation.complain("give either --data-dir or --secret-file, not both")
         raise SystemExit(2)
     if args.data_dir is not None:
         folder = Path(args.data_dir)

@@ -1,4 +1,4 @@
-"""Lines about files as `ls` prints them."""
+"""Format file attributes as `ls` does."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ if TYPE_CHECKING:
 try:
     import grp
     import pwd
-except ImportError:  # Windows has no such names
+except ImportError:  # not available on Windows
     grp = pwd = None  # type: ignore[assignment]
 
 _HALF_A_YEAR_S: Final = 31556952 // 2
-"""Older, and future, times are shown with their year in place of the hour, as ls does."""
+"""As in ls, times older than this or in the future show the year instead of the time of day."""
 
 
 @functools.cache
 def user_name(uid: int) -> str:
-    """The local name of a user id, or its digits."""
+    """Return the local name of a user id, or the number if it has no name."""
     if pwd is None:
         return str(uid)
     try:
@@ -46,7 +46,7 @@ def group_name(gid: int) -> str:
 
 
 def when(mtime_ns: int, now_s: float) -> str:
-    """`Jan  5 12:34`, or `Jan  5  2020`, in local time."""
+    """Format a time as `Jan  5 12:34` or `Jan  5  2020`, in the local time zone."""
     seconds = mtime_ns // 1_000_000_000
     local = time.localtime(seconds)
     recent = now_s - _HALF_A_YEAR_S < seconds <= now_s
@@ -56,7 +56,7 @@ def when(mtime_ns: int, now_s: float) -> str:
 def long_lines(
     files: Sequence[tuple[str, FileInfo]], now_s: float, *, human_sizes: bool = False, numeric: bool = False
 ) -> list[str]:
-    """`ls -l`: one line a file, its columns aligned. The names come ready for printing."""
+    """Return aligned `ls -l` lines, one per file. The names must already be quoted and coloured."""
     rows = []
     for name, info in files:
         owner = str(info.uid) if numeric else user_name(info.uid)
@@ -67,10 +67,10 @@ def long_lines(
 
 
 def mode_text(info: FileInfo) -> str:
-    """`drwxr-xr-x`."""
+    """Format a file's type and permissions, such as `drwxr-xr-x`."""
     return stat.filemode(info.st_mode)
 
 
 def as_json(path: str, info: FileInfo, name: str | None = None) -> dict[str, Any]:
-    """A file for `--json`."""
+    """Return a file's path and attributes as an object for `--json`."""
     return {"path": path, **({} if name is None else {"name": name}), **info.as_json()}

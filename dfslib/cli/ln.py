@@ -12,9 +12,9 @@ from dfslib.cli.paths import remote_path, to_change
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("targets", metavar="TARGET", type=nonempty, nargs="+", help="what the link leads to")
+    parser.add_argument("targets", metavar="TARGET", type=nonempty, nargs="+", help="file to link to")
     parser.add_argument("link", metavar="LINK", type=remote_path, help="the new name, or a directory for it")
-    parser.add_argument("-s", "--symbolic", action="store_true", help="a symbolic link instead of a second name")
+    parser.add_argument("-s", "--symbolic", action="store_true", help="create a symbolic link, not a hard link")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:

@@ -32,7 +32,7 @@ def add_address(parser: argparse.ArgumentParser) -> None:
         metavar="HOST",
         nargs="?",
         type=nonempty,
-        help="the namenode: a host, HOST:PORT or a URL; those of a group with commas (default: as for --url)",
+        help="the namenode: a host, HOST:PORT or a URL; comma-separated for a group (default: as for --url)",
     )
     parser.add_argument("port", metavar="PORT", nargs="?", type=whole_number(1, 65535), help="(default: 8180)")
 
@@ -40,7 +40,7 @@ def add_address(parser: argparse.ArgumentParser) -> None:
 def urls_of(args: argparse.Namespace, invocation: Invocation) -> tuple[str, ...]:
     """Return the URLs that HOST and PORT, or else the usual settings, name. Raises SystemExit for bad usage."""
     from dfslib.security.tokens import read_token
-    from dfslib.server_urls import DEFAULT_PORT, check_url, full_urls  # help and bad usage do not need these
+    from dfslib.server_urls import DEFAULT_PORT, check_url, full_urls  # imported late to keep --help fast
 
     if args.host is None:
         return full_urls(invocation.url)

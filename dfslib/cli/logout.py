@@ -10,7 +10,7 @@ from dfslib.cli.login import add_address, urls_of
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    from dfslib.runtime import logins  # help and bad usage do not need it
+    from dfslib.runtime import logins  # imported late to keep --help fast
 
     for url in urls_of(args, invocation):
         was_stored = logins.remove(url)

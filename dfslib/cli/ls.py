@@ -29,18 +29,18 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "paths", metavar="PATH", type=remote_path, nargs="*", default=["/"], help="directory or file (default: /)"
     )
-    parser.add_argument("-l", dest="long", action="store_true", help="mode, links, owner, size and time too")
-    parser.add_argument("-n", dest="numeric", action="store_true", help="as -l, with owners as numbers")
-    parser.add_argument("-1", dest="single", action="store_true", help="one name a line")
+    parser.add_argument("-l", dest="long", action="store_true", help="show mode, links, owner, size and time")
+    parser.add_argument("-n", dest="numeric", action="store_true", help="like -l, with numeric owners")
+    parser.add_argument("-1", dest="single", action="store_true", help="one name per line")
     parser.add_argument(
-        "-a", "--all", action="store_true", help="no change: names that begin with a dot are shown anyway"
+        "-a", "--all", action="store_true", help="ignored: names that begin with a dot are always shown"
     )
-    parser.add_argument("-t", dest="order", action="store_const", const="time", help="what changed last first")
-    parser.add_argument("-S", dest="order", action="store_const", const="size", help="the largest first")
-    parser.add_argument("-r", "--reverse", action="store_true", help="the other way round")
-    parser.add_argument("-R", "--recursive", action="store_true", help="directories below too")
-    parser.add_argument("-p", dest="slash", action="store_true", help="a slash behind the names of directories")
-    parser.add_argument("-d", dest="itself", action="store_true", help="a directory itself, not what is in it")
+    parser.add_argument("-t", dest="order", action="store_const", const="time", help="sort by time, newest first")
+    parser.add_argument("-S", dest="order", action="store_const", const="size", help="sort by size, largest first")
+    parser.add_argument("-r", "--reverse", action="store_true", help="reverse the order")
+    parser.add_argument("-R", "--recursive", action="store_true", help="list subdirectories recursively")
+    parser.add_argument("-p", dest="slash", action="store_true", help="append a slash to directory names")
+    parser.add_argument("-d", dest="itself", action="store_true", help="list a directory itself, not its contents")
     add_colour(parser)
     add_human(parser)
     add_json(parser)
@@ -98,7 +98,7 @@ class _Lister:
         return first
 
     def _ordered(self, files: list[T], info_of: Callable[[T], FileInfo]) -> list[T]:
-        """As asked for; those that are alike stay in the order of their names."""
+        """Sort files as the options request. Ties keep their name order."""
         order = self._args.order
         if order:
             files = sorted(files, key=lambda file: getattr(info_of(file), _ORDERS[order]), reverse=True)
@@ -139,7 +139,7 @@ COMMAND = Command(
     examples="""\
   dfs ls
   dfs ls -lh /projects
-  dfs ls -lt /logs                          what changed last first
+  dfs ls -lt /logs                          newest first
   dfs ls -R --json / | jq -r '.[].path'""",
     configure=_configure,
     run=_run,

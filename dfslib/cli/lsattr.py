@@ -13,9 +13,9 @@ from dfslib.cli.subtree import ANY_DEPTH, subtree
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "paths", metavar="PATH", type=remote_path, nargs="+", help="a file, or a directory for the files in it"
+        "paths", metavar="PATH", type=remote_path, nargs="+", help="a file, or a directory whose files to list"
     )
-    parser.add_argument("-R", "--recursive", action="store_true", help="also those in directories below")
+    parser.add_argument("-R", "--recursive", action="store_true", help="list subdirectories recursively")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -33,7 +33,7 @@ COMMAND = Command(
   dfs lsattr /models/large.bin
   dfs lsattr -R /models | grep ^i
 
-Each file has a line, which begins with i where dfs chattr has made it immutable, and else with -.""",
+Each line begins with i if the file is immutable (see dfs chattr), and with - otherwise.""",
     configure=_configure,
     run=_run,
 )

@@ -1,6 +1,6 @@
-"""`dfs`: finds the command, runs it, and turns what happens into an exit status.
+"""The `dfs` entry point: parse the command line, run the command and return an exit status.
 
-0: done. 1: an operation failed. 2: bad usage. 130: interrupted. 141: the output's reader went away. 143: terminated.
+0: success. 1: an operation failed. 2: bad usage. 130: interrupted. 141: broken output pipe. 143: terminated.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from dfslib.cli.reading import parse
 from dfslib.errors import NoToken
 
 MOUNT_HELPER: Final = "--mount-helper"
-"""By which `dfs.py` is told to be mount(8)'s helper: no name of a directory."""
+"""First argument that runs `dfs.py` as the mount(8) helper. It is an option, so it cannot clash with a directory."""
 UMOUNT_HELPER: Final = "--umount-helper"
-"""The same for umount(8)."""
+"""First argument that runs `dfs.py` as the umount(8) helper."""
 COMPLETE: Final = "--complete"
-"""By which shells ask what a word may become; see `dfslib.cli.completion`."""
+"""First argument with which shells request completions; see `dfslib.cli.completion`."""
 BROKEN_PIPE: Final = 141
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run a command line (without the program's name) and give the exit status."""
+    """Run a command line (without the program's name) and return the exit status."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     try:
         with interruption.cleaning_up():
@@ -45,7 +45,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _run(arguments: list[str]) -> int:
-    # What these need is read by them alone.
+    # Import each special entry point only when it is used.
     if arguments[:1] == [MOUNT_HELPER]:
         from dfslib.cli import mount_helper
 
@@ -86,7 +86,7 @@ def _run(arguments: list[str]) -> int:
 
 
 def _suggest_credentials(args: object) -> None:
-    """Name the options, if this command has any and none was given, with which it works when `dfs login` cannot."""
+    """After an authentication failure, suggest the command's alternatives to `dfs login`, unless one was given."""
     if any(getattr(args, name, None) for name in ("setup_code", "data_dir", "secret_file")):
         return
     if hasattr(args, "setup_code"):

@@ -1,4 +1,4 @@
-"""The page for man(1), made from what the commands say of themselves."""
+"""Generate the man page from the commands' help texts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dfslib.version import VERSION
 
 
 def page() -> str:
-    """In the language of man pages (man(7))."""
+    """Return the man page in man(7) format."""
     return "\n".join(_lines()) + "\n"
 
 
@@ -23,7 +23,7 @@ def _lines() -> Iterator[str]:
     yield f'.TH DFS 1 "" "DFS {VERSION}" "DFS"'
     yield from (".SH NAME", r"dfs \- a distributed file system", ".SH SYNOPSIS")
     yield from (r".B dfs", r".RI [ options ]", r".I command", r".RI [ arguments ]")
-    yield from (".SH DESCRIPTION", _text(main.description or ""), ".SH OPTIONS", "All commands take these.")
+    yield from (".SH DESCRIPTION", _text(main.description or ""), ".SH OPTIONS", "All commands accept these options.")
     common = set()
     for action in main._actions:
         if action.option_strings:
@@ -42,17 +42,17 @@ def _lines() -> Iterator[str]:
     for setting in SETTINGS:
         if "dfs.py" in setting.readers:
             yield from (".TP", f".B {setting.name}", _text(setting.meaning.replace("`", "")))
-    yield from (".SH FILES", ".TP", r".I ~/.config/dfs/profiles.json", "Names for namenodes: dfs profile.")
+    yield from (".SH FILES", ".TP", r".I ~/.config/dfs/profiles.json", "Named namenode addresses; see dfs profile.")
     yield ".SH EXIT STATUS"
     for status, meaning in (
-        ("0", "done"), ("1", "an operation failed"), ("2", "bad usage"), ("130", "interrupted by Ctrl-C"),
-        ("141", "the reader of the output went away"), ("143", "terminated"),
+        ("0", "success"), ("1", "an operation failed"), ("2", "bad usage"), ("130", "interrupted by Ctrl-C"),
+        ("141", "the output pipe was closed"), ("143", "terminated"),
     ):  # fmt: skip
         yield from (".TP", f".B {status}", meaning)
 
 
 def _usage(parser: argparse.ArgumentParser) -> str:
-    """Its arguments alone: the options follow."""
+    """Return a usage line with only the positional arguments. Options are listed separately."""
     positional = [action for action in parser._actions if not action.option_strings]
     return re.sub(r"^usage: ", "", argparse.HelpFormatter(parser.prog, width=10_000)._format_usage(
         None, positional, [], ""
@@ -66,6 +66,6 @@ def _argument(parser: argparse.ArgumentParser, action: argparse.Action) -> Itera
 
 
 def _text(text: str) -> str:
-    """As it is, whatever it begins with."""
+    """Escape text so that roff prints it literally."""
     text = text.replace("\\", r"\e").replace("-", r"\-")
     return "\n".join(rf"\&{line}" if line[:1] in (".", "'") else line for line in text.split("\n"))

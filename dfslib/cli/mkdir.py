@@ -12,7 +12,7 @@ from dfslib.cli.paths import remote_path
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-p", "--parents", action="store_true", help="missing ones above too; no error if it is there")
+    parser.add_argument("-p", "--parents", action="store_true", help="create missing parents; no error if it exists")
     parser.add_argument("-m", "--mode", metavar="MODE", type=octal_mode, help="permission bits in octal (default: 755)")
 
 

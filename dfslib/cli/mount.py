@@ -1,4 +1,4 @@
-"""`dfs mount MOUNT HOST [PORT]`: the tree as a local directory. In the background it returns when the mount answers."""
+"""`dfs mount MOUNT HOST [PORT]`: mount DFS at a local directory, in the foreground or as a daemon."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ log = logging.getLogger("dfs.mount")
 
 
 def build_parser() -> argparse.ArgumentParser:
-    """For whom the command line is no user's."""
+    """Return a standalone `dfs mount` parser, for callers that build the command line themselves."""
     parser = Parser(prog="dfs mount")
     parser.set_defaults(url=None, timeout=30.0)
     configure(parser)
@@ -71,15 +71,15 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def serve(args: argparse.Namespace, settings: MountSettings, invocation: Invocation) -> None:
-    """Mount. In the background it returns when the mount answers."""
+    """Mount DFS. A background mount returns once it is ready; a foreground mount returns when it is unmounted."""
     if settings.ca is not None:
-        os.environ["DFS_TLS_CA"] = str(settings.ca)  # whoever connects looks there
+        os.environ["DFS_TLS_CA"] = str(settings.ca)  # every connection reads the CA from the environment
     if args.mkfs and not _make_empty(settings.url, settings.token, invocation, yes=args.yes):
         return
     try:
         _log_to(args.log if args.foreground or args.log is not None else _SYSLOG)
     except OSError as error:
-        invocation.complain(f"the log: {describe(error)}")
+        invocation.complain(f"cannot open the log: {describe(error)}")
         return
     if args.foreground:
         _mount(settings, args.export, lambda: None, invocation.complain)
@@ -88,15 +88,17 @@ def serve(args: argparse.Namespace, settings: MountSettings, invocation: Invocat
 
 
 def parse_settings(args: argparse.Namespace) -> MountSettings:
-    """Raises ValueError for an option that makes no sense."""
+    """Build the mount's settings from its arguments. Raises ValueError for an invalid option."""
     if args.host is None and args.url is None:
-        raise ValueError("which namenode? dfs mount MOUNT HOST [PORT]")
+        raise ValueError("missing namenode address; usage: dfs mount MOUNT HOST [PORT]")
     if args.host is not None and args.url is not None:
-        raise ValueError("either HOST or --url names the namenode, not both")
+        raise ValueError("give either HOST or --url, not both")
     mountpoint = args.mountpoint.absolute()
     for folder, _ in args.export:
         if mountpoint.is_relative_to(folder) or Path(folder).is_relative_to(mountpoint):
-            raise ValueError(f"--export {folder}: the mount itself, or what it is in, cannot be exported into the tree")
+            raise ValueError(
+                f"--export {folder}: cannot export a directory that contains the mount point or is inside it"
+            )
     settings = MountSettings(
         _urls(args.url if args.host is None else args.host, args.port or DEFAULT_PORT),
         mountpoint,
@@ -121,7 +123,7 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
         elif option in _META:
             settings = settings._replace(completes=_META[option])
         elif name == "meta":
-            raise ValueError(f"-o {option}: say {' or '.join(_META)}")
+            raise ValueError(f"-o {option}: must be {' or '.join(_META)}")
         elif name == "uid":
             settings = settings._replace(uid=_number(f"-o {option}", value, 0, ID_MAX))
         elif name == "gid":
@@ -137,11 +139,11 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
         elif name == "tls_ca" and value:
             settings = settings._replace(ca=Path(value).absolute())
         elif option and not is_ignored(option):
-            raise ValueError(f"-o {option}: there is no such option")
+            raise ValueError(f"-o {option}: no such option")
     if settings.unchanging and not flags_of(kernel_options) & MS_RDONLY:
-        raise ValueError("-o passthrough: this is for read-only mounts: -o ro,passthrough")
+        raise ValueError("-o passthrough: requires a read-only mount: use -o ro,passthrough")
     if settings.ca is None:
-        ClientTls.of_environment()  # what the environment says makes sense, too
+        ClientTls.of_environment()  # validate the TLS variables before mounting
     else:
         ClientTls.of_environment({"DFS_TLS_CA": str(settings.ca)})
         if "://" not in (args.host or args.url):
@@ -161,7 +163,7 @@ def _max_fuse_minor() -> int | None:
 
 
 def is_option(option: str) -> bool:
-    """Whether there is one of this name, whatever its value is."""
+    """Return whether the name of a `-o` option is known. Its value is not checked."""
     return (
         option in KERNEL_OPTIONS
         or is_ignored(option)
@@ -192,27 +194,27 @@ def _number(what: str, value: str, least: int, most: int) -> int:
 
 
 def _urls(hosts: str, port: int) -> str:
-    """Of the namenode, or of several of a group, with commas between them. Raises ValueError."""
+    """Convert comma-separated namenode addresses to comma-separated URLs. Raises ValueError."""
     return ",".join(_url(host.strip(), port) for host in hosts.split(","))
 
 
 def _url(host: str, port: int) -> str:
-    """Raises ValueError."""
+    """Convert HOST, HOST:PORT or a URL to a namenode URL. Raises ValueError."""
     if "://" in host:
         if urlsplit(host).scheme not in ("http", "https") or not urlsplit(host).hostname:
-            raise ValueError(f"{host!r} is no URL such as http://host:8180/")
+            raise ValueError(f"{host!r} is not a URL such as http://host:8180/")
         return host.rstrip("/") + "/"
     if host.count(":") == 1:
         host, port = host.split(":")[0], _number(host, host.split(":")[1], 1, 65535)
     if not host or any(character in host for character in "/ @?#"):
-        raise ValueError(f"{host!r} is no host")
+        raise ValueError(f"{host!r} is not a valid host")
     return server_url(host, port)
 
 
 def _make_empty(url: str, token: TokenSource | None, invocation: Invocation, *, yes: bool) -> bool:
-    """Remove everything in the tree."""
+    """Remove everything in the tree, after confirmation unless `yes` is set. Return whether that succeeded."""
     if not yes:
-        sys.stderr.write(f"dfs: --mkfs removes every file of {url}. Type yes to go on: ")
+        sys.stderr.write(f"dfs: --mkfs removes every file of {url}. Type yes to continue: ")
         sys.stderr.flush()
         if sys.stdin.readline().strip() != "yes":
             invocation.complain("nothing was removed, nothing is mounted")
@@ -228,9 +230,9 @@ def _make_empty(url: str, token: TokenSource | None, invocation: Invocation, *, 
 
 
 def _in_background(settings: MountSettings, exports: Sequence[Folder], invocation: Invocation) -> None:
-    """A child serves; this process goes when the child says that the mount answers, or why it cannot."""
+    """Fork a child to serve the mount, and return when it reports that the mount is ready or has failed."""
     reading, writing = os.pipe()
-    held_signals.hold()  # until each of the two can clean up
+    held_signals.hold()  # until parent and child are each ready to clean up
     child = os.fork()
     if not child:
         os.close(reading)
@@ -239,42 +241,45 @@ def _in_background(settings: MountSettings, exports: Sequence[Folder], invocatio
     try:
         held_signals.release()
         with os.fdopen(reading, "rb") as pipe:
-            said = pipe.read()
+            reply = pipe.read()
     except BaseException:
-        os.kill(child, signal.SIGTERM)  # else the mount would appear after all
+        os.kill(child, signal.SIGTERM)  # otherwise the mount would still appear after Ctrl-C
         raise
-    if said != _DONE:
+    if reply != _DONE:
         os.waitpid(child, 0)
-        invocation.complain(said.decode("utf-8", "replace").strip() or "the mount ended without a word")
+        invocation.complain(
+            reply.decode("utf-8", "replace").strip()
+            or "the mount process exited without reporting an error: check its log"
+        )
 
 
 def _serve_for(settings: MountSettings, exports: Sequence[Folder], writing: int) -> NoReturn:
-    """In a child: mount, and tell whoever reads behind `writing` how that went."""
-    told = False
+    """Serve the mount in the forked child, and write the result of mounting to the pipe `writing`."""
+    replied = False
 
-    def tell(text: bytes) -> None:
-        nonlocal told
-        if not told:
-            told = True
+    def report(text: bytes) -> None:
+        nonlocal replied
+        if not replied:
+            replied = True
             os.write(writing, text)
             os.close(writing)
 
     def ready() -> None:
-        _leave_terminal()
-        tell(_DONE)
+        _detach_from_terminal()
+        report(_DONE)
 
     status = 1
     try:
         held_signals.release()
         os.setsid()
-        status = 0 if _mount(settings, exports, ready, lambda text: tell(text.encode("utf-8", "replace"))) else 1
+        status = 0 if _mount(settings, exports, ready, lambda text: report(text.encode("utf-8", "replace"))) else 1
     except Exception:
-        log.exception("the mount has ended")
+        log.exception("mount failed")
     finally:
         os._exit(status)
 
 
-def _leave_terminal() -> None:
+def _detach_from_terminal() -> None:
     os.chdir("/")
     null = os.open(os.devnull, os.O_RDWR)
     for number in (0, 1, 2):
@@ -285,14 +290,14 @@ def _leave_terminal() -> None:
 def _mount(
     settings: MountSettings, exports: Sequence[Folder], ready: Callable[[], None], complain: Callable[[str], None]
 ) -> bool:
-    """Whether all went well, until the mount was taken off. `exports`: what this machine offers meanwhile."""
+    """Serve the mount and `exports` until it is unmounted. Return whether it ended without errors."""
     interruption.leave_to_python()
     try:
-        with _offered(exports, settings.url):
+        with _exporting(exports, settings.url):
             is_written = run_mount(settings, ready)
         if is_written:
             return True
-        complain("not all that was written has reached the datanodes")
+        complain("some written data could not be stored on the datanodes before unmounting")
     except (DfsError, ConfigError) as error:
         complain(str(error))
     except OSError as error:
@@ -300,7 +305,7 @@ def _mount(
     return False
 
 
-def _offered(exports: Sequence[Folder], url: str) -> AbstractContextManager[None]:
+def _exporting(exports: Sequence[Folder], url: str) -> AbstractContextManager[None]:
     if not exports:
         return nullcontext()
     from dfslib.cli.exporting import Exporting  # few mounts need it
@@ -309,7 +314,7 @@ def _offered(exports: Sequence[Folder], url: str) -> AbstractContextManager[None
 
 
 def _log_to(place: Path | None) -> None:
-    """Raises OSError."""
+    """Log to a file, to syslog, or to standard error if `place` is None. Raises OSError."""
     if place is None:
         configure_logging("INFO")
         return

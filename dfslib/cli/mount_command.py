@@ -23,7 +23,7 @@ COMMAND = Command(
   dfs mount --binding fusepy ./mnt localhost
   dfs umount ./mnt
 
-The word mount may be left out where MOUNT has a slash in it or is a directory: dfs ./mnt localhost.""",
+The word mount may be omitted if MOUNT contains a slash or is a directory: dfs ./mnt localhost.""",
     configure=configure,
     run=_run,
 )

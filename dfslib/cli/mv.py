@@ -17,11 +17,11 @@ from dfslib.cli.transferring import Transfer, add_transfer_arguments, counting, 
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("sources", metavar="SRC", type=either_path, nargs="+", help="beside dfs:/x others are local")
+    parser.add_argument("sources", metavar="SRC", type=either_path, nargs="+", help="local if only DST has dfs:")
     parser.add_argument(
         "destination", metavar="DST", type=either_path, help="existing directory, or the new name of a single source"
     )
-    parser.add_argument("-n", "--no-clobber", action="store_true", help="do not replace what is there")
+    parser.add_argument("-n", "--no-clobber", action="store_true", help="do not overwrite existing files")
     add_transfer_arguments(parser)
 
 
@@ -37,7 +37,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         source_is_directory=remote_source_is_directory(invocation),
     )
     if not args.no_clobber:
-        _require_apart(pairs)
+        _require_distinct_destinations(pairs)
     with counting(invocation, args) as transfer:
         for source, place in pairs:
             try:
@@ -46,16 +46,16 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
                 transfer.fail(explained(invocation, error, source))
 
 
-def _require_apart(pairs: Sequence[tuple[str, str]]) -> None:
-    """Raises FileExistsError where a source would replace another one, which is gone from its own place by then."""
+def _require_distinct_destinations(pairs: Sequence[tuple[str, str]]) -> None:
+    """Raise FileExistsError if two sources have the same destination, since the second move would destroy the first."""
     taken: dict[str, str] = {}
     for source, place in pairs:
         if (first := taken.setdefault(place, source)) != source:
-            raise FileExistsError(errno.EEXIST, f"both {first} and {source} would go there", place)
+            raise FileExistsError(errno.EEXIST, f"both {first} and {source} would be moved to this path", place)
 
 
 def _leads_to(invocation: Invocation, source: str, place: str) -> bool:
-    """Whether the source is a symbolic link to the file at the place."""
+    """Return whether `source` is a symbolic link to the file at `place`."""
     dfs = invocation.namenode
     try:
         return dfs.lstat(source).is_symlink and dfs.lstat(place).ino == dfs.stat(source).ino
@@ -66,11 +66,10 @@ def _leads_to(invocation: Invocation, source: str, place: str) -> bool:
 
 
 def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str, *, replace: bool) -> None:
-    """Where another machine has one of the two on its disk, it is copied, compared and removed, as between DFS and a
-    local disk."""
+    """Rename within DFS. If either path is in an export, copy, verify and then remove the source instead."""
     dfs = invocation.namenode
     if replace and _leads_to(invocation, source, place):
-        raise FileExistsError(errno.EEXIST, f"{source} is a link to it, and would take its place", place)
+        raise FileExistsError(errno.EEXIST, f"{source} is a link to this file and would overwrite it", place)
     try:
         transfer.count(source, dfs.rename(source, place, replace=replace).size)
         return
@@ -81,10 +80,10 @@ def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str,
         with suppress(FileNotFoundError):
             dfs.lstat(place)
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), place)
-    from dfslib.client.trees.moving import remove_copied, require_no_link  # a rename reads none of this
+    from dfslib.client.trees.moving import remove_copied, require_no_link  # a plain rename does not need these
     from dfslib.client.trees.remote_side import RemoteSide
 
-    dfs.lstat(source)  # what is not there is no empty directory
+    dfs.lstat(source)  # a missing source must fail, not be copied as empty
     a, b, failed = RemoteSide(dfs.transport, source), RemoteSide(dfs.transport, place), transfer.failed
     require_no_link(a, b)
     transfer.add(dfs.copy_within(source, place, transfer.options._replace(archive=True)))
@@ -95,14 +94,14 @@ def _rename(invocation: Invocation, transfer: Transfer, source: str, place: str,
 def _move_across(
     args: argparse.Namespace, invocation: Invocation, sources: Sequence[SidedPath], destination: SidedPath
 ) -> None:
-    """One source after the other: what has arrived is gone from here also where a later one fails."""
+    """Move between DFS and a local disk. Each source is removed once it is copied, even if a later one fails."""
     from dfslib.client.trees.local_side import LocalSide
-    from dfslib.client.trees.moving import remove_copied, require_no_link  # a move within DFS reads none of this
+    from dfslib.client.trees.moving import remove_copied, require_no_link  # a move within DFS does not need these
     from dfslib.client.trees.remote_side import RemoteSide
 
     pairs = pairs_across(invocation, sources, destination, recursive=True)
     if not args.no_clobber:
-        _require_apart(pairs)
+        _require_distinct_destinations(pairs)
     with transferring(invocation, "mv", args) as transfer:
         options = transfer.options = transfer.options._replace(archive=True)
         for source, place in pairs:
@@ -128,8 +127,8 @@ COMMAND = Command(
   dfs mv photos dfs:/                     from a local disk
   dfs mv dfs:/photos /mnt/disk            to a local disk
 
-Within DFS each is renamed, atomically. From or to a local disk or an export it is copied as by cp -a, read again on
-both sides and compared; only then the source is removed: an interruption loses nothing.""",
+Within DFS, each source is renamed atomically. To or from a local disk or an export, it is copied as with cp -a, and the
+source is removed only after both sides are read back and compared, so an interruption loses nothing.""",
     configure=_configure,
     run=_run,
 )

@@ -1,4 +1,4 @@
-"""`dfs namenode`: runs one by its options, and administers one by a word."""
+"""`dfs namenode`: run a namenode or, with an action such as `ls`, administer a running one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from dfslib.server_urls import DEFAULT_PORT
 if TYPE_CHECKING:
     from dfslib.client.results import MetadataState
 
-_SERVED: Final = "the metadata is served already: there is nothing to open"
+_ALREADY_OPEN: Final = "the metadata is already open"
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -31,41 +31,45 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         choices=("open", *group.ACTIONS),
         metavar="ls|add|remove|transfer|open",
         nargs="?",
-        help="show the namenodes of a group; take one in; have one belong to it no more; have another one lead; have a "
-        "namenode that runs serve the metadata in its folder. Without any of these words a namenode is run",
+        help="ls: list the group's namenodes; add, remove: change its members; transfer: change the leader; open: make "
+        "a waiting namenode serve the metadata it has. Without an action, run a namenode",
     )
     parser.add_argument(
-        "namenode", metavar="ID", nargs="?", type=nonempty, help="remove, transfer: its number; add: ID@HOST:PORT"
+        "namenode",
+        metavar="ID",
+        nargs="?",
+        type=nonempty,
+        help="remove, transfer: the namenode's id; add: ID@HOST:PORT",
     )
     add_json(parser)
     add_setup_code(parser)
     add_key_options(parser, has_data_dir=True)
     add_server_options(parser, DEFAULT_PORT, "metadata")
-    parser.add_argument("--replication", metavar="N|all", type=nonempty, help="copies of each block (default: all)")
+    parser.add_argument("--replication", metavar="N|all", type=nonempty, help="replicas per block (default: all)")
     parser.add_argument(
         "--new-cluster",
         "--new",
         action="store_true",
-        help="without metadata begin a new cluster at once, and restore none; of a group, before the others are there",
+        help="if there is no metadata, start a new cluster at once, without waiting for a restore or for peers",
     )
-    parser.add_argument("--id", type=whole_number(1, 255), help="which of --peers this one is")
+    parser.add_argument("--id", type=whole_number(1, 255), help="this namenode's id in --peers")
     parser.add_argument(
         "--peers",
         metavar="ID@HOST:PORT,...",
         type=nonempty,
-        help="all namenodes of a group, this one among them: the cluster goes on while most of them are there. Without "
-        "--host it listens where they reach it",
+        help="all namenodes of the group, including this one; the cluster is available while a majority runs. Without "
+        "--host, the namenode listens on an address that its peers can reach",
     )
     parser.add_argument(
         "--insecure",
         action="store_true",
-        help="with --peers on several machines, without DFS_SECRET_FILE: take whoever comes",
+        help="allow --peers on several machines without DFS_SECRET_FILE; anyone can then act as a peer",
     )
-    parser.add_argument("--debug", action="store_true", help="show what it does, and of a group each message's effect")
+    parser.add_argument("--debug", action="store_true", help="log at DEBUG level, including group messages")
     parser.add_argument(
-        "--force", action="store_true", help="also where datanodes have not shown that it is the newest, or have other"
+        "--force", action="store_true", help="open: serve the metadata even if it may not be the newest"
     )
-    parser.add_argument("--yes", action="store_true", help="with --force: do not ask")
+    parser.add_argument("--yes", action="store_true", help="with --force: skip the confirmation")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -78,40 +82,38 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         _serve(args, invocation)
         return
     if any((args.port, args.host, args.replication, args.new_cluster, args.peers, args.id)):
-        invocation.complain(
-            f"options of a namenode that is run do not go with {args.action}: --url says which one is meant"
-        )
+        invocation.complain(f"server options cannot be combined with {args.action}: select the namenode with --url")
         raise SystemExit(2)
     use_key(args, invocation)
     if args.action in group.ACTIONS:
         group.run(args, invocation)
         return
     if args.namenode is not None or args.json:
-        invocation.complain("dfs namenode open takes no number, and has no JSON")
+        invocation.complain("dfs namenode open accepts neither an ID nor --json")
         raise SystemExit(2)
     before = invocation.namenode.status().metadata
     if not args.force:
         if before.state == "open":
-            invocation.line(f"the metadata is served already: {before.detail}" if before.detail else _SERVED)
+            invocation.line(f"the metadata is already open: {before.detail}" if before.detail else _ALREADY_OPEN)
         else:
-            invocation.complain(f"the metadata is not served: {before.detail}")
+            invocation.complain(f"the metadata is not open: {before.detail}")
         return
-    if not args.yes and not _agreed(invocation, before):
+    if not args.yes and not _confirm_open(invocation, before):
         return
     after = invocation.namenode.open_metadata(force=True).metadata
     same = (after.restored_until, after.detail) == (before.restored_until, before.detail)
-    if before.state == "open" and same:  # what is opened by force is a restore to the last change
-        invocation.line(_SERVED)
+    if before.state == "open" and same:  # a forced open would have changed restored_until
+        invocation.line(_ALREADY_OPEN)
         return
     for line in describe_metadata(after, time.time()):
         invocation.line(line)
     if after.held:
-        invocation.line("Look at the files, at /lost+found and at `dfs fsck`; then `dfs release`.")
+        invocation.line("Check the files, /lost+found and `dfs fsck`, then run `dfs release`.")
 
 
 def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.force or args.yes:
-        invocation.complain("--force and --yes are for: dfs namenode open")
+        invocation.complain("--force and --yes apply only to: dfs namenode open")
         raise SystemExit(2)
     given = {
         "DFS_DB_PATH": ("--data-dir", args.data_dir),
@@ -126,13 +128,13 @@ def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _host(args: argparse.Namespace) -> str:
-    """Where it listens unless it is told: so that the others of its group, if there is one, reach it."""
+    """Return the default listen address: loopback, unless the group's other namenodes need a different one."""
     from dfslib.config import parse_peer
 
     try:
         peers = list(map(parse_peer, (args.peers or os.environ.get("DFS_PEERS") or "").split(",")))
         number = args.id or int(os.environ.get("DFS_NODE_ID", ""))
-    except ValueError:  # there is no group, or the variable's own check says what is wrong
+    except ValueError:  # no group, or a bad value that config validation reports later
         return HERE
     if not all(is_here(peer.url) for peer in peers):
         return "0.0.0.0"
@@ -140,15 +142,13 @@ def _host(args: argparse.Namespace) -> str:
     return HERE if own is None or own == "localhost" else own
 
 
-def _agreed(invocation: Invocation, before: MetadataState) -> bool:
+def _confirm_open(invocation: Invocation, before: MetadataState) -> bool:
     if not sys.stdin.isatty():
-        invocation.complain("namenode open --force asks before it begins; where nobody can be asked, give --yes")
+        invocation.complain("namenode open --force needs confirmation: run it on a terminal, or add --yes")
         raise SystemExit(2)
     for line in describe_metadata(before, time.time()):
         invocation.line(line)
-    if invocation.confirmed(
-        "Serve the metadata of this namenode? What only others have been told of is given up. [y/N] "
-    ):
+    if invocation.confirmed("Serve this namenode's metadata? Changes that only other nodes have will be lost. [y/N] "):
         return True
     invocation.complain("nothing was opened")
     return False
@@ -158,20 +158,20 @@ COMMAND = Command(
     examples="""\
   dfs namenode --data-dir ./n1 --port 8180
   dfs namenode --id 1 --port 8180 --peers 1@host1:8180,2@host2:8180,3@host3:8180 --data-dir ./n1
-  dfs status                         tells whom the namenode waits for, and why
-  dfs namenode ls                    who leads, and how far the others are
-  dfs namenode remove 3              it is lost, or to be replaced
-  dfs namenode add 3@host4:8180      one that runs with --id 3, --peers and an empty folder
+  dfs status                         show what the namenode is waiting for
+  dfs namenode ls                    show the leader and each follower's lag
+  dfs namenode remove 3              remove a lost namenode, or one to be replaced
+  dfs namenode add 3@host4:8180      add one started with --id 3, --peers and an empty directory
   dfs namenode transfer 2
   dfs namenode open --force
 
-With options it runs in the foreground, until Ctrl-C or SIGTERM. Every DFS_* variable of a namenode holds beside them;
-DFS_LOG_LEVEL=INFO shows what it does.
+Without an action, the namenode runs in the foreground until Ctrl-C or SIGTERM. All DFS_* variables for namenodes also
+apply; set DFS_LOG_LEVEL=INFO for more logging.
 
-A namenode that was started serves nothing before half of its datanodes have shown that it has not an old copy of its
-metadata. With --force it takes what it has for the newest: use it where those that are away will not come back. What
-others were told of since becomes files in /lost+found, and nothing is deleted from the datanodes until dfs release.
-Of a group that has lost most of its namenodes for good, it has the one that --url names go on alone.""",
+After a start, a namenode serves nothing until half of its datanodes confirm that its metadata is not an old copy. Use
+open --force to skip this check if the missing datanodes will not return. Data written after that copy then appears in
+/lost+found, and nothing is deleted from the datanodes until dfs release. If a group has permanently lost its majority,
+open --force makes the namenode at --url continue alone.""",
     configure=_configure,
     run=_run,
 )

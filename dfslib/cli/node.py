@@ -17,8 +17,8 @@ from dfslib.cli.tables import align
 if TYPE_CHECKING:
     from dfslib.client.members import MemberInfo
 
-_LETTERS: Final = 8
-"""Of an id, as `dfs status` shows it."""
+_SHORT_ID_LENGTH: Final = 8
+"""Length of a datanode id as `dfs status` shows it."""
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -26,13 +26,13 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "action",
         choices=("ls", "approve", "revoke"),
         metavar="ls|approve|revoke",
-        help="show all, with those that wait and those that are kept out; let one in; keep one out from now on",
+        help="ls: list datanodes, including waiting and revoked ones; approve: admit one; revoke: exclude one",
     )
     parser.add_argument(
-        "node", metavar="NODE", nargs="?", type=nonempty, help="approve, revoke: its id as ls shows it, or its URL"
+        "node", metavar="NODE", nargs="?", type=nonempty, help="approve, revoke: datanode id from ls, or its URL"
     )
     parser.add_argument(
-        "--force", action="store_true", help="revoke: also where it has the last copy of something, which is lost then"
+        "--force", action="store_true", help="revoke: even if it holds the last replica of a block, which is then lost"
     )
     add_json(parser)
     add_setup_code(parser)
@@ -41,7 +41,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     use_key(args, invocation)
-    problem = _misused(args)
+    problem = _usage_error(args)
     if problem:
         invocation.complain(problem)
         raise SystemExit(2)
@@ -55,17 +55,17 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json([node.as_json() for node in found])
     else:
-        invocation.line(f"{args.node}: {'let in' if args.action == 'approve' else 'revoked'}")
+        invocation.line(f"{args.node}: {'approved' if args.action == 'approve' else 'revoked'}")
 
 
-def _misused(args: argparse.Namespace) -> str:
-    """What is wrong with the options, or ""."""
+def _usage_error(args: argparse.Namespace) -> str:
+    """Return a usage error message, or "" if the arguments are valid."""
     if args.action == "ls" and args.node is not None:
         return f"too many arguments: {args.node}"
     if args.action != "ls" and args.node is None:
-        return f"which datanode? dfs node {args.action} ID; dfs node ls shows them"
+        return f"missing datanode id; usage: dfs node {args.action} ID (see dfs node ls)"
     if args.action != "revoke" and args.force:
-        return "--force is for: dfs node revoke"
+        return "--force applies only to: dfs node revoke"
     return ""
 
 
@@ -78,9 +78,11 @@ def _list(nodes: list[MemberInfo], invocation: Invocation, *, as_json: bool) -> 
         return
     rows = [["ID", "STATE", "KEY OF", "SINCE", "BLOCKS", "USED", "URL"]]
     for node in nodes:
-        state = f"{node.state}, asks" if node.asks and node.state != "waiting" else node.state
+        state = f"{node.state}, wants to join" if node.asks and node.state != "waiting" else node.state
         since = "-" if node.since is None else moment(node.since)
-        rows.append([node.id[:_LETTERS], state, node.root or "-", since, str(node.blocks), human(node.used), node.url])
+        rows.append(
+            [node.id[:_SHORT_ID_LENGTH], state, node.root or "-", since, str(node.blocks), human(node.used), node.url]
+        )
     for line in align(rows, "llllrrl"):
         invocation.line(line)
 
@@ -88,13 +90,12 @@ def _list(nodes: list[MemberInfo], invocation: Invocation, *, as_json: bool) -> 
 COMMAND = Command(
     examples="""\
   dfs node ls
-  dfs node approve 3f2a77c1             it has no secret, or new datanodes have to wait (DFS_JOIN=approve)
-  dfs node revoke 3f2a77c1              its disk was stolen, or somebody else has its host
+  dfs node approve 3f2a77c1             admit a datanode that is waiting for approval
+  dfs node revoke 3f2a77c1              exclude a datanode whose disk or host is compromised
 
-A revoked datanode is heard no more, gets nothing and is asked for nothing, though its process may run. Its blocks are
-copied from the others, and it stays out until it is approved anew. dfs forget is for one that is gone: it strikes it
-from the list, and who comes back with its id is taken for a new one. To take one away in peace: dfs drain, then dfs
-forget.""",
+The cluster ignores a revoked datanode, even if its process still runs, and re-replicates its blocks from the others.
+It stays excluded until it is approved again. In contrast, dfs forget only removes a stopped datanode from the list,
+and it counts as new if it returns. To retire a healthy datanode, run dfs drain and then dfs forget.""",
     configure=_configure,
     run=_run,
 )

@@ -1,4 +1,4 @@
-"""`dfs master` and `dfs volume`, as other file systems call their servers: says what to type here, and runs nothing."""
+"""`dfs master` and `dfs volume`, the server names of other file systems: print the equivalent DFS command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How command lines are read: options anywhere among the paths, and bad usage told in one line that helps."""
+"""Argument parsers that allow options between positional arguments and report bad usage in one line."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _DESTRUCTIVE: Final = frozenset({
 
 
 def did_you_mean(word: str, names: Iterable[str], other_words: Mapping[str, str] = MappingProxyType({})) -> str:
-    """Return `; did you mean ls?`, or "" if no name is similar or the closest is destructive. `other_words`: synonyms.
+    """Return a suggestion such as `; did you mean ls?`, or "" if no name is similar or the closest is destructive.
 
-    The dashes of options are not compared: all have them, and short ones would be alike by them alone.
+    `other_words` maps synonyms to names. Leading dashes are ignored, since they alone would make short options similar.
     """
-    import difflib  # here alone it is needed
+    import difflib  # only needed on errors
 
     bare = {name.lstrip("-"): name for name in names}
     near = difflib.get_close_matches(word.lstrip("-"), list(bare), n=1)
@@ -28,28 +28,28 @@ def did_you_mean(word: str, names: Iterable[str], other_words: Mapping[str, str]
 
 
 def subparser(parser: argparse.ArgumentParser, name: str) -> argparse.ArgumentParser:
-    """That of the command `name`."""
+    """Return the subparser of the command `name`."""
     commands = next(action for action in parser._actions if isinstance(action, argparse._SubParsersAction))
     found: argparse.ArgumentParser = commands.choices[name]
     return found
 
 
 class Parser(argparse.ArgumentParser):
-    """Ends with status 2 and one line."""
+    """A parser that reports bad usage in one line and exits with status 2."""
 
     def error(self, message: str) -> NoReturn:
         self.exit(2, f"dfs: {message} (see {self.prog} --help)\n")
 
 
 class CommandParser(Parser):
-    """Of one command. argparse alone takes the paths before the first option for all of them: `put a -r b /` fails."""
+    """A command's parser. It accepts options between paths (`put a -r b /`), which plain argparse rejects."""
 
     _mixing = False
 
     def parse_known_args(self, args: Sequence[str] | None = None, namespace: Any = None) -> tuple[Any, list[str]]:  # type: ignore[override]
-        if self._mixing:  # asked by parse_known_intermixed_args
+        if self._mixing:  # called back by parse_known_intermixed_args
             return super().parse_known_args(args, namespace)
-        if args is not None and "--" in args:  # which that one loses, and what follows would be options
+        if args is not None and "--" in args:  # intermixed parsing would drop "--" and read later words as options
             found, left = super().parse_known_args(args, namespace)
         else:
             self._mixing = True
@@ -63,4 +63,4 @@ class CommandParser(Parser):
         option = next((word.partition("=")[0] for word in left if word.startswith("-") and word != "-"), None)
         if option is None:
             self.error(f"too many arguments: {' '.join(left)}")
-        self.error(f"there is no option {option}{did_you_mean(option, self._option_string_actions)}")
+        self.error(f"unknown option {option}{did_you_mean(option, self._option_string_actions)}")

@@ -1,4 +1,4 @@
-"""What `dfs head` and `dfs tail` share: how much is shown, of which files, under which headings."""
+"""Shared code of `dfs head` and `dfs tail`: arguments, headings and chunked reads."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dfslib.cli.paths import remote_path
 from dfslib.units import parse_size
 
 PIECE_BYTES: Final = 256 << 10
-"""What a datanode is asked for at once."""
+"""Size of one read from a datanode."""
 
 
 def add_arguments(parser: argparse.ArgumentParser, which: str, signed: str) -> None:
-    """`which`: first or last. `signed`: what a number with a sign means."""
-    parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+", help="file of DFS; - is standard input")
+    """Add the arguments of head or tail. `which` is "first" or "last"; `signed` is the help for signed counts."""
+    parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+", help="file in DFS; - is standard input")
     group = parser.add_mutually_exclusive_group()
     group.add_argument(
         "-n", "--lines", metavar="N", type=count, default=("", 10), help=f"the {which} N lines (default: 10){signed}"
@@ -28,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser, which: str, signed: str) -> N
 
 
 def count(text: str) -> tuple[str, int]:
-    """The sign and the number."""
+    """Parse a count such as `+20` or `4K` into (sign, number)."""
     sign = text[0] if text.startswith(("+", "-")) else ""
     try:
         return sign, parse_size(text.removeprefix(sign))
@@ -37,7 +37,7 @@ def count(text: str) -> tuple[str, int]:
 
 
 def rewrite(words: list[str]) -> list[str]:
-    """`-5` is `-n 5`, and the value of `-n -5` no option."""
+    """Rewrite `-5` as `--lines=5`, and attach the value in `-n -5` so that argparse does not read it as an option."""
     found: list[str] = []
     left = iter(words)
     for word in left:
@@ -54,7 +54,7 @@ def rewrite(words: list[str]) -> list[str]:
 
 
 class Headings:
-    """`==> /notes.txt <==` before each file where there are several."""
+    """Prints `==> /notes.txt <==` before each file's output if there are several files."""
 
     def __init__(self, invocation: Invocation, paths: Sequence[str]) -> None:
         self._invocation = invocation
@@ -62,7 +62,7 @@ class Headings:
         self._shown: str | None = None
 
     def show(self, path: str) -> None:
-        """What follows is of this file."""
+        """Print the heading for `path`, unless the previous output was from the same file."""
         if self._several and path != self._shown:
             name = "standard input" if path == "-" else self._invocation.name(path)
             self._invocation.line(("" if self._shown is None else "\n") + f"==> {name} <==")
@@ -71,7 +71,7 @@ class Headings:
 
 @contextmanager
 def opened(invocation: Invocation, path: str) -> Iterator[IO[bytes]]:
-    """A file of DFS, or all of standard input, to be read from anywhere."""
+    """Open a DFS file, or a spooled copy of standard input for `-`, as a seekable binary file."""
     if path != "-":
         with invocation.namenode.open(path, "rb") as file:
             yield file
@@ -84,7 +84,7 @@ def opened(invocation: Invocation, path: str) -> Iterator[IO[bytes]]:
 
 
 def pieces(file: IO[bytes], size: int | None = None) -> Iterator[bytes]:
-    """What is left of a file, `size` bytes of it at most."""
+    """Yield the rest of a file in chunks, up to `size` bytes in total."""
     read: Callable[[int], bytes] = getattr(file, "read1", file.read)
     while size is None or size > 0:
         piece = read(PIECE_BYTES if size is None else min(size, PIECE_BYTES))
@@ -96,7 +96,7 @@ def pieces(file: IO[bytes], size: int | None = None) -> Iterator[bytes]:
 
 
 def start_of_last_lines(file: IO[bytes], lines: int) -> int:
-    """Where the last `lines` lines begin; the last one may lack its end. Reads from behind."""
+    """Return the offset of the last `lines` lines, reading backwards. The final line need not end in a newline."""
     end = position = file.seek(0, 2)
     while lines and position:
         start = (position - 1) // PIECE_BYTES * PIECE_BYTES

@@ -1,8 +1,7 @@
-"""The paths of DFS on a command line: `dfs:/x` is `/x`, and what exists may be named by a pattern, as in a shell.
+"""DFS paths on the command line: the optional `dfs:` prefix and shell-style glob patterns.
 
-A command takes words of type `remote_path`, and gives those that name something that exists to `existing` where it
-only reads, to `to_change` where it changes something. A pattern is matched against the namenode's listings, of the
-directories that it leads through alone.
+A command declares its arguments with type `remote_path`. It expands them with `existing` if it only reads, and with
+`to_change` if it writes. Expansion lists only the directories that the pattern passes through.
 """
 
 from __future__ import annotations
@@ -19,28 +18,28 @@ from dfslib.cli.arguments import nonempty
 from dfslib.cli.invocation import Invocation
 
 SCHEME: Final = "dfs:"
-"""What a path of DFS may begin with, and has to beside local ones."""
+"""The prefix of a DFS path. It is required if the command line also has local paths."""
 _MAGIC: Final = re.compile(r"[*?[]")
 _ESCAPED: Final = re.compile(r"\\([*?\[\\])")
 _NEGATED: Final = re.compile(r"(?<!\[)\[\^")
-"""As shells have it, beside `[!`."""
+"""Matches `[^`, which shells accept as a synonym of `[!`."""
 _ALL_BELOW: Final = re.compile(r"(^|/)\*\*(/*)$")
-"""At the end `**` would stand for the directory itself too: `rm -r '/a/**'` keeps /a."""
+"""Matches a trailing `**`, which must not match the directory itself: `rm -r '/a/**'` keeps /a."""
 
 
 def remote_path(word: str) -> str:
-    """The type of an argument that is a path of DFS."""
+    """Parse a DFS path argument, removing an optional `dfs:` prefix."""
     return nonempty(nonempty(word).removeprefix(SCHEME))
 
 
 def either_path(word: str) -> str:
-    """The type of an argument that is a path of DFS or a local one: `beside_local` tells which."""
+    """Validate a path argument that may be local or in DFS. `beside_local` later decides which."""
     remote_path(word)
     return word
 
 
 class SidedPath(NamedTuple):
-    """A path with the side that it is on."""
+    """A path, and whether it is in DFS or local."""
 
     path: str
     is_remote: bool
@@ -50,8 +49,7 @@ class SidedPath(NamedTuple):
 
 
 def beside_local(words: Sequence[str]) -> list[SidedPath]:
-    """Paths of a command that also takes local ones. Where one begins with `dfs:` the others are local, else all are of
-    DFS."""
+    """Classify paths as local or in DFS. If any has the `dfs:` prefix the rest are local; otherwise all are in DFS."""
     any_marked = any(word.startswith(SCHEME) for word in words)
     return [
         SidedPath(remote_path(word), True) if word.startswith(SCHEME) or not any_marked else SidedPath(word, False)
@@ -60,9 +58,12 @@ def beside_local(words: Sequence[str]) -> list[SidedPath]:
 
 
 def matches(invocation: Invocation, word: str) -> list[str]:
-    """The paths that a word stands for. One without `*?[` is itself, there or not; so is one that exists by this very
-    name. Else it is a pattern: `*` and `?` match no slash and no dot at the beginning of a name, `**` any number of
-    directories, or at the end all that is below; `\\*` is a star. Empty where nothing matches."""
+    r"""Expand a glob pattern to DFS paths. Return an empty list if nothing matches.
+
+    A word without `*?[`, or one that names an existing file literally, is returned as is. `*` and `?` match neither a
+    slash nor a leading dot. `**` matches any number of directories or, at the end, everything below. `\*` is a literal
+    star.
+    """
     if not _MAGIC.search(word):
         return [word]
     try:
@@ -75,9 +76,10 @@ def matches(invocation: Invocation, word: str) -> list[str]:
 
 
 def existing(invocation: Invocation, words: Iterable[str], *, whole: bool = False) -> list[str]:
-    """What the words name, in their order, for a command that reads. A pattern without a match is reported as a missing
-    file is, and the others go on. `whole`: directories are taken with all that is in them, so that what matches below
-    another match is left out."""
+    """Expand patterns, in order, for a command that only reads. A pattern without a match is reported and skipped.
+
+    Set `whole` if the command is recursive: matches below another match are then omitted.
+    """
     found: list[str] = []
     for word in words:
         with invocation.reporting():
@@ -91,8 +93,11 @@ def existing(invocation: Invocation, words: Iterable[str], *, whole: bool = Fals
 def to_change(
     invocation: Invocation, words: Iterable[str], *, whole: bool = False, missing_ok: bool = False
 ) -> list[str]:
-    """As `existing`, for a command that changes something: where a pattern has no match that is an error before
-    anything is changed (OSError); with `missing_ok` it is none."""
+    """Expand patterns for a command that writes.
+
+    A pattern without a match raises OSError before anything is changed, unless `missing_ok` is set. Set `whole` if the
+    command is recursive: matches below another match are then omitted.
+    """
     found: list[str] = []
     for word in words:
         paths = matches(invocation, word)
@@ -103,17 +108,20 @@ def to_change(
 
 
 def to_take_away(invocation: Invocation, words: Sequence[str], *, whole: bool, missing_ok: bool = False) -> list[str]:
-    """As `to_change`, for a command after which the paths are no more. In an empty folder a shell passes on `*` as it
-    is written: what is meant by that is no file of DFS (OSError)."""
+    """Expand patterns, like `to_change`, for a command that removes or moves the paths.
+
+    Raises OSError for a wildcard in the first component of a relative path. In an empty local directory the shell
+    passes `*` on unexpanded, and the user did not mean DFS's root.
+    """
     for word in words:
         if _MAGIC.search(word.partition("/")[0]) and matches(invocation, word) != [word]:
-            text = f"it may have been meant for local files: in DFS it is {shlex.quote('/' + word)}"
+            text = f"this pattern may have been meant for local files; to match in DFS, write {shlex.quote('/' + word)}"
             raise OSError(errno.EINVAL, text, word)
     return to_change(invocation, words, whole=whole, missing_ok=missing_ok)
 
 
 def explained(invocation: Invocation, error: OSError, source: str) -> OSError:
-    """The error of a copy within DFS. Where `source` is a local file and none of DFS it says how that is copied."""
+    """Return the error of a copy within DFS, replaced by a usage hint if `source` exists only locally."""
     with contextlib.suppress(OSError):
         if isinstance(error, FileNotFoundError) and os.path.lexists(source):
             try:
@@ -124,8 +132,8 @@ def explained(invocation: Invocation, error: OSError, source: str) -> OSError:
 
 
 def missing_beside_local(path: str) -> OSError:
-    """There is a local file of this name."""
-    text = "not in DFS; it is a local one where the other path begins with dfs:, as in dfs:/x"
+    """Return the error for a path that is missing in DFS but exists locally."""
+    text = "not in DFS; to use the local file, begin the other path with dfs:, as in dfs:/x"
     return FileNotFoundError(errno.ENOENT, text, path)
 
 
@@ -134,11 +142,11 @@ def no_match(word: str) -> OSError:
 
 
 def _tops(paths: list[str]) -> list[str]:
-    """Those that are below none of the others."""
+    """Return the paths that have no ancestor in the list."""
     found = {path.rstrip("/") for path in paths}
-    return [path for path in paths if not any(above in found for above in _above(path.rstrip("/")))]
+    return [path for path in paths if not any(above in found for above in _ancestors(path.rstrip("/")))]
 
 
-def _above(path: str) -> Iterator[str]:
+def _ancestors(path: str) -> Iterator[str]:
     while (path := path.rpartition("/")[0]) != "":
         yield path

@@ -1,6 +1,6 @@
-"""A CA in a directory, `ca.crt` and `ca.key`, and the certificates that it signs.
+"""A private CA, stored as `ca.crt` and `ca.key` in a directory, and the certificates that it issues.
 
-No file that is there is written over: servers may use it.
+Existing files are never overwritten, because servers may be using them.
 """
 
 from __future__ import annotations
@@ -28,31 +28,29 @@ _CERTIFICATE: Final = "ca.crt"
 _KEY: Final = "ca.key"
 _CA_DAYS: Final = 3650
 _EARLY: Final = timedelta(hours=1)
-"""Clocks of other machines may be behind."""
+"""Certificates are backdated by this much to allow for clock skew."""
 _NAME_MAX: Final = 64
-"""Of a common name (RFC 5280, appendix A.1)."""
+"""Maximum length of a common name (RFC 5280, appendix A.1)."""
 _LABEL: Final = r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _HOST: Final = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*", re.ASCII)
 
 
 def parse_names(texts: Sequence[str]) -> list[x509.GeneralName]:
-    """Raises ValueError where one is neither a host name nor an address."""
+    """Parse host names and IP addresses into subject alternative names. Raises ValueError for anything else."""
     return [_parse_name(text) for text in texts]
 
 
 def _parse_name(text: str) -> x509.GeneralName:
     with contextlib.suppress(ValueError):
         return x509.IPAddress(ipaddress.ip_address(text))
-    # What ends in a number is meant as an address.
+    # A name that ends in a number is a mistyped address.
     if len(text) > 253 or not _HOST.fullmatch(text) or text.rpartition(".")[2].isdigit():
-        raise ValueError(
-            f"{text!r} is no host name, such as node1, node1.example.org or *.example.org, and no IP address"
-        )
+        raise ValueError(f"{text!r} is neither an IP address nor a host name such as node1 or *.example.org")
     return x509.DNSName(text)
 
 
 def make(folder: Path) -> Path:
-    """Make a CA; its certificate. Raises FileExistsError, OSError."""
+    """Create a CA in `folder` and return the path of its certificate. Raises FileExistsError if there is one."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"DFS CA {os.urandom(4).hex()}")])
@@ -64,8 +62,10 @@ def make(folder: Path) -> Path:
 
 
 def issue(folder: Path, names: Sequence[x509.GeneralName], prefix: str, days: int) -> tuple[Path, Path]:
-    """A new certificate for servers of a cluster and their connections, and its key. Raises FileNotFoundError where
-    there is no CA, FileExistsError, OSError."""
+    """Issue a certificate for TLS server and client authentication. Return the paths of it and its new key.
+
+    Raises FileNotFoundError if `folder` has no CA, and FileExistsError if an output file exists.
+    """
     authority, authority_key = _open(folder)
     certificate, key_file = Path(f"{prefix}.crt"), Path(f"{prefix}.key")
     key = ec.generate_private_key(ec.SECP256R1())
@@ -82,18 +82,18 @@ def issue(folder: Path, names: Sequence[x509.GeneralName], prefix: str, days: in
 
 
 def _open(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    """Raises OSError."""
+    """Load the CA's certificate and key. Raises OSError if they are missing or invalid."""
     try:
         text, key_text = (folder / _CERTIFICATE).read_bytes(), (folder / _KEY).read_bytes()
     except FileNotFoundError as error:
-        raise FileNotFoundError(errno.ENOENT, "there is no CA: `dfs ca init` makes one", error.filename) from None
+        raise FileNotFoundError(errno.ENOENT, "no CA found: create one with `dfs ca init`", error.filename) from None
     try:
         certificate = x509.load_pem_x509_certificate(text)
         key = serialization.load_pem_private_key(key_text, None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey) or certificate.public_key() != key.public_key():
-        raise OSError(errno.EINVAL, "these are no certificate and key of `dfs ca init`", str(folder))
+        raise OSError(errno.EINVAL, "ca.crt and ca.key are not a matching pair from `dfs ca init`", str(folder))
     return certificate, key
 
 
@@ -130,10 +130,10 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
 def _store(
     certificate_file: Path, certificate: x509.Certificate, key_file: Path, key: ec.EllipticCurvePrivateKey
 ) -> None:
-    """Both, or nothing. Raises FileExistsError, OSError."""
+    """Write both the certificate and the key, or neither. Raises FileExistsError if either file exists."""
     for path in (certificate_file, key_file):
         if path.exists():
-            raise FileExistsError(errno.EEXIST, "it is there already, and stays as it is", str(path))
+            raise FileExistsError(errno.EEXIST, "already exists and will not be overwritten", str(path))
     encoding, no_password = serialization.Encoding.PEM, serialization.NoEncryption()
     key_text = key.private_bytes(encoding, serialization.PrivateFormat.PKCS8, no_password)
     DISK.replace_file(key_file, key_text, private=True)

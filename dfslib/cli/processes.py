@@ -1,4 +1,4 @@
-"""Child processes of `dfs up`: started so that they never outlive it, their output passed on line by line."""
+"""The child processes of `dfs up`. They never outlive it, and their output is forwarded line by line."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ _COLOURS: Final = ("\033[36m", "\033[32m", "\033[33m", "\033[35m", "\033[34m", "
 
 
 class Child:
-    """A server or a mount. Each line of its output goes to `log`, and it itself into `events` when it has ended,
-    however that came. `cleans_up`: it gets SIGTERM rather than SIGKILL when this process dies."""
+    """A server or mount process.
+
+    Each line of its output goes to `log`. When it exits, for any reason, this object is put into `events`. If
+    `cleans_up` is set, it gets SIGTERM instead of SIGKILL when the parent dies.
+    """
 
     def __init__(
         self,
@@ -44,10 +47,10 @@ class Child:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            start_new_session=True,  # Ctrl-C reaches this process alone, which then stops them in order
+            start_new_session=True,  # only the parent gets Ctrl-C, and stops the children in order
             preexec_fn=partial(_die_with, os.getpid(), gracefully=cleans_up),
         )
-        self._reader = threading.Thread(target=self._pass_on, name=f"log of {name}", daemon=True)
+        self._reader = threading.Thread(target=self._forward_output, name=f"log of {name}", daemon=True)
         self._reader.start()
 
     @property
@@ -59,21 +62,21 @@ class Child:
             self.process.send_signal(number)
 
     def how_it_ended(self) -> str:
-        """For a message."""
+        """Describe the exit for a message, such as `was killed by SIGKILL`."""
         code = self.process.returncode
         return f"was killed by {signal.Signals(-code).name}" if code < 0 else f"ended with exit status {code}"
 
     def last_words(self) -> list[str]:
-        """The last lines of its output that may tell why it ended."""
+        """Return the last lines of output, preferring those that are not INFO messages."""
         lines = list(self._last)
         return ([line for line in lines if " INFO " not in line] or lines)[-_SHOWN_LINES:]
 
     def finish(self) -> None:
-        """Wait until the last line of its output is passed on."""
+        """Wait for the process to exit and for its remaining output to be forwarded."""
         self.process.wait()
         self._reader.join(1.0)
 
-    def _pass_on(self) -> None:
+    def _forward_output(self) -> None:
         output = self.process.stdout
         assert output is not None
         with output:
@@ -86,7 +89,7 @@ class Child:
 
 
 def labels(names: Sequence[str], coloured: bool) -> dict[str, str]:
-    """What stands before each line of a process: its name, padded, in a colour of its own."""
+    """Return each process's log prefix: its name, padded and optionally coloured."""
     longest = max(len(name) for name in names)
     found = {}
     for number, name in enumerate(names):
@@ -96,8 +99,8 @@ def labels(names: Sequence[str], coloured: bool) -> dict[str, str]:
 
 
 def _die_with(parent: int, *, gracefully: bool) -> None:
-    """For the child, between fork and exec."""
+    """Arrange for the child to die with its parent. Runs between fork and exec."""
     signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent's handler would swallow it
     die_with_parent(gracefully=gracefully)
-    if os.getppid() != parent:  # it went before the line above
+    if os.getppid() != parent:  # the parent died before the call above
         os._exit(1)

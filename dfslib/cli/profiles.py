@@ -1,4 +1,4 @@
-"""Profiles: names for namenodes, in one file of the user's."""
+"""Profiles: named namenode addresses, stored in one file per user."""
 
 from __future__ import annotations
 
@@ -17,40 +17,42 @@ from dfslib.runtime.logins import config_folder
 
 try:
     import fcntl
-except ImportError:  # Windows has none: who changes profiles in two windows at once may lose one
+except ImportError:  # not on Windows, where concurrent profile changes may overwrite each other
     fcntl = None  # type: ignore[assignment]
 
 _NAME: Final = re.compile(r"[\w][\w.@-]{0,63}")
 
 
 class Profiles(msgspec.Struct):
-    """URLs by name, and which is used where nothing else is said."""
+    """Namenode URLs by profile name, and the name of the default profile."""
 
     urls: dict[str, str] = {}
     default: str | None = None
 
     def url(self, name: str) -> str:
-        """Raises ConfigError, which tells those that there are."""
+        """Return a profile's URL. Raises ConfigError, listing the known profiles, if it does not exist."""
         if name not in self.urls:
-            known = f"; there are {', '.join(sorted(self.urls))}" if self.urls else "; add it with: dfs profile add"
+            known = (
+                f"; known profiles: {', '.join(sorted(self.urls))}" if self.urls else "; add it with: dfs profile add"
+            )
             raise ConfigError(f"there is no profile {name!r}{known}")
         return self.urls[name]
 
 
 def check_name(text: str) -> str:
-    """Raises ValueError."""
+    """Return `text` if it is a valid profile name. Otherwise raise ValueError."""
     if not _NAME.fullmatch(text):
-        raise ValueError(f"{text!r} is no name for a profile: letters, digits, '.', '-', '_' and '@'")
+        raise ValueError(f"{text!r} is not a valid profile name: use letters, digits, '.', '-', '_' and '@'")
     return text
 
 
 def place(env: Mapping[str, str]) -> Path:
-    """Return the path of the file."""
+    """Return the path of the user's profiles file."""
     return config_folder(env) / "profiles.json"
 
 
 def read(path: Path) -> Profiles:
-    """Empty where there is no file. Raises ConfigError where it cannot be understood, and OSError."""
+    """Read the profiles; a missing file means none. Raises ConfigError for a malformed file, and OSError."""
     try:
         found = json.loads(path.read_text())
         profiles = Profiles(dict(found["profiles"]), found.get("default"))
@@ -59,26 +61,29 @@ def read(path: Path) -> Profiles:
     except (FileNotFoundError, NotADirectoryError):
         return Profiles()
     except (ValueError, TypeError, KeyError, AttributeError) as error:
-        raise ConfigError(f"{path} is no list of profiles; mend it or remove it") from error
+        raise ConfigError(f"{path} is not a valid profiles file: fix it or remove it") from error
     return profiles
 
 
 def namenode_url(url: str | None, profile: str | None, env: Mapping[str, str]) -> str:
-    """Where `--url`, `--profile`, the environment and the default profile lead, the first of them that is there. Raises
-    ConfigError, and OSError for a file that cannot be read."""
+    """Return the namenode URL from the first that is set of `--url`, `--profile`, the environment and the default
+    profile.
+
+    Raises ConfigError, or OSError if the profiles file is unreadable.
+    """
     if url is not None and profile is not None:
-        raise ConfigError("either --url or --profile names the namenode, not both")
+        raise ConfigError("give either --url or --profile, not both")
     if url is not None:
         try:
             return _checked(url)
         except ConfigError:
-            raise ConfigError(f"--url {url!r} is no URL such as http://host:8180/") from None
+            raise ConfigError(f"--url {url!r} is not a URL such as http://host:8180/") from None
     if profile is None and env.get("DFS_URL"):
         return _checked(env["DFS_URL"])
     name = profile if profile is not None else env.get("DFS_PROFILE") or None
     try:
         found = read(place(env))
-    except PermissionError:  # as with sudo, where it is another user's; nothing is meant by it
+    except PermissionError:  # under sudo the file may be another user's; that matters only if a profile is named
         if name is not None:
             raise
         found = Profiles()
@@ -87,14 +92,14 @@ def namenode_url(url: str | None, profile: str | None, env: Mapping[str, str]) -
 
 
 def _checked(url: str) -> str:
-    """An empty one is the default."""
+    """Validate and complete a URL. An empty one gives the default."""
     checked: str = load({"DFS_URL": url}, "DFS_URL")["DFS_URL"]
     return checked
 
 
 @contextlib.contextmanager
 def changing(path: Path) -> Iterator[Profiles]:
-    """The profiles, written back at the end of the block, all or nothing. Others that change them wait."""
+    """Lock the profiles file, yield its contents, and write them back atomically when the block ends."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with open(path.with_name("profiles.lock"), "w", opener=_private) as lock:
         if fcntl is not None:

@@ -1,4 +1,4 @@
-"""The bar of a transfer, on a terminal only: bytes, rate and the time that is left."""
+"""The progress bar for transfers: bytes, rate and remaining time. It is shown only on a terminal."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _REDRAW_S: Final = 0.1
 
 @contextlib.contextmanager
 def progress_bar(invocation: Invocation, what: str) -> Iterator[Progress | None]:
-    """A callback that moves the bar, or None where standard error is no terminal, or nothing is to be said.
+    """Show a progress bar and yield its callback, or None with --quiet or if standard error is not a terminal.
 
-    While it is shown, the command's errors appear above it.
+    While the bar is shown, the command's errors appear above it.
     """
     if invocation.quiet or not sys.stderr.isatty():
         yield None

@@ -23,17 +23,17 @@ if TYPE_CHECKING:
 
 
 def add_tree_arguments(parser: argparse.ArgumentParser) -> None:
-    """What `put` and `get` share."""
-    parser.add_argument("-r", "--recursive", action="store_true", help="directories with all that is in them")
+    """Add the options that `put` and `get` share."""
+    parser.add_argument("-r", "--recursive", action="store_true", help="copy directories recursively")
     parser.add_argument(
-        "-f", "--force", action="store_true", help="with -r: also what has the same size and time already"
+        "-f", "--force", action="store_true", help="with -r: also copy files whose size and time already match"
     )
     add_archive_argument(parser)
     add_transfer_arguments(parser)
 
 
 def tell_left_out(invocation: Invocation, transfer: Transfer) -> None:
-    """Of a transfer with -r. The summary has the number alone."""
+    """Report how many unchanged files a recursive transfer skipped, and how to copy them anyway."""
     if transfer.skipped and not transfer.as_json:
         files = "1 file" if transfer.skipped == 1 else f"{transfer.skipped} files"
         invocation.line(f"skipped {files} of the same size and time; -f transfers them too")
@@ -43,13 +43,13 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "sources", metavar="SRC", type=local_name, nargs="*", help="local file or directory; - is standard input"
     )
-    parser.add_argument("--text", help="put this text, exactly, in the place of files")
+    parser.add_argument("--text", help="upload TEXT exactly as given, instead of a file")
     parser.add_argument(
         "destination", metavar="DST", type=remote_path, help="existing directory, or the new name of a single source"
     )
     add_tree_arguments(parser)
     parser.add_argument(
-        "-p", "--preserve", action="store_true", help="modes as they are also without -r, and for root the owners"
+        "-p", "--preserve", action="store_true", help="preserve modes even without -r, and owners if run as root"
     )
 
 
@@ -59,7 +59,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         _put_text(args, invocation)
         return
     if "-" in args.sources and len(args.sources) > 1:
-        invocation.complain("- is standard input, which is put alone; a file of this name is ./-")
+        invocation.complain("- (standard input) must be the only source; for a file named -, write ./-")
         raise SystemExit(2)
     if args.sources == ["-"]:
         put_data(args, invocation, args.destination, sys.stdin.buffer)
@@ -78,16 +78,16 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _put_text(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.text is None:
-        invocation.complain(f"what is to be put, and where? As in: dfs put {quote(args.destination)} /")
+        invocation.complain(f"missing destination; for example: dfs put {quote(args.destination)} /")
         raise SystemExit(2)
     if args.sources:
-        invocation.complain("--text is put in the place of files: give only the name that it is to have")
+        invocation.complain("--text cannot be combined with source files: give only the destination")
         raise SystemExit(2)
     put_data(args, invocation, args.destination, os.fsencode(args.text))
 
 
 def put_data(args: argparse.Namespace, invocation: Invocation, destination: str, data: Data) -> None:
-    """Bytes, or what comes out of a pipe, to exactly `destination`."""
+    """Upload bytes or a stream as the file `destination`."""
     with counting(invocation, args) as transfer:
         try:
             uid, gid = own_user()
@@ -100,7 +100,7 @@ def put_data(args: argparse.Namespace, invocation: Invocation, destination: str,
 def upload_pairs(
     invocation: Invocation, sources: Sequence[str], destination: str, *, recursive: bool
 ) -> list[tuple[str, bytes]]:
-    """Each local source with its exact place in DFS. Raises OSError."""
+    """Pair each local source with its destination path in DFS. Raises OSError."""
     is_directory = local_source_is_directory if recursive else None
     pairs = places(sources, destination, remote_is_directory(invocation), source_is_directory=is_directory)
     return [(source, os.fsencode(place)) for source, place in pairs]
@@ -113,12 +113,12 @@ COMMAND = Command(
   dfs put -r src docs /projects           two trees into a directory
   dfs put -a /home /backup                with owners, hard links and extended attributes
   tar c src | dfs put - /src.tar          from a pipe
-  dfs put --text "my value" /mykey        a few words
+  dfs put --text "my value" /mykey        from the command line
 
-Times are kept, symbolic links stay links. What is put belongs to who puts it. With -r or -p modes are kept; without,
-a file gets its permissions less the umask, as with cp. With -r what is there already with the same size and time is
-skipped, and counted: an upload that was interrupted goes on where it was. A symbolic link inside a tree that is
-there is not followed: a file takes its place, and a directory is refused. dfs upload is another word for it.
+Times and symbolic links are preserved, and the uploading user owns the files. With -r or -p, modes are preserved;
+otherwise the umask is applied, as with cp. With -r, files that already exist with the same size and time are skipped,
+so running an interrupted upload again resumes it. A symbolic link inside the destination is not followed: a file
+replaces it, and a directory is not copied over it. dfs upload is an alias.
 
 Large files and pipes are sent in parts; after a failure only the unfinished parts are sent again.""",
     configure=_configure,

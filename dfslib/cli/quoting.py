@@ -1,4 +1,4 @@
-"""Names as a terminal may show them: quoted as GNU ls does, ready to be pasted into a shell."""
+"""Quote file names for a terminal as GNU ls does, so that they can be pasted into a shell."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ _ESCAPES: Final = {7: "\\a", 8: "\\b", 9: "\\t", 10: "\\n", 11: "\\v", 12: "\\f"
 
 
 def is_printable(name: str) -> bool:
-    """Whether a terminal shows `name` as it is, on one line."""
+    """Return whether a terminal shows `name` unchanged and on one line."""
     return name.isprintable()
 
 
 def on_one_line(text: str) -> str:
-    """`text`, in quotes where a terminal would not show it as it is."""
+    """Return `text`, quoted if it contains unprintable characters."""
     return text if is_printable(text) else quote(text)
 
 
@@ -34,7 +34,7 @@ def quote(name: str) -> str:
 
 
 def _quote_unprintable(name: str) -> str:
-    """Printable runs in '...', the others' bytes in $'...'."""
+    """Quote a name, with printable runs in '...' and the bytes of all other characters escaped in $'...'."""
     runs = []
     for printable, run in itertools.groupby(name, str.isprintable):
         if printable:

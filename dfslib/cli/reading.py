@@ -1,4 +1,4 @@
-"""How a command line is read: which command it is, which arguments it has, and which namenode is meant."""
+"""Parse the command line into a command, its arguments and the namenode's URL."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from dfslib.cli.mount_arguments import add_options, is_place
 from dfslib.cli.parsers import CommandParser, Parser, did_you_mean
 from dfslib.version import VERSION
 
-_OTHER_WORDS: Final = {
+_SYNONYMS: Final = {
     "sl": "ls", "dir": "ls", "list": "ls", "copy": "cp", "move": "mv", "rename": "mv",
     "unmount": "umount", "start": "up",
 }  # fmt: skip
-"""What others call our commands. Some of these words are more like the name of another one."""
+"""Synonyms and typos for which matching by similarity would suggest the wrong command, or none."""
 
 
 def build_parser(word: str) -> Parser:
-    """The command called `word` with its arguments; where none is, all commands without theirs."""
+    """Build the parser for the command `word`. If there is no such command, list all of them without arguments."""
     parser = Parser(
         prog="dfs",
-        description="DFS, a distributed file system. Paths of DFS are absolute: the leading slash may be left out.",
+        description="DFS, a distributed file system. DFS paths are absolute; the leading slash is optional.",
         epilog="dfs help COMMAND, or dfs COMMAND --help, shows the arguments and examples of one command.",
     )
     parser.add_argument("--version", action="version", version=f"DFS {VERSION}")
     add_common(parser, None)
     commands = parser.add_subparsers(dest="command", metavar="COMMAND", title="commands", parser_class=CommandParser)
     named = [listed for listed in (*COMMANDS, *ALIASES) if listed.name == word]
-    for listed in named or COMMANDS:  # each takes argparse its time
+    for listed in named or COMMANDS:  # building every subparser would slow startup
         if not named:
             commands.add_parser(listed.name, help=listed.summary, add_help=False)
             continue
@@ -41,7 +41,7 @@ def build_parser(word: str) -> Parser:
             description=listed.summary[0].upper() + listed.summary[1:] + ".",
             epilog="examples:\n" + command.examples.rstrip(),
             formatter_class=argparse.RawDescriptionHelpFormatter,
-            conflict_handler="resolve",  # -h is help but for ls, df and du, --wait is drain's own
+            conflict_handler="resolve",  # ls, df and du redefine -h; drain redefines --wait
         )
         add_common(sub, argparse.SUPPRESS)
         command.configure(sub)
@@ -51,54 +51,54 @@ def build_parser(word: str) -> Parser:
 
 def add_common(parser: argparse.ArgumentParser, default: str | None) -> None:
     parser.add_argument(
-        "--url", type=nonempty, default=default, help="the namenode (default: DFS_URL, or http://localhost:8180/)"
+        "--url", type=nonempty, default=default, help="namenode address (default: DFS_URL, or http://localhost:8180/)"
     )
-    parser.add_argument("--profile", metavar="NAME", default=default, help="the namenode of this name; see dfs profile")
+    parser.add_argument("--profile", metavar="NAME", default=default, help="use a named namenode; see dfs profile")
     parser.add_argument(
         "--timeout",
         metavar="SECONDS",
         type=seconds,
         default=default or 30.0,
-        help="how long to go on trying where the cluster does not answer (default: 30)",
+        help="how long to retry if the cluster does not respond (default: 30)",
     )
     parser.add_argument(
         "--wait",
         action="store_true",
         default=default or False,
-        help="also wait where nobody listens yet; else that ends the command at once",
+        help="wait for a namenode that is not listening yet, instead of failing at once",
     )
     parser.add_argument(
         "-v", "--verbose", dest="requests", action="store_true", default=default or False, help="show each request"
     )
     parser.add_argument(
-        "-q", "--quiet", action="store_true", default=default or False, help="no bar, no summary: nothing but errors"
+        "-q", "--quiet", action="store_true", default=default or False, help="show no progress bar or summary"
     )
 
 
 def parse(arguments: list[str]) -> tuple[argparse.Namespace, str]:
-    """The command with its arguments, and the namenode's URL. Raises SystemExit."""
+    """Return the parsed arguments and the namenode's URL. Raises SystemExit for --help and bad usage."""
     arguments = command_first(arguments)
     parser = build_parser(arguments[0] if arguments else "")
-    args = parser.parse_args(_in_our_form(arguments))
+    args = parser.parse_args(_rewrite_arguments(arguments))
     if args.command is None:
-        parser.error("which command?")
-    from dfslib.cli.profiles import namenode_url  # help and bad usage have ended before
+        parser.error("missing command")
+    from dfslib.cli.profiles import namenode_url  # imported late to keep --help fast
     from dfslib.config import ConfigError, load
 
     try:
         url = namenode_url(args.url, args.profile, os.environ)
-        load(os.environ, "DFS_TOKEN", "DFS_TOKEN_FILE", "DFS_TLS_CA")  # the client's, and a bad one is bad usage
+        load(os.environ, "DFS_TOKEN", "DFS_TOKEN_FILE", "DFS_TLS_CA")  # report invalid values as bad usage
     except ConfigError as error:
         if args.needs_cluster:
             parser.error(str(error))
         return args, ""
     if args.profile is not None:
-        args.url = url  # as if it had been given, also for mount
+        args.url = url  # `dfs mount` reads args.url itself
     return args, url
 
 
-def _in_our_form(arguments: list[str]) -> list[str]:
-    """What follows the command's name as argparse reads it. Raises SystemExit."""
+def _rewrite_arguments(arguments: list[str]) -> list[str]:
+    """Apply the command's `rewrite` function to its arguments. Raises SystemExit for bad usage."""
     for listed in COMMANDS:
         if arguments and listed.name == arguments[0]:
             try:
@@ -109,8 +109,10 @@ def _in_our_form(arguments: list[str]) -> list[str]:
 
 
 def command_first(arguments: list[str]) -> list[str]:
-    """The same with the command's name before its options: `-f /mnt host` is `mount -f /mnt host`, `help ls` is
-    `ls --help`. Raises SystemExit for a word that is no command."""
+    """Return the arguments with the command name first. Raises SystemExit for an unknown command.
+
+    `-f /mnt host` becomes `mount -f /mnt host`, and `help ls` becomes `ls --help`.
+    """
     words = from_the_first_word(arguments)
     if not words:
         return arguments
@@ -121,14 +123,12 @@ def command_first(arguments: list[str]) -> list[str]:
     if word in names:
         return [word, *options, *rest]
     if not is_place(word):
-        Parser(prog="dfs").error(
-            f"there is no command {word!r}{did_you_mean(word, [*names, '--version'], _OTHER_WORDS)}"
-        )
+        Parser(prog="dfs").error(f"unknown command {word!r}{did_you_mean(word, [*names, '--version'], _SYNONYMS)}")
     return ["mount", *options, *words]
 
 
 def from_the_first_word(arguments: list[str]) -> list[str]:
-    """What is left from the first word on that is neither an option nor an option's value."""
+    """Return the arguments from the first one that is neither an option nor an option's value."""
     scanner = Parser(prog="dfs", add_help=False)
     add_common(scanner, None)
     add_options(scanner)

@@ -19,9 +19,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     held = invocation.namenode.status().metadata.held
     status = invocation.namenode.release()
     if held:
-        invocation.line("released: blocks that no file uses are deleted from the datanodes again")
+        invocation.line("released: unused blocks will be deleted from the datanodes again")
     else:
-        invocation.line("nothing was held: blocks that no file uses are deleted from the datanodes as ever")
+        invocation.line("nothing was held: unused blocks are already being deleted from the datanodes")
     for line in describe_metadata(status.metadata, time.time()):
         invocation.line(line)
 
@@ -30,8 +30,8 @@ COMMAND = Command(
     examples="""\
   dfs fsck && dfs release
 
-After a restore the datanodes keep every block, also those of changes that the restored metadata does not know.
-Release when the files are as they should be: what no file uses is deleted then, for good.""",
+After a restore, the datanodes keep every block, including those of changes that the restored metadata lacks. Run this
+command once you have checked the files: blocks that no file uses are then deleted permanently.""",
     configure=_configure,
     run=_run,
 )

@@ -26,10 +26,10 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         metavar="FILE",
         type=local_name,
         nargs="?",
-        help="a backup; default: the copies that datanodes have",
+        help="a file from dfs backup (default: the metadata archive on the datanodes)",
     )
-    parser.add_argument("--from", dest="source", metavar="URL", help="of one datanode; default: who has the latest")
-    parser.add_argument("--yes", action="store_true", help="do not ask")
+    parser.add_argument("--from", dest="source", metavar="URL", help="datanode to restore from (default: the newest)")
+    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     add_setup_code(parser)
     add_key_options(parser)
 
@@ -37,17 +37,17 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     use_key(args, invocation)
     if args.file is not None and args.source is not None:
-        invocation.complain("either a FILE or --from says what is restored, not both")
+        invocation.complain("give either FILE or --from, not both")
         raise SystemExit(2)
     if args.file is not None and (args.file == "-" or is_special(resolved(args.file))):
-        invocation.complain("a backup is read twice, to be checked and to be restored: store it as a file first")
+        invocation.complain("cannot restore from a stream, because the backup is read twice: save it to a file first")
         raise SystemExit(2)
     if not args.yes and not sys.stdin.isatty():
-        invocation.complain("restore asks before it begins; where nobody can be asked, give --yes")
+        invocation.complain("restore needs confirmation: run it on a terminal, or add --yes")
         raise SystemExit(2)
     before = invocation.namenode.status()
-    _tell(invocation, before)
-    if before.cluster_id:  # an empty namenode has none, and counts no datanode as alive however many have come
+    _print_metadata_state(invocation, before)
+    if before.cluster_id:  # an empty namenode has no cluster id and counts no datanode as alive
         alive = sum(node.state == "alive" for node in before.nodes)
         invocation.line(f"cluster {before.cluster_id}: {alive} datanodes alive")
     if args.file is not None:
@@ -56,30 +56,30 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         if backup.newer:
             invocation.line(backup.newer)
     invocation.flush()
-    where = invocation.name(args.file) if args.file is not None else args.source or "the datanode that has the latest"
+    where = invocation.name(args.file) if args.file is not None else args.source or "the newest archive"
     if not args.yes and not invocation.confirmed(f"Restore the metadata from {where}? Later changes are lost. [y/N] "):
         invocation.complain("nothing was restored")
         return
     if args.file is None:
-        _tell(invocation, invocation.namenode.restore(args.source))
+        _print_metadata_state(invocation, invocation.namenode.restore(args.source))
     else:
-        _tell(invocation, invocation.namenode.restore(file=args.file, older=True))
-    invocation.line("Look at the files and at `dfs fsck`; then `dfs release`.")
+        _print_metadata_state(invocation, invocation.namenode.restore(file=args.file, older=True))
+    invocation.line("Check the files and `dfs fsck`, then run `dfs release`.")
 
 
-def _tell(invocation: Invocation, status: ClusterStatus) -> None:
+def _print_metadata_state(invocation: Invocation, status: ClusterStatus) -> None:
     for line in describe_metadata(status.metadata, time.time()):
         invocation.line(line)
 
 
 COMMAND = Command(
     examples="""\
-  dfs status                         tells whether the namenode waits for this, and what it found
+  dfs status                         show whether a restore is needed, and the archives found
   dfs restore
   dfs restore --from http://10.0.0.7:8181 --yes
-  dfs restore dfs-metadata.backup    what dfs backup has made
+  dfs restore dfs-metadata.backup    restore a file from dfs backup
 
-Changes after the moment that is shown are lost. Nothing is deleted from the datanodes until dfs release.""",
+Changes made after the time shown are lost. Nothing is deleted from the datanodes until dfs release.""",
     configure=_configure,
     run=_run,
 )

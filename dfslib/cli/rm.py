@@ -11,8 +11,8 @@ from dfslib.cli.paths import remote_path, to_take_away
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-r", "-R", "--recursive", action="store_true", help="directories with all that is in them")
-    parser.add_argument("-f", "--force", action="store_true", help="no error for what is not there")
+    parser.add_argument("-r", "-R", "--recursive", action="store_true", help="remove directories and their contents")
+    parser.add_argument("-f", "--force", action="store_true", help="ignore missing files")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -31,7 +31,7 @@ COMMAND = Command(
   dfs rm -r /projects/old
   dfs rm '/logs/*.old'
 
-dfs delete is another word for it.""",
+dfs delete is an alias.""",
     configure=_configure,
     run=_run,
 )

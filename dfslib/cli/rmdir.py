@@ -11,7 +11,7 @@ from dfslib.cli.paths import remote_path, to_change
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-p", "--parents", action="store_true", help="also those above it, where they are empty then")
+    parser.add_argument("-p", "--parents", action="store_true", help="also remove parents that become empty")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -29,7 +29,7 @@ COMMAND = Command(
   dfs rmdir /projects/old
   dfs rmdir -p /a/b/c                       /a/b/c, then /a/b, then /a
 
-A directory with something in it stays; see dfs rm -r.""",
+To remove a directory that is not empty, use dfs rm -r.""",
     configure=_configure,
     run=_run,
 )

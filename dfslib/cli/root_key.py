@@ -1,4 +1,4 @@
-"""The cluster's root key, for who can read it on the namenode's machine: it opens the namenode without a token."""
+"""Derive operator tokens from the cluster's root key, for users who can read it on the namenode's machine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from dfslib.security.tokens import operator_token
 
 
 def shown_by_folder(folder: Path) -> TokenSource:
-    """Reads the key when it is needed. A namenode that begins has none yet, nor anybody who could ask for a token."""
+    """Return a token source that reads the root key from the namenode's data directory on each use.
+
+    It gives no token while the key is missing, because a starting namenode has not written it yet.
+    """
 
     def token() -> str:
         try:
@@ -28,13 +31,13 @@ def shown_by_folder(folder: Path) -> TokenSource:
 
 
 def shown_by_secret(file: str) -> TokenSource:
-    """Of a cluster with a DFS_SECRET_FILE. Raises ConfigError where that is none."""
+    """Return a token source for the cluster secret in `file`. Raises ConfigError if the file is invalid."""
     secrets: tuple[bytes, ...] = load({"DFS_SECRET_FILE": file}, "DFS_SECRET_FILE")["DFS_SECRET_FILE"]
     return lambda: _token(secrets[0])
 
 
 def shown_by_environment(env: Mapping[str, str], folder: Path | None = None) -> TokenSource | None:
-    """What a namenode with these variables has, as far as it can be read; in `folder`, if not that of DFS_DB_PATH."""
+    """Return a token source for DFS_SECRET_FILE, or else for the key in `folder` or DFS_DB_PATH, or None."""
     if env.get("DFS_SECRET_FILE"):
         try:
             return shown_by_secret(env["DFS_SECRET_FILE"])
@@ -45,5 +48,5 @@ def shown_by_environment(env: Mapping[str, str], folder: Path | None = None) -> 
 
 
 def _token(secret: bytes) -> str:
-    """A new one each time: it is good for a while only."""
+    """Derive a fresh operator token, which is valid only for a short time."""
     return operator_token(root_of(secret), time.time())

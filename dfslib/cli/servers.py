@@ -1,5 +1,7 @@
-"""One server in the foreground, for `dfs namenode`, `dfs datanode` and `dfs export`: their options are names for the
-variables that server.py reads, which hold for what is not given."""
+"""Run one server in the foreground, for `dfs namenode`, `dfs datanode` and `dfs export`.
+
+Each command-line option overrides one of the DFS_* variables that server.py reads.
+"""
 
 from __future__ import annotations
 
@@ -27,19 +29,21 @@ _CLASSES: Final = {
 
 
 def is_here(url: str) -> bool:
-    """Whether it leads to this machine, by a name that only this one has for itself."""
+    """Return whether every address in `url` is a loopback address or name."""
     try:
         return all(map(is_local_url, full_urls(url)))
-    except ValueError:  # which the variable's own check says
+    except ValueError:  # config validation reports the bad URL later
         return True
 
 
 def add_server_options(parser: argparse.ArgumentParser, port: int, what: str) -> None:
-    """`port`: the default. `what`: is kept in the folder."""
-    parser.add_argument("--data-dir", metavar="DIR", type=nonempty, help=f"folder of the {what}; a missing one is made")
+    """Add --data-dir, --port and --host. `port` is the default port; `what` names the directory's contents."""
+    parser.add_argument(
+        "--data-dir", metavar="DIR", type=nonempty, help=f"directory for the {what}; created if missing"
+    )
     parser.add_argument("--port", type=whole_number(1, 65535), help=f"port to listen on (default: DFS_PORT, or {port})")
     parser.add_argument(
-        "--host", type=nonempty, help=f"address to listen on; 0.0.0.0 is for others too (default: DFS_HOST, or {HERE})"
+        "--host", type=nonempty, help=f"address to listen on; 0.0.0.0 means all (default: DFS_HOST, or {HERE})"
     )
 
 
@@ -55,7 +59,7 @@ def with_login(env: Mapping[str, str], *, refresh: bool = True) -> dict[str, str
     if not ShownToken(None, urls).is_stored:
         return dict(env)
     if refresh and not env.get("DFS_SECRET_FILE"):
-        # The server itself reports a namenode that is away, or that makes it wait for an approval.
+        # The server itself reports an unreachable namenode or a pending approval.
         with contextlib.suppress(OSError), HttpNameNode(",".join(urls), _REFRESH_S) as namenode:
             namenode.exists("/")
     token = ShownToken(None, urls).text()
@@ -69,10 +73,13 @@ def serve(
     invocation: Invocation,
     **defaults: str,
 ) -> None:
-    """Run until Ctrl-C or SIGTERM. `options`: by variable the option that stands for it, and its value or None.
-    `defaults`: of variables that are neither given nor set."""
+    """Run a server until Ctrl-C or SIGTERM.
+
+    `options` maps each variable to its command-line option and that option's value, or None if it was not given.
+    `defaults` apply to variables that are set neither by an option nor in the environment.
+    """
     require_extra(role, "server")
-    from dfslib.runtime.server import run  # a tenth of a second, which `namenode open` does not take
+    from dfslib.runtime.server import run  # takes 0.1 s to import, which `namenode open` should not pay
 
     port = None if args.port is None else str(args.port)
     options = {"DFS_HOST": ("--host", args.host), "DFS_PORT": ("--port", port), **options}
@@ -95,20 +102,20 @@ def serve(
         env = with_login(env, refresh=role == "exporter")
     url = server_url(env["DFS_HOST"], env["DFS_PORT"], "https" if env.get("DFS_TLS_CERT") else "http")
 
-    def tell() -> None:
-        with contextlib.suppress(OSError):  # it serves also where nobody is to be told
+    def announce() -> None:
+        with contextlib.suppress(OSError):  # keep serving even if standard output is closed
             os.write(1, f"the {role} serves at {url}, until Ctrl-C\n".encode())
 
     interruption.leave_to_python()
-    status = run(env, "dfs", tell)
+    status = run(env, "dfs", announce)
     if status:
         raise SystemExit(status)
 
 
-def _as_typed(complaint: str, options: Mapping[str, tuple[str, str | None]]) -> str:
-    """A ConfigError, which begins with a variable. Who has given its option need not know of that."""
-    name = re.split(r"\W", complaint, maxsplit=1)[0]
+def _as_typed(message: str, options: Mapping[str, tuple[str, str | None]]) -> str:
+    """Reword a ConfigError message, which begins with a variable's name, in terms of the matching option."""
+    name = re.split(r"\W", message, maxsplit=1)[0]
     if name not in options:
-        return complaint
+        return message
     option, value = options[name]
-    return f"{option}: {complaint if value is None else complaint.removeprefix(f'{name}=')}"
+    return f"{option}: {message if value is None else message.removeprefix(f'{name}=')}"

@@ -12,7 +12,7 @@ from dfslib.cli.subtree import subtree
 from dfslib.config import parse_replication
 
 _ATTRIBUTE: Final = "user.dfs.replication"
-"""In which form the namenode shows and takes it."""
+"""The extended attribute that holds the replication factor."""
 
 
 def _copies(text: str) -> str:
@@ -20,7 +20,7 @@ def _copies(text: str) -> str:
         try:
             parse_replication(text)
         except ValueError:
-            raise argparse.ArgumentTypeError(f"{text!r} is not a number of copies, all or default") from None
+            raise argparse.ArgumentTypeError(f"{text!r} is not a number of replicas, 'all' or 'default'") from None
     return text
 
 
@@ -29,10 +29,10 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "copies",
         metavar="N",
         type=_copies,
-        help="copies, or all: on every datanode, or default: as the namenode has it",
+        help="number of replicas, all (one on every datanode) or default (the cluster's setting)",
     )
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-R", "--recursive", action="store_true", help="directories with all that is in them")
+    parser.add_argument("-R", "--recursive", action="store_true", help="change directories and their contents")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -62,8 +62,8 @@ COMMAND = Command(
   dfs setrep 2 /scratch/big.iso
   dfs setrep -R all /photos
 
-What is made in a directory later has as many copies as that. The datanodes make and remove copies in their own time:
-dfs fsck shows how far they are.""",
+New files inherit the setting of their directory. Replicas are added and removed in the background; dfs fsck shows the
+progress.""",
     configure=_configure,
     run=_run,
 )

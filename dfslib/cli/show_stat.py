@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-L", dest="follow", action="store_true", help="what a symbolic link points to")
+    parser.add_argument("-L", dest="follow", action="store_true", help="follow symbolic links")
     add_json(parser)
 
 

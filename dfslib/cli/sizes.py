@@ -1,4 +1,4 @@
-"""Sizes for people, rounded up as df, du and ls do."""
+"""Format sizes, rounded up as df, du and ls do."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import math
 
 
 def human(size_bytes: int) -> str:
-    """1023, 1.0K, 12M, 1.5G: powers of 1024, two digits at least."""
+    """Format a size in powers of 1024 with at least two digits: 1023, 1.0K, 12M, 1.5G."""
     size, unit = float(size_bytes), ""
     for unit in ("", "K", "M", "G", "T", "P", "E"):
         if size < 1024 or unit == "E":
@@ -22,11 +22,11 @@ def human(size_bytes: int) -> str:
 
 
 def kibibytes(size_bytes: int) -> str:
-    """In units of 1024 bytes, rounded up."""
+    """Format a size in units of 1024 bytes, rounded up."""
     return str(-(-size_bytes // 1024))
 
 
 def percent(used: int, available: int) -> str:
-    """How full, rounded up, as df has it; `-` where there is no room at all to speak of."""
+    """Format the used share as a percentage, rounded up as df does, or `-` if the total is zero."""
     total = used + available
     return f"{-(-100 * used // total)}%" if total else "-"

@@ -1,4 +1,4 @@
-"""The process of a command line, from before anything is imported: its signals and its standard streams."""
+"""The process entry point. It sets up signals and standard streams before the slow imports."""
 
 from __future__ import annotations
 
@@ -14,25 +14,28 @@ def main() -> int:
     """Run the process's own command line. Returns its exit status."""
     interruption.end_at_once()
     _open_standard_streams()
-    from dfslib.cli.main import main as run  # takes half a second, in which Ctrl-C may come
+    from dfslib.cli.main import main as run  # takes 0.5 s to import, so Ctrl-C must already be handled
 
     status = run()
-    with contextlib.suppress(OSError):  # it is told already
+    with contextlib.suppress(OSError):  # run() has already reported it
         if status < 128:
             sys.stdout.flush()
-            gc.freeze()  # else Python looks for cycles in all that was imported: a tenth of what a short command takes
+            gc.freeze()  # skip the final garbage collection, a tenth of a short command's time
             return status
-    os._exit(status)  # Python's own end would try to write what is left of the output, and complain or wait
+    os._exit(status)  # a normal exit would flush the output, and then block or print an error
 
 
 def _open_standard_streams() -> None:
-    """A stream that was closed (`>&-`) fails when it is used. Else the next file that is opened would get its number,
-    and what is printed. Standard error alone takes everything: there is nobody to be told."""
+    """Open /dev/null on closed standard descriptors (`>&-`), so that a file opened later does not receive the output.
+
+    Standard input and output are opened in the wrong direction, so using them still fails. Standard error discards what
+    it gets.
+    """
     for number, flags in ((0, os.O_WRONLY), (1, os.O_RDONLY), (2, os.O_WRONLY)):
         try:
             os.fstat(number)
         except OSError:
-            os.open(os.devnull, flags)  # gets the lowest number that is free: this one
+            os.open(os.devnull, flags)  # gets the lowest free descriptor, which is this one
     if sys.stdin is None:
         sys.stdin = os.fdopen(0, "r", closefd=False)
     if sys.stdout is None:

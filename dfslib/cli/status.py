@@ -34,7 +34,7 @@ _EXITS: Final = {"ok": 0, "degraded": 1}
 
 
 def duration(seconds: float) -> str:
-    """`3 s`, `5 min`, `7 h`, `2 d`."""
+    """Format a duration as `3 s`, `5 min`, `7 h` or `2 d`."""
     for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
         if seconds >= 2 * size:
             return f"{seconds / size:.0f} {unit}"
@@ -48,7 +48,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         help="show only the health; exit with 0 if it is ok, 1 if degraded, 2 if critical or unknown",
     )
     parser.add_argument(
-        "-v", "--verbose", action="store_true", help="also show repair, the metadata's copies and mounts' leases"
+        "-v", "--verbose", action="store_true", help="also show repair, metadata archive and mount lease details"
     )
     add_json(parser)
     add_setup_code(parser)
@@ -56,12 +56,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def moment(seconds: float) -> str:
-    """A time since the epoch as local time, to the second."""
+    """Format a Unix time in the local time zone, to the second."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(seconds))
 
 
 def blocks(count: int) -> str:
-    """`1 block`, `120 blocks`."""
+    """Format a block count: `1 block`, `120 blocks`."""
     return f"{count} block" + ("" if count == 1 else "s")
 
 
@@ -93,7 +93,7 @@ def describe_repair(repair: RepairProgress) -> str:
 
 
 def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
-    """Return lines on the state of the metadata, its copies, and the last check and restore."""
+    """Return lines on the state of the metadata, its archive, and the last check and restore."""
     found = []
     is_open = metadata.state == "open"
     if metadata.detail or not is_open:
@@ -186,7 +186,7 @@ def describe_mounts(mounts: Sequence[MountInfo], *, verbose: bool) -> list[str]:
     """Return a table of the first mounts, if there are any."""
     rows = [["MOUNT", "STATE", "VERSION", "LOCKS", "DIRECTORIES", "RECALLS", "FENCES", "UNFLUSHED", "LOST"]]
     for mount in mounts[:_MOUNTS_SHOWN]:
-        state = "connected" if mount.connected else "evicted" if mount.evicted else "away"
+        state = "connected" if mount.connected else "evicted" if mount.evicted else "disconnected"
         figures = (mount.locks, mount.directories, mount.recalls, mount.fences, mount.untold, mount.lost)
         rows.append([on_one_line(mount.name), state, mount.version or "-", *map(str, figures)])
     sides = "lllrrrrrr" if verbose else "lllr"
@@ -197,7 +197,7 @@ def describe_mounts(mounts: Sequence[MountInfo], *, verbose: bool) -> list[str]:
 
 
 def _mounts(status: ClusterStatus, invocation: Invocation) -> list[MountInfo] | None:
-    """None if this user may not list them, or the namenode is not open."""
+    """Return the mounts, or None if this user may not list them or the namenode is not open."""
     if status.metadata.state != "open":
         return None
     try:
@@ -207,7 +207,7 @@ def _mounts(status: ClusterStatus, invocation: Invocation) -> list[MountInfo] | 
 
 
 def _check(args: argparse.Namespace, invocation: Invocation) -> int:
-    """Print the health and return the exit status. If the namenode cannot be asked, that is critical."""
+    """Print the health and return the exit status. An unreachable namenode counts as critical."""
     try:
         use_key(args, invocation)
         health = invocation.namenode.status().health

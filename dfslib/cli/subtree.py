@@ -1,4 +1,4 @@
-"""A path of DFS and all that is below it, one after the other, as find(1) meets them. Follows no symbolic link."""
+"""Walk a DFS directory tree depth first, as find(1) does, without following symbolic links."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ANY_DEPTH: Final = 1 << 30
 
 
 class Found(NamedTuple):
-    """`path` begins as the top was written; `depth` is 0 for that."""
+    """A file found by a walk. `path` begins with the start path as typed, and `depth` is 0 for the start path."""
 
     path: str
     info: FileInfo
@@ -28,8 +28,10 @@ def join(directory: str, name: str) -> str:
 def subtree(
     invocation: Invocation, top: str, *, deepest: int = ANY_DEPTH, contents_first: bool = False
 ) -> Iterator[Found]:
-    """`top` itself and, sorted by name, what is below it. Raises OSError where `top` cannot be had; a directory below
-    that cannot be read is reported, and the others go on."""
+    """Yield `top` and everything below it, sorted by name.
+
+    Raises OSError if `top` is inaccessible. An unreadable directory is reported and skipped.
+    """
     first = Found(top, invocation.namenode.lstat(top), 0)
     open_directories = [(first, _entries(invocation, first, deepest))]
     if not contents_first:

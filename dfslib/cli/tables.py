@@ -1,4 +1,4 @@
-"""Columns of text. Knows how wide a text is on a terminal; draws no lines."""
+"""Align text in columns by its width on a terminal."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _COLOUR: Final = re.compile(r"\033\[[0-9;]*m")
 
 
 def width(text: str) -> int:
-    """Columns that `text` takes on a terminal."""
+    """Return the number of terminal columns that `text` occupies."""
     if "\033" in text:
         text = _COLOUR.sub("", text)
     if text.isascii():
@@ -20,7 +20,7 @@ def width(text: str) -> int:
 
 
 def align(rows: Sequence[Sequence[str]], right: str) -> list[str]:
-    """Rows as lines of aligned columns, one space apart. `right` has an r for each column that is right-aligned."""
+    """Format rows as aligned columns, one space apart. `right` has one letter per column: r aligns it to the right."""
     columns = max((len(row) for row in rows), default=0)
     widths = [max(width(row[i]) for row in rows if i < len(row)) for i in range(columns)]
     lines = []
@@ -34,7 +34,7 @@ def align(rows: Sequence[Sequence[str]], right: str) -> list[str]:
 
 
 def in_columns(cells: Sequence[str], line_width: int) -> list[str]:
-    """Cells down and then across, in as many columns as fit, two spaces apart: as ls shows names."""
+    """Arrange cells down and then across, in as many columns as fit, as ls does."""
     if not cells:
         return []
     sizes = [width(cell) for cell in cells]

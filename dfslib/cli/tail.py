@@ -1,4 +1,4 @@
-"""`dfs tail`: the end of files, and with -f what comes after it."""
+"""`dfs tail`: print the end of files and, with -f, follow them."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.parts import Headings, add_arguments, opened, pieces, rewrite, start_of_last_lines
 from dfslib.cli.paths import existing
 
-_LOOK_EVERY_S: Final = 0.5
+_POLL_S: Final = 0.5
 _KNOWN_BYTES: Final = 4096
-"""Of what was shown last: where they stand before what is new, the file was appended to, and not replaced."""
+"""Bytes of previous output that are compared on each poll, to distinguish an append from a replacement."""
 _CHANGES_MAX: Final = 10
-"""How often a file may change in a row before anything of it was read."""
+"""Limit on consecutive retries when the file changes before any of it could be read."""
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    add_arguments(parser, "last", "; +N: from the Nth on")
+    add_arguments(parser, "last", "; +N: start at the Nth")
     parser.add_argument(
         "-f",
         "-F",
         "--follow",
         action="store_true",
-        help="go on with what is added, and with a file that takes its name",
+        help="keep printing appended data, and reopen the file if it is replaced",
     )
 
 
 class _Tail:
-    """One file, and how far it was shown."""
+    """A file being printed, and the position reached in it."""
 
     def __init__(self, invocation: Invocation, path: str, headings: Headings) -> None:
         self.path = path
@@ -38,14 +38,14 @@ class _Tail:
         self._headings = headings
         self._position = 0
         self._known = b""
-        """What stands before `_position`, the end of it."""
+        """The last bytes before `_position`."""
         self._etag = ""
         self._ino = 0
         self._missing = False
         self._shown = 0
 
     def show_end(self, sign: str, count: int, *, in_bytes: bool) -> None:
-        """Show the end, also of a file that is written to all the time. Raises OSError."""
+        """Print the end of the file, retrying if it changes during the read. Raises OSError."""
         failures = 0
         while True:
             before = self._shown
@@ -79,14 +79,14 @@ class _Tail:
             for piece in pieces(file):
                 self._show(piece)
 
-    def go_on(self) -> None:
-        """Show what is new. Raises OSError."""
+    def poll(self) -> None:
+        """Print the data added since the last call. Raises OSError."""
         try:
             before = self._etag, self._ino
-            size = self.notice()
+            size = self.refresh()
             if self._missing:
                 self._missing = False
-                self._start_over("is there again")
+                self._start_over("has reappeared")
             elif self._etag == before[0]:
                 return
             elif self._ino != before[1] or size < self._position:
@@ -95,14 +95,14 @@ class _Tail:
         except FileNotFoundError:
             if not self._missing:
                 self._missing = True
-                self._tell("has gone; waiting for another one")
+                self._report("was removed; waiting for it to reappear")
         except OSError as error:
             if error.errno != errno.ESTALE:
                 raise
-            self._etag = ""  # it changed meanwhile: the next look goes on from here
+            self._etag = ""  # it changed during the read; the next poll continues from here
 
-    def notice(self) -> int:
-        """Remember which content the file has now; its size."""
+    def refresh(self) -> int:
+        """Record the file's current ETag and inode, and return its size."""
         info = self._invocation.namenode.stat(self.path)
         self._etag, self._ino = info.etag, info.ino
         return info.size
@@ -118,7 +118,7 @@ class _Tail:
 
     def _start_over(self, why: str) -> None:
         self._position, self._known = 0, b""
-        self._tell(why)
+        self._report(why)
 
     def _show(self, piece: bytes) -> None:
         self._headings.show(self.path)
@@ -127,7 +127,7 @@ class _Tail:
         self._shown += len(piece)
         self._known = (self._known + piece[-_KNOWN_BYTES:])[-_KNOWN_BYTES:]
 
-    def _tell(self, what: str) -> None:
+    def _report(self, what: str) -> None:
         self._invocation.write_error(f"dfs: {self._invocation.name(self.path)} {what}")
 
 
@@ -141,16 +141,16 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             tail = _Tail(invocation, path, headings)
             follows = args.follow and path != "-"
             if follows:
-                tail.notice()
+                tail.refresh()
             tail.show_end(sign, count, in_bytes=args.bytes is not None)
             if follows:
                 followed.append(tail)
     while followed:
         invocation.flush()
-        invocation.pause(_LOOK_EVERY_S)
+        invocation.pause(_POLL_S)
         for tail in tuple(followed):
             with invocation.reporting():
-                tail.go_on()
+                tail.poll()
                 continue
             followed.remove(tail)
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dfslib.client.tokens import TokenInfo
 
 _TOKEN: Final = re.compile(r"dfs_([0-9a-f]{8})_.*")
-_OF_CREATE: Final = ("rights", "ttl", "name", "uid", "gid", "groups")
+_CREATE_OPTIONS: Final = ("rights", "ttl", "name", "uid", "gid", "groups")
 _ID: Final = whole_number(0, ID_MAX)
 
 
@@ -36,39 +36,42 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "action",
         choices=("create", "ls", "revoke"),
         metavar="create|ls|revoke",
-        help="make one, which is said on the last line and never again; show those that there are; end one",
+        help="create: print a new token, which is shown only once; ls: list tokens; revoke: invalidate a token",
     )
-    parser.add_argument("id", metavar="ID", nargs="?", type=nonempty, help="revoke: the first 8 letters behind dfs_")
+    parser.add_argument("id", metavar="ID", nargs="?", type=nonempty, help="revoke: the first 8 characters after dfs_")
     parser.add_argument(
-        "--path", metavar="DIR", type=remote_path, help="the directory that it is for; created if missing (default: /)"
+        "--path",
+        metavar="DIR",
+        type=remote_path,
+        help="directory that the token can access; created if missing (default: /)",
     )
     rights = parser.add_mutually_exclusive_group()
     for name, about in (
-        ("ro", "create: it reads"),
-        ("rw", "create: it reads and changes files (the default)"),
-        ("admin", "create: it does everything, and makes tokens"),
+        ("ro", "create: read-only access"),
+        ("rw", "create: read and write access (the default)"),
+        ("admin", "create: full access, including administration and tokens"),
     ):
         rights.add_argument(f"--{name}", dest="rights", action="store_const", const=name, help=about)
     parser.add_argument(
         "--uid",
         metavar="N",
         type=_ID,
-        help="create: who shows it acts as this user, for whom owners and modes hold (default: as root)",
+        help="create: act as this user, subject to file owners and modes (default: root)",
     )
-    parser.add_argument("--gid", metavar="N", type=_ID, help="create: his group (default: the number of --uid)")
-    parser.add_argument("--groups", metavar="N,N", type=_ids, help="create: further groups that he is in")
-    parser.add_argument("--ttl", metavar="TIME", type=period, help="create: good for so long, as 30d or 12h")
-    parser.add_argument("--name", metavar="TEXT", type=nonempty, help="create: whose it is, or what for")
+    parser.add_argument("--gid", metavar="N", type=_ID, help="create: primary group (default: same as --uid)")
+    parser.add_argument("--groups", metavar="N,N", type=_ids, help="create: supplementary groups")
+    parser.add_argument("--ttl", metavar="TIME", type=period, help="create: lifetime, such as 30d or 12h")
+    parser.add_argument("--name", metavar="TEXT", type=nonempty, help="create: a label, such as the owner or purpose")
     add_key_options(parser)
     add_json(parser)
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    problem = _misused(args)
+    problem = _usage_error(args)
     if problem:
         invocation.complain(problem)
         raise SystemExit(2)
-    _show_root_key(args, invocation)
+    _use_root_key(args, invocation)
     if args.action == "create":
         _create(args, invocation)
     elif args.action == "ls":
@@ -77,26 +80,26 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         _revoke(args, invocation)
 
 
-def _misused(args: argparse.Namespace) -> str:
-    """What is wrong with the options, or ""."""
-    if args.action != "create" and any(getattr(args, name) is not None for name in _OF_CREATE):
-        return "--ro, --rw, --admin, --uid, --gid, --groups, --ttl and --name are for: dfs token create"
+def _usage_error(args: argparse.Namespace) -> str:
+    """Return a usage error message, or "" if the arguments are valid."""
+    if args.action != "create" and any(getattr(args, name) is not None for name in _CREATE_OPTIONS):
+        return "--ro, --rw, --admin, --uid, --gid, --groups, --ttl and --name apply only to: dfs token create"
     if args.uid is None and (args.gid is not None or args.groups is not None):
-        return "--gid and --groups go with --uid"
+        return "--gid and --groups require --uid"
     if args.uid is not None and args.rights == "admin":
-        return "who may do everything acts as root: --admin goes without --uid"
+        return "--admin cannot be combined with --uid: an admin token always acts as root"
     if args.action == "revoke" and (args.id is None) == (args.path is None):
-        return "which token? dfs token revoke ID, or --path DIR for all of a directory"
+        return "give either a token ID, or --path DIR to revoke all tokens for a directory"
     if args.action != "revoke" and args.id is not None:
         return f"too many arguments: {args.id}"
     if args.action == "ls" and args.path is not None:
-        return "--path is for: dfs token create, and revoke"
+        return "--path applies only to: dfs token create and dfs token revoke"
     return ""
 
 
-def _show_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
+def _use_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
     """Use the key that an option names, or else that of DFS_SECRET_FILE or DFS_DB_PATH unless a token is set."""
-    from dfslib.cli import root_key  # help and bad usage do not need it
+    from dfslib.cli import root_key  # imported late to keep --help fast
 
     use_key(args, invocation)
     has_token = invocation.token or os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")
@@ -126,8 +129,8 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
         return
     if not invocation.quiet:
         until = "until it is revoked" if made.expires_s is None else f"until {moment(made.expires_s)}"
-        invocation.write_error(f"dfs: token {made.id} ({made.rights}, {on_one_line(made.path)}) is good {until}")
-        invocation.write_error("dfs: it is told only now. To show it: export DFS_TOKEN=..., or DFS_TOKEN_FILE=FILE")
+        invocation.write_error(f"dfs: token {made.id} ({made.rights}, {on_one_line(made.path)}) is valid {until}")
+        invocation.write_error("dfs: it will not be shown again. To use it, set DFS_TOKEN=... or DFS_TOKEN_FILE=FILE")
         if is_first:
             invocation.write_error("dfs: all clients and mounts need a token from now on, unless DFS_AUTH=open")
             invocation.write_error("dfs: new datanodes need an approval or the secret, unless DFS_JOIN=open")
@@ -135,7 +138,7 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _revoke(args: argparse.Namespace, invocation: Invocation) -> None:
-    whole = _TOKEN.fullmatch(args.id or "")  # of which no more than the id goes into a URL
+    whole = _TOKEN.fullmatch(args.id or "")  # given a full token, put only its id into the URL
     token_id = args.id if whole is None else whole[1]
     left = invocation.namenode.revoke_token(token_id, path=args.path)
     if args.json:
@@ -160,7 +163,7 @@ def _list(tokens: list[TokenInfo], invocation: Invocation, *, as_json: bool) -> 
                 "root" if token.uid is None else f"{token.uid}:{','.join(map(str, (token.gid, *token.groups)))}",
                 on_one_line(token.path),
                 moment(token.created_s),
-                _end(token),
+                _expiry(token),
                 on_one_line(token.name),
             ]
         )
@@ -168,24 +171,24 @@ def _list(tokens: list[TokenInfo], invocation: Invocation, *, as_json: bool) -> 
         invocation.line(line)
 
 
-def _end(token: TokenInfo) -> str:
+def _expiry(token: TokenInfo) -> str:
     if token.expires_s is None:
         return "never"
-    return "has expired" if token.expires_s <= time.time() else moment(token.expires_s)
+    return "expired" if token.expires_s <= time.time() else moment(token.expires_s)
 
 
 COMMAND = Command(
     examples="""\
-  dfs token create --admin                      for who runs the cluster: the first one
-  dfs token create --path /photos --ro --ttl 30d --name "Ann's tablet"
-  dfs token create --path /home/ann --uid 1000    she owns what she makes, and modes hold for her
+  dfs token create --admin                      an administrator's token; create this one first
+  dfs token create --path /photos --ro --ttl 30d --name tablet
+  dfs token create --path /home/web --uid 1000    act as user 1000, subject to file modes
   export DFS_TOKEN=$(dfs token create --rw)
   dfs token ls
   dfs token revoke 3f2a77c1
-  dfs token create --data-dir /srv/dfs/namenode --admin      on the namenode's machine, where all are lost
+  dfs token create --data-dir /srv/dfs/namenode --admin      on the namenode's machine, if all tokens are lost
 
-Clients need a token, except of a namenode that listens on loopback and has none yet. They take it from DFS_TOKEN,
-from the file that DFS_TOKEN_FILE names, or from `dfs login`; mounts also from -o token_file=FILE.""",
+Clients need a token, unless the namenode listens on loopback and has no tokens yet. They read it from DFS_TOKEN,
+DFS_TOKEN_FILE or the login stored by `dfs login`. Mounts also accept -o token_file=FILE.""",
     configure=_configure,
     run=_run,
 )

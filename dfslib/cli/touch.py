@@ -15,7 +15,7 @@ _SECONDS: Final = re.compile(r"@(-?)([0-9]{1,12})(?:\.([0-9]{1,9}))?")
 
 
 def _time_ns(text: str) -> int:
-    """Local time in the forms of ISO 8601, or `@` and seconds since 1970, as date(1) takes them."""
+    """Parse an ISO 8601 time (local by default) or `@SECONDS` into nanoseconds since the epoch."""
     if match := _SECONDS.fullmatch(text):
         time_ns = int(match[2]) * 10**9 + int((match[3] or "").ljust(9, "0"))
         return -time_ns if match[1] else time_ns
@@ -31,7 +31,7 @@ def _time_ns(text: str) -> int:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="+")
-    parser.add_argument("-c", "--no-create", action="store_true", help="make no files: only set times")
+    parser.add_argument("-c", "--no-create", action="store_true", help="do not create missing files")
     parser.add_argument(
         "-d", "--date", metavar="TIME", type=_time_ns, help="set this time: 2024-12-31, '2024-12-31 12:00', @SECONDS"
     )

@@ -1,4 +1,4 @@
-"""What commands that send files over the network share: their options, the bar, and what came of it at the end."""
+"""Shared code of the commands that transfer files: options, the progress bar and the final summary."""
 
 from __future__ import annotations
 
@@ -23,21 +23,21 @@ if TYPE_CHECKING:
     from dfslib.client.trees.carrying import Summary
 
 _SLOW_BYTES_S: Final = 1 << 20
-"""Below it one file at a time is enough, and none waits so long for its turn that its connection is given up."""
+"""Below this rate limit, transfer one file at a time, so that no connection times out waiting for its share."""
 
 
 def add_transfer_arguments(parser: argparse.ArgumentParser) -> None:
-    """The ones that every such command has."""
+    """Add the options that all transfer commands have."""
     parser.add_argument(
         "-j",
         "--jobs",
         metavar="N",
         type=whole_number(1, 256),
         default=JOBS,
-        help=f"transfers at once (default: {JOBS})",
+        help=f"parallel transfers (default: {JOBS})",
     )
-    parser.add_argument("--bwlimit", metavar="RATE", type=rate, help="bytes a second at most, such as 512K or 10M")
-    parser.add_argument("-v", "--verbose", action="store_true", help="say at the end what was done, as on a terminal")
+    parser.add_argument("--bwlimit", metavar="RATE", type=rate, help="limit in bytes per second, such as 512K or 10M")
+    parser.add_argument("-v", "--verbose", action="store_true", help="print a summary even if not on a terminal")
     add_json(parser)
 
 
@@ -46,26 +46,29 @@ def add_archive_argument(parser: argparse.ArgumentParser) -> None:
         "-a",
         "--archive",
         action="store_true",
-        help="whole trees, with owners, modes, times, hard links, extended attributes and special files",
+        help="copy recursively, preserving owners, modes, times, hard links, extended attributes and special files",
     )
 
 
 class Transfer:
-    """One command's transfers. `options` count them; the command calls `add` and fills `more`.
-    `is_told`: whether there is a summary for people."""
+    """Counts one command's transfers and prints their summary.
+
+    The callbacks in `options` count files and failures. The command adds other results through `add` and `more`.
+    `shows_summary` enables the text summary.
+    """
 
     def __init__(
-        self, invocation: Invocation, args: argparse.Namespace, progress: Progress | None, *, is_told: bool
+        self, invocation: Invocation, args: argparse.Namespace, progress: Progress | None, *, shows_summary: bool
     ) -> None:
         self._invocation = invocation
         self._lock = threading.Lock()
         self._started_s = time.monotonic()
         self.as_json: bool = args.json
-        self.is_told = is_told
+        self.shows_summary = shows_summary
         self.files = self.bytes = self.failed = self.skipped = 0
         self._dropped = {"owners_dropped": 0, "links_dropped": 0}
         self.more: dict[str, Any] = {}
-        """Further results, by their names."""
+        """Command-specific results for the summary, by name."""
         slow = args.bwlimit is not None and args.bwlimit < _SLOW_BYTES_S
         self.options = TransferOptions(
             jobs=1 if slow else args.jobs,
@@ -77,13 +80,13 @@ class Transfer:
         )
 
     def fail(self, error: OSError) -> None:
-        """Report what was not done. Raises ConnectionError again."""
+        """Report and count a failed file. A ConnectionError is re-raised."""
         self._invocation.report(error)
         with self._lock:
             self.failed += 1
 
     def count(self, _path: str, size_bytes: int) -> None:
-        """A file is in its place."""
+        """Count a completed file."""
         with self._lock:
             self.files += 1
             self.bytes += size_bytes
@@ -102,19 +105,19 @@ class Transfer:
             advice = "use -a as root to keep them"
         return [f"not kept: {lost} ({advice})"] if lost else []
 
-    def tell(self) -> None:
-        """Print the summary. Lost owners and hard links are reported without one too, as in a backup from cron."""
+    def print_summary(self) -> None:
+        """Print the summary. Dropped owners and hard links are reported even without one, as for a backup from cron."""
         took_s = time.monotonic() - self._started_s
         if self.as_json:
             counted = {"files": self.files, "bytes": self.bytes, "seconds": round(took_s, 3)}
             dropped = {name: count for name, count in self._dropped.items() if count}
             self._invocation.json({**counted, "skipped": self.skipped, "failed": self.failed, **dropped, **self.more})
-        elif self.is_told:
+        elif self.shows_summary:
             files = "1 file" if self.files == 1 else f"{self.files} files"
-            told = [f"{files}, {human(self.bytes)}B in {took_s:.1f} s, {human(round(self.bytes / took_s))}B/s"]
-            told += [f"{name} {count}" for name, count in self.more.items() if isinstance(count, int) and count]
-            told += [f"skipped {self.skipped}"] * bool(self.skipped) + [f"failed {self.failed}"] * bool(self.failed)
-            self._invocation.write_error("; ".join(told + self._not_kept()))
+            parts = [f"{files}, {human(self.bytes)}B in {took_s:.1f} s, {human(round(self.bytes / took_s))}B/s"]
+            parts += [f"{name} {count}" for name, count in self.more.items() if isinstance(count, int) and count]
+            parts += [f"skipped {self.skipped}"] * bool(self.skipped) + [f"failed {self.failed}"] * bool(self.failed)
+            self._invocation.write_error("; ".join(parts + self._not_kept()))
             return
         for text in () if self._invocation.quiet else self._not_kept():
             self._invocation.write_error(f"dfs: {text}")
@@ -122,17 +125,20 @@ class Transfer:
 
 @contextlib.contextmanager
 def transferring(invocation: Invocation, what: str, args: argparse.Namespace) -> Iterator[Transfer]:
-    """The bar while the block runs, and a summary after it: on a terminal, or where it is asked for."""
+    """Yield a Transfer with a progress bar. Print its summary afterwards on a terminal, or with --verbose or --json."""
     with progress_bar(invocation, what) as progress:
-        is_told = args.verbose or (sys.stderr.isatty() and not invocation.quiet)
-        transfer = Transfer(invocation, args, progress, is_told=is_told)
+        shows_summary = args.verbose or (sys.stderr.isatty() and not invocation.quiet)
+        transfer = Transfer(invocation, args, progress, shows_summary=shows_summary)
         yield transfer
-    transfer.tell()
+    transfer.print_summary()
 
 
 @contextlib.contextmanager
 def counting(invocation: Invocation, args: argparse.Namespace) -> Iterator[Transfer]:
-    """As `transferring`, for what is over at once or has no size: no bar, and a summary only where it is asked for."""
-    transfer = Transfer(invocation, args, None, is_told=args.verbose)
+    """Yield a Transfer without a progress bar, for work that is instant or of unknown size.
+
+    Its summary is printed only with --verbose or --json.
+    """
+    transfer = Transfer(invocation, args, None, shows_summary=args.verbose)
     yield transfer
-    transfer.tell()
+    transfer.print_summary()

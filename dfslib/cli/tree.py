@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="*", default=["/"])
-    parser.add_argument("-L", dest="depth", metavar="N", type=whole_number(1, 10_000), help="only N levels deep")
+    parser.add_argument("-L", dest="depth", metavar="N", type=whole_number(1, 10_000), help="descend at most N levels")
     add_colour(parser)
     add_json(parser)
 
@@ -49,13 +49,13 @@ class _Tree:
                 stack.append(self._level(path, prefix + ("    " if last else "│   ")))
 
     def _level(self, path: str, prefix: str) -> list[tuple[str, str, Entry, bool]]:
-        """What is in a directory, the last entry first."""
+        """Return (path, prefix, entry, is last) for each entry of a directory, in reverse order for use as a stack."""
         entries = self._entries(path)
         found = [(join(path, entry.name), prefix, entry, entry is entries[-1]) for entry in entries]
         return found[::-1]
 
     def json(self, top: str) -> dict[str, Any]:
-        """A directory as an object whose `entries` are such objects."""
+        """Return the tree at `top` as nested objects; each directory lists its children in `entries`."""
         root: dict[str, Any] = as_json(top, self._invocation.namenode.stat(top))
         pending = [(top, root, 0)] if root["type"] == "directory" else []
         while pending:

@@ -1,4 +1,4 @@
-"""The two trees of `sync` and `diff`: which side each is on, and that they are two."""
+"""Resolve and validate the two trees that `sync` and `diff` compare."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class _Rule(argparse.Action):
-    """--include and --exclude in one list, as their order counts."""
+    """Collects --include and --exclude in one list, because their order matters."""
 
     def __call__(
         self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, value: Any, option: str | None = None
@@ -28,7 +28,7 @@ class _Rule(argparse.Action):
 
 def add_selection_arguments(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(rules=[])
-    for option, text in (("--exclude", "leave out what matches"), ("--include", "take what matches")):
+    for option, text in (("--exclude", "skip matching files"), ("--include", "include matching files")):
         parser.add_argument(option, metavar="PATTERN", dest="rules", type=nonempty, action=_Rule, help=text)
 
 
@@ -41,12 +41,15 @@ def selection_of(args: argparse.Namespace) -> Selection | None:
 def two_trees(
     invocation: Invocation, first: str, second: str, *, may_be_new: bool, lists_xattrs: bool = False
 ) -> tuple[Side, Side]:
-    """A and B. Raises SystemExit where it is not clear which is of DFS, and OSError where A is missing, or B unless it
-    `may_be_new`, where one alone is a directory, and where they are the same or one is in the other."""
+    """Return the local or DFS tree for each of two path arguments.
+
+    Raises SystemExit if it is unclear which path is in DFS. Raises OSError if the first is missing, the second is
+    missing without `may_be_new`, only one is a directory, or they overlap.
+    """
     places = beside_local([first, second])
     both = all(place.is_remote for place in places)
     if both and not all(word.startswith(("/", SCHEME)) for word in (first, second)):
-        invocation.complain("which side is in DFS? Begin it with dfs:, as in dfs:/projects")
+        invocation.complain("cannot determine which path is in DFS: begin it with dfs:, as in dfs:/projects")
         raise SystemExit(2)
     a, b = (_side(invocation, place, lists_xattrs=lists_xattrs) for place in places)
     found, there = a.status("", follow=True), b.status("", follow=True)
@@ -55,10 +58,10 @@ def two_trees(
             raise missing_beside_local(places[0].path)
         text = os.strerror(errno.ENOENT)
         if there is not None:
-            text += f", but {places[1]} is there: the source comes first"
+            text += f", but {places[1]} exists: the source comes first"
         raise FileNotFoundError(errno.ENOENT, text, str(places[0]))
     if there is not None and stat.S_ISDIR(found.st_mode) != stat.S_ISDIR(there.st_mode):
-        text = "one is a directory and the other is none"
+        text = "one is a directory and the other is not"
         raise OSError(errno.EISDIR, text, str(places[0]), None, str(places[1]))
     if there is None and not may_be_new:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(places[1]))
@@ -77,17 +80,20 @@ def _side(invocation: Invocation, place: SidedPath, *, lists_xattrs: bool) -> Si
 
 
 def _check_apart(invocation: Invocation, a: str, b: str) -> None:
-    """By inodes: symbolic links lead to the same one by other names."""
+    """Raise OSError if two DFS paths are the same or nested. Inodes are compared, so symbolic links are detected."""
     lines = [_inodes(invocation, path) for path in (a, b)]
     if lines[0][:1] == lines[1][:1] and lines[0][0] is not None:
-        raise OSError(errno.EINVAL, "both are the same", a, None, b)
+        raise OSError(errno.EINVAL, "both paths are the same file", a, None, b)
     if lines[0][0] in lines[1] or (lines[1][0] is not None and lines[1][0] in lines[0]):
-        raise OSError(errno.EINVAL, "one is in the other", a, None, b)
+        raise OSError(errno.EINVAL, "one path is inside the other", a, None, b)
 
 
 def _inodes(invocation: Invocation, path: str) -> list[int | None]:
-    """Return the inodes of a path and of its ancestors; None for what does not exist. Above an existing directory they
-    are found by `..`, because a symbolic link's target has other ancestors than the link."""
+    """Return the inode numbers of a path and its ancestors, with None for those that do not exist.
+
+    The ancestors of an existing directory are found through `..`, because a symbolic link's target has different
+    ancestors than the link.
+    """
     from dfslib.client import remote_paths
 
     found: list[int | None] = []

@@ -1,4 +1,4 @@
-"""`dfs umount MOUNT`: take a mount off, once the cluster has all that was done there."""
+"""`dfs umount MOUNT`: flush a mount's pending changes to the cluster, then unmount it."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from dfslib.mount.fuse_mounting import unmount
 from dfslib.mount.mounted import Flushed, mounted
 
 PROBLEMS: Final = {
-    Flushed.NOT_YET: "not all is written yet: try again, or give that up with --lazy",
-    Flushed.LOST: "some changes are lost: the mount's log tells which",
-    Flushed.DIED: "the mount's process has ended before all was written",
+    Flushed.NOT_YET: "some changes are not flushed yet: try again, or use --lazy and risk losing them",
+    Flushed.LOST: "some changes were lost: the mount's log lists them",
+    Flushed.DIED: "the mount's process exited before all changes were flushed",
 }
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("mountpoints", metavar="MOUNT", nargs="+", type=local_path)
-    parser.add_argument("-l", "--lazy", action="store_true", help="although it is in use, or not all is written")
+    parser.add_argument("-l", "--lazy", action="store_true", help="unmount even if busy or not yet flushed")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -29,7 +29,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         try:
             with mounted(mountpoint.absolute()) as found:
                 if found is None:
-                    invocation.complain(f"{mountpoint}: not a mount of DFS")
+                    invocation.complain(f"{mountpoint}: not a DFS mount")
                     continue
                 flushed = Flushed.ALL if args.lazy else found.flush()
             if flushed is not Flushed.ALL:

@@ -43,35 +43,35 @@ from dfslib.security.keys import KEY_BYTES, ROOT_FILE
 from dfslib.server_urls import DEFAULT_PORT, is_loopback, server_url
 
 _START_S: Final = 60.0
-"""A namenode with a large tree opens it in seconds, a datanode lists its blocks; past this something is wrong."""
+"""Startup timeout. Opening a large tree or listing a datanode's blocks takes only seconds."""
 _STOP_S: Final = 40.0
-"""More than the 30 s that DFS_STOP_TIMEOUT gives to requests that run."""
+"""Shutdown timeout. It exceeds the 30 s that DFS_STOP_TIMEOUT gives running requests."""
 _UNMOUNT_S: Final = 90.0
-"""More than a mount waits at its end, for datanodes and then for the namenode."""
+"""Unmount timeout. It exceeds a stopping mount's own waits for the datanodes and the namenode."""
 _QUIET_S: Final = 5.0
-"""A mount that takes longer to end is spoken of."""
+"""Print a notice if the mount takes longer than this to stop."""
 _STOPPED: Final = (0, -signal.SIGTERM, status_of(signal.SIGTERM))
-"""How a process ends that is told to; with the last two, one that does not serve yet."""
+"""Exit codes of a clean stop. The last two occur if SIGTERM arrives before the process is serving."""
 _NAMENODE: Final = "namenode"
-"""The folder of its metadata, and of the key that opens it."""
+"""The first namenode's directory, which holds its metadata and the root key."""
 _LOG: Final = "up.log"
-"""What the processes say, below their state."""
+"""The servers' combined log, in the data directory."""
 _MOUNT_LOG: Final = "mount.log"
 _LOG_BYTES: Final = 16 << 20
 _POLL_S: Final = 0.1
-_GIVE_S: Final = 10.0
-_OWN: Final = (
+_REQUEST_TIMEOUT_S: Final = 10.0
+_MANAGED_VARIABLES: Final = (
     "DFS_NODE_CLASS", "DFS_HOST", "DFS_PORT", "DFS_DB_PATH", "DFS_FS_ROOT", "DFS_NAMENODE_URL",
     "DFS_ADVERTISE_HOST", "DFS_PUBLIC_URL", "DFS_NEW_CLUSTER", "DFS_NODE_ID", "DFS_PEERS", "DFS_JOIN_PORT",
     "DFS_JOIN_HOST",
 )  # fmt: skip
 _REREAD: Final = ("DFS_SECRET_FILE", "DFS_TLS_CERT", "DFS_TLS_CA")
-"""Files that servers read again at SIGHUP. It ends those that have none."""
+"""Variables naming files that servers reload on SIGHUP. A server with none of them exits on SIGHUP."""
 
 
 @dataclass(frozen=True)
 class Plan:
-    """One process: its name, which its folder has, too, its port and its DFS_* variables."""
+    """A server process to start: its name (also that of its directory), port and DFS_* variables."""
 
     name: str
     port: int
@@ -79,7 +79,7 @@ class Plan:
 
 
 def plan(args: argparse.Namespace) -> list[Plan]:
-    """The processes that `args` ask for, the namenodes first."""
+    """Return the processes to start for the command's arguments, namenodes first."""
     everywhere = args.host in ("0.0.0.0", "::")
     near = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(args.host, args.host)
     public = args.public_host or (_address_of_this_machine() if everywhere else None)
@@ -121,10 +121,10 @@ def plan(args: argparse.Namespace) -> list[Plan]:
 
 
 class Cluster:
-    """The running processes. Everything happens in one thread, which waits for events: signals and deaths."""
+    """The running processes of `dfs up`. One thread supervises them, waiting for signals and process exits."""
 
     def __init__(self, plans: list[Plan], near: str, args: argparse.Namespace) -> None:
-        """`near`: the host by which this machine reaches them. Makes the folder of their state. Raises OSError."""
+        """Create the data directory. `near` is the host at which this machine reaches the servers. Raises OSError."""
         self._mountpoint: Path | None = args.mount
         self._data: Path = args.data
         self._keeps_log = _has_state(args.data)
@@ -140,12 +140,12 @@ class Cluster:
         self._ready = False
         self._plans = plans
         self._namenodes = sum(item.name.startswith(_NAMENODE) for item in plans)
-        """They are the first of the plans, and of the processes."""
+        """The number of namenodes, which come first in `_plans` and `_children`."""
         self._url = ",".join(_url(near, item.port) for item in plans[: self._namenodes])
         self._public_hosts = _public_hosts(args)
         self._is_closed = False
         self._remote_address = ""
-        """What other machines log in to, if the cluster is closed."""
+        """The address at which other machines log in, if the cluster requires tokens."""
         self._namenode_folder: Path = args.data / _NAMENODE
         self._root_key = shown_by_environment(os.environ, self._namenode_folder)
         self._events: queue.SimpleQueue[object] = queue.SimpleQueue()
@@ -154,28 +154,28 @@ class Cluster:
         self._mount_process: Child | None = None
         self._signals = 0
         self._rereads = False
-        """SIGHUP has come, and was not passed on yet."""
+        """Whether a SIGHUP still has to be forwarded to the servers."""
         self._waits_for = ""
-        """What the namenode said the last time that it answered, where it is not open."""
+        """The namenode's last reported reason for not being open, or ""."""
         self.failed = False
 
     def run(self) -> None:
-        """Start, serve, stop. `failed` tells whether a process ended that should not have."""
+        """Start the cluster, serve until a signal, and stop it. Sets `failed` if a process exits unexpectedly."""
         with self._signal_handlers():
             try:
                 if self._start():
                     self._ready = True
-                    self._give_root()
+                    self._chown_root()
                     self._log_in()
                     self._mount()
-                    self._tell()
+                    self._print_usage_hints()
                     self._serve()
             finally:
-                leaves = self._ready or self._holds_files()
+                keeps_state = self._ready or self._holds_files()
                 self._stop()
                 if self._log is not None:
                     self._log.close()
-                if not leaves:
+                if not keeps_state:
                     self._footprint.remove()
 
     @contextlib.contextmanager
@@ -185,18 +185,18 @@ class Cluster:
             self._events.put(number)
 
         has_files = any(map(os.environ.get, _REREAD))
-        hears_hangup = signal.getsignal(signal.SIGHUP) is signal.SIG_DFL  # not under nohup(1)
-        ends_with_terminal = hears_hangup and _has_terminal()
+        handles_hangup = signal.getsignal(signal.SIGHUP) is signal.SIG_DFL  # not under nohup(1)
+        ends_with_terminal = handles_hangup and _has_terminal()
 
         def on_hangup(number: int, frame: FrameType | None) -> None:
             if has_files and (not ends_with_terminal or _has_terminal()):
                 self._rereads = True
             else:
-                self._signals = self._signals or 1  # it hastens nothing: the shell and the kernel both send one
+                self._signals = self._signals or 1  # not a second Ctrl-C: the shell and the kernel each send SIGHUP
             self._events.put(number)
 
         handlers = {signal.SIGINT: on_signal, signal.SIGTERM: on_signal}
-        if has_files or hears_hangup:
+        if has_files or handles_hangup:
             handlers[signal.SIGHUP] = on_hangup
         before = {number: signal.signal(number, handler) for number, handler in handlers.items()}
         try:
@@ -206,13 +206,13 @@ class Cluster:
                 signal.signal(number, handler)
 
     def _start(self) -> bool:
-        """True when every datanode is alive; False when told to stop before. Ends `failed` otherwise.
+        """Start the servers and return whether all datanodes became alive. A failure, but not a signal, sets `failed`.
 
-        The datanodes start when a namenode answers, otherwise their first words would be warnings; not only when it
-        is healthy, since one that has lost its metadata waits for them.
+        Datanodes start once a namenode responds, so that they log no connection warnings. They cannot wait until it is
+        healthy, because a namenode that has lost its metadata needs them.
         """
         label = labels([plan.name for plan in self._plans], self._log is None and sys.stderr.isatty())
-        inherited = {key: value for key, value in os.environ.items() if key not in _OWN}
+        inherited = {key: value for key, value in os.environ.items() if key not in _MANAGED_VARIABLES}
         command = command_of("dfslib.runtime.server")
         deadline = time.monotonic() + _START_S
         with HttpNameNode(self._url, timeout_s=1.0, token=self._root_key) as namenode:
@@ -228,10 +228,10 @@ class Cluster:
         return True
 
     def _credentials(self, item: Plan) -> dict[str, str]:
-        """Return the variables with which a server joins although the cluster is closed.
+        """Return the variables that let a server join a cluster that requires approval.
 
-        A datanode shows the cluster's key as its approval. Namenodes of a group beyond loopback need a secret, which is
-        the cluster's key, so that the same folders also work on loopback.
+        A datanode gets a token derived from the root key. Namenodes of a group beyond loopback need a secret; the root
+        key is used for it, so that the same directories also work on loopback.
         """
         if os.environ.get("DFS_SECRET_FILE"):
             return {}
@@ -253,7 +253,7 @@ class Cluster:
         return len(self._plans) - self._namenodes
 
     def _logger(self, label: str) -> Callable[[str], None]:
-        """Takes the lines of one process."""
+        """Return a function that logs one process's output lines with the prefix `label`."""
         log = self._log
         if log is None:
             return lambda line: write_error(f"{label} {line}")
@@ -264,7 +264,7 @@ class Cluster:
         return keep
 
     def _holds_files(self) -> bool:
-        """Whether somebody may have stored something before the start failed."""
+        """Return whether a client may have stored files before the start failed."""
         if not self._opened:
             return False
         try:
@@ -273,28 +273,30 @@ class Cluster:
         except OSError:
             return True
 
-    def _give_root(self) -> None:
-        """An empty tree belongs to who starts it: else only root could write to the mount. By looking, not by
-        remembering that it is new: a start that was cut short is made good by the next one."""
+    def _chown_root(self) -> None:
+        """Make the current user the owner of an empty tree; otherwise only root could write to the mount.
+
+        This checks the tree instead of remembering that it is new, so the next start completes an interrupted one.
+        """
         user = own_user()
         if not user.is_given or self._signals:
             return
         try:
-            with HttpNameNode(self._url, timeout_s=_GIVE_S, token=self._root_key) as namenode:
+            with HttpNameNode(self._url, timeout_s=_REQUEST_TIMEOUT_S, token=self._root_key) as namenode:
                 if namenode.stat("/").uid == 0 and not namenode.ls("/"):
                     namenode.chown("/", user.uid or 0, user.gid or 0)
         except OSError as error:
-            sys.stderr.write(f"dfs: the tree's root stays root's: {error}\n")
+            sys.stderr.write(f"dfs: cannot make you the owner of /: {error}\n")
 
     def _log_in(self) -> None:
-        """Store an admin token for the user if the cluster is closed from the start."""
+        """Store an admin token for the user if the cluster requires tokens from the start."""
         hosts = self._public_hosts or (["localhost"] if load(os.environ, "DFS_AUTH")["DFS_AUTH"] else [])
         if not hosts or self._signals:
             return
         ports = [item.port for item in self._plans[: self._namenodes]]
         urls = [*self._url.split(","), *(_url(host, port) for host in hosts for port in ports)]
         try:
-            with HttpNameNode(self._url, timeout_s=_GIVE_S, token=self._root_key) as namenode:
+            with HttpNameNode(self._url, timeout_s=_REQUEST_TIMEOUT_S, token=self._root_key) as namenode:
                 if namenode.status().auth == "open":
                     return
                 login = logins.find(urls[0])
@@ -309,7 +311,7 @@ class Cluster:
             self._remote_address = logins.as_typed([_url(self._public_hosts[-1], port) for port in ports])
 
     def _mount(self) -> None:
-        """At the directory asked for; the cluster goes on without, if it cannot be."""
+        """Mount the tree at --mount, if given. If that fails, the cluster keeps running."""
         if self._mountpoint is None or self._signals:
             return
         made = Footprint()
@@ -317,7 +319,7 @@ class Cluster:
         log = str(self._data / _MOUNT_LOG)
         words = ["--log", log, "--data-dir", str(self._namenode_folder), str(self._mountpoint), self._url]
         command = [*command_of("dfs"), "mount", "--foreground", *words]
-        was_free = not _is_served(self._mountpoint)  # else the mount says why it cannot be
+        was_free = not _is_served(self._mountpoint)  # if it is in use, the mount process reports that
         mount = self._mount_process = Child("mount", command, os.environ, write_error, self._events, cleans_up=True)
         while mount.running and not self._signals:
             if was_free and _is_served(self._mountpoint):
@@ -328,37 +330,37 @@ class Cluster:
         if not mount.running:
             mount.finish()
             made.remove()
-            self._complain(f"{self._mountpoint} is not mounted; the cluster runs without")
+            self._complain(f"{self._mountpoint} could not be mounted; the cluster keeps running")
 
     def _wait_until(self, ready: Callable[[], bool], deadline: float) -> bool:
         while not self._signals:
             dead = next((child for child in self._children if not child.running), None)
             if dead is not None:
-                self._complain_of(dead)
+                self._report_exit(dead)
                 return False
             if ready():
                 return True
             if time.monotonic() > deadline:
                 why = f": {self._waits_for}" if self._waits_for else ""
-                self._complain(f"the cluster is not healthy after {_START_S:.0f} s{why}{self._where()}")
+                self._complain(f"the cluster is not healthy after {_START_S:.0f} s{why}{self._log_hint()}")
                 return False
             with contextlib.suppress(queue.Empty):
                 self._events.get(timeout=_POLL_S)
         return False
 
     def _alive(self, namenode: HttpNameNode) -> int:
-        """Datanodes that are alive; -1 where the namenode does not answer yet."""
+        """Return the number of live datanodes, or -1 if the namenode does not respond yet."""
         try:
             status = namenode.status()
         except OSError as error:
             if error.errno == errno.EPROTO:
-                raise  # its certificate is not for this address, and will not be
+                raise  # the certificate does not match this address, and waiting cannot help
             return -1
         self._opened = self._opened or status.metadata.state == "open"
         self._waits_for = status.metadata.detail if status.metadata.state != "open" else ""
         return sum(node.state == "alive" for node in status.nodes)
 
-    def _tell(self) -> None:
+    def _print_usage_hints(self) -> None:
         program = "curl --cacert $DFS_TLS_CA" if os.environ.get("DFS_TLS_CA") else "curl"
         if self._is_closed:
             program += ' -H "Authorization: Bearer $TOKEN"'
@@ -378,10 +380,10 @@ class Cluster:
         if self._remote_address:
             sys.stdout.write(f"others:  dfs login {self._remote_address}    # on their machines, with a token\n")
         sys.stdout.flush()
-        self._say(f"Ctrl-C stops them{self._where()}")
+        self._say(f"Ctrl-C stops them{self._log_hint()}")
 
     def _serve(self) -> None:
-        """Until a signal, or until nothing is left to serve."""
+        """Wait for a stop signal or for the last server to exit. Meanwhile, report exits and forward SIGHUP."""
         while not self._signals:
             if self._rereads:
                 self._rereads = False
@@ -391,17 +393,18 @@ class Cluster:
             if not isinstance(event, Child):
                 continue
             if event is self._mount_process:
-                if self._mounted and event.process.returncode:  # 0: the user has taken it off
+                if self._mounted and event.process.returncode:  # status 0 means that the user unmounted it
                     self._complain(f"mount {event.how_it_ended()}; the log is {self._data / _MOUNT_LOG}")
             else:
                 left = sum(child.running for child in self._children)
-                self._complain_of(event, f"; {left} processes go on")
+                self._report_exit(event, f"; {left} processes still running")
                 if not left:
                     return
 
     def _stop(self) -> None:
-        """The mount first, while there is somebody to take what was written. Then the datanodes, so that they can take
-        their leave from the namenode."""
+        """Stop the mount first, so that it can flush, then the datanodes, so that they can deregister, then the
+        namenodes.
+        """
         self._unmount()
         for group in (self._children[self._namenodes :], self._children[: self._namenodes]):
             running = [child for child in group if child.running]
@@ -410,7 +413,7 @@ class Cluster:
             self._await_end(running, _STOP_S)
 
     def _unmount(self) -> None:
-        """To kill the mount loses what it has not written, so no signal hastens before the user is told so."""
+        """Stop the mount. Killing it loses unflushed writes, so a second signal does that only after a warning."""
         mount = self._mount_process
         if mount is None or self._mountpoint is None:
             return
@@ -419,7 +422,7 @@ class Cluster:
             try:
                 mount.process.wait(_QUIET_S)
             except subprocess.TimeoutExpired:
-                self._say("the mount still writes what is left; another Ctrl-C gives that up")
+                self._say("the mount is still flushing changes; press Ctrl-C again to discard them")
             self._await_end([mount], _UNMOUNT_S)
         if life_of(self._mountpoint) is Life.DEAD:
             try:
@@ -427,15 +430,15 @@ class Cluster:
             except DfsError as error:
                 self._complain(str(error))
 
-    def _await_end(self, running: list[Child], patience_s: float) -> None:
-        """Of those that were told to stop. A second signal hastens."""
-        deadline = time.monotonic() + patience_s
+    def _await_end(self, running: list[Child], timeout_s: float) -> None:
+        """Wait for children that were sent SIGTERM. Kill them after the timeout or on another signal."""
+        deadline = time.monotonic() + timeout_s
         hasten = self._signals + 1
         while any(child.running for child in running):
             if time.monotonic() > deadline or (self._signals >= hasten and self._signals > 1):
                 for child in running:
                     if child.running:
-                        self._complain(f"{child.name} does not stop; killing it")
+                        self._complain(f"{child.name} did not stop; killing it")
                         child.signal(signal.SIGKILL)
                 break
             with contextlib.suppress(queue.Empty):
@@ -445,14 +448,14 @@ class Cluster:
             if child.process.returncode not in _STOPPED:
                 self._complain(f"{child.name} {child.how_it_ended()}")
 
-    def _complain_of(self, child: Child, then: str = "") -> None:
-        """A process that ended by itself, with its last words where they are not on the screen."""
+    def _report_exit(self, child: Child, then: str = "") -> None:
+        """Report a child's unexpected exit, with its last output unless that was already shown."""
         child.finish()
         words = [] if self._log is None else child.last_words()
-        self._complain("\n    ".join([f"{child.name} {child.how_it_ended()}{then}{self._where()}", *words]))
+        self._complain("\n    ".join([f"{child.name} {child.how_it_ended()}{then}{self._log_hint()}", *words]))
 
-    def _where(self) -> str:
-        """Where there is more to read; what a start that failed leaves is taken away."""
+    def _log_hint(self) -> str:
+        """Return a pointer to the log for a message, or "" if a failed start is about to remove the log."""
         return f"; the log is {self._data / _LOG}" if self._log is not None and (self._ready or self._keeps_log) else ""
 
     def _complain(self, text: str) -> None:
@@ -464,7 +467,7 @@ class Cluster:
 
 
 def _public_hosts(args: argparse.Namespace) -> list[str]:
-    """Return the hosts by which a cluster beyond loopback is reached, the one for other machines last."""
+    """Return the host names of a cluster that listens beyond loopback. The one for other machines comes last."""
     if is_loopback(args.host):
         return []
     if args.host in ("0.0.0.0", "::"):
@@ -475,7 +478,7 @@ def _public_hosts(args: argparse.Namespace) -> list[str]:
 def _is_accepted(url: str, token: str) -> bool:
     """Return whether an admin token is valid. Raises OSError if the namenode does not answer."""
     try:
-        with HttpNameNode(url, timeout_s=_GIVE_S, token=token) as namenode:
+        with HttpNameNode(url, timeout_s=_REQUEST_TIMEOUT_S, token=token) as namenode:
             namenode.tokens()
     except PermissionError:
         return False
@@ -483,17 +486,17 @@ def _is_accepted(url: str, token: str) -> bool:
 
 
 def _is_served(mountpoint: Path) -> bool:
-    """Whether a mount is there whose process lives."""
+    """Return whether `mountpoint` is a DFS mount with a live process."""
     return life_of(mountpoint) not in (None, Life.DEAD)
 
 
 def _open_log(path: Path) -> logging.Handler:
-    """For lines as they are. Raises OSError."""
+    """Open a rotating log file that stores lines unformatted. Raises OSError."""
     return logging.handlers.RotatingFileHandler(path, maxBytes=_LOG_BYTES, backupCount=1, errors="backslashreplace")
 
 
 def _has_state(data: Path) -> bool:
-    """Whether a namenode or a datanode has ever run on this folder."""
+    """Return whether a namenode or a datanode has ever run in this data directory."""
     return any(folder.is_dir() for folder in (data / _NAMENODE, *data.glob("data*")))
 
 
@@ -510,9 +513,9 @@ def _check_ports(host: str, plans: list[Plan]) -> None:
                 probe.bind(address)
                 probe.listen(1)
             except OSError as error:
-                why = f"cannot be had: {error.strerror}"
+                why = f"is unavailable: {error.strerror}"
                 if error.errno == errno.EADDRINUSE:
-                    why = "is already in use; --port N, or make up PORT=N, takes others"
+                    why = "is already in use; choose another with --port N, or make up PORT=N"
                 raise OSError(error.errno, f"port {item.port} on {host} (for {item.name}) {why}") from error
 
 
@@ -525,10 +528,10 @@ def _has_terminal() -> bool:
 
 
 def _address_of_this_machine() -> str:
-    """The address other machines see, as far as the routing table tells. Sends nothing."""
+    """Return this machine's address on its default route, without sending anything."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            probe.connect(("192.0.2.1", 9))  # RFC 5737: an address that is nobody's
+            probe.connect(("192.0.2.1", 9))  # reserved for documentation (RFC 5737)
         except OSError:
             return "127.0.0.1"
         return str(probe.getsockname()[0])
@@ -549,41 +552,43 @@ def _replication(text: str) -> str:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--datanodes", metavar="N", type=whole_number(1, 1000), default=3, help="how many datanodes (default: 3)"
+        "--datanodes", metavar="N", type=whole_number(1, 1000), default=3, help="number of datanodes (default: 3)"
     )
     parser.add_argument(
         "--namenodes",
         metavar="N",
         type=whole_number(1, PEERS_MAX),
-        help="how many namenodes; with three, each of them can end (default: as many as there were, or 1)",
+        help="number of namenodes; three tolerate one failure (default: as in the last run, or 1)",
     )
     parser.add_argument(
-        "--data", metavar="DIR", type=local_path, default=Path("var"), help="their state (default: ./var)"
+        "--data", metavar="DIR", type=local_path, default=Path("var"), help="data directory (default: ./var)"
     )
     parser.add_argument("--host", type=nonempty, default="127.0.0.1", help="address to listen on (default: 127.0.0.1)")
     parser.add_argument(
         "--port",
         type=whole_number(1, 65535),
         default=DEFAULT_PORT,
-        help="the namenode's; the datanodes' follow, then those of more namenodes (default: 8180)",
+        help="the namenode's port; datanodes and further namenodes use the following ports (default: 8180)",
     )
-    parser.add_argument("--replication", metavar="N|all", type=_replication, help="copies of each block (default: all)")
-    parser.add_argument("--mount", metavar="DIR", type=local_path, help="also mount the tree there")
+    parser.add_argument("--replication", metavar="N|all", type=_replication, help="replicas per block (default: all)")
+    parser.add_argument("--mount", metavar="DIR", type=local_path, help="also mount the tree at DIR")
     parser.add_argument(
-        "-v", "--verbose", action="store_true", help=f"show what the processes log, rather than keep it in DIR/{_LOG}"
+        "-v", "--verbose", action="store_true", help=f"print the servers' logs instead of writing them to DIR/{_LOG}"
     )
-    parser.add_argument("--public-host", metavar="HOST", type=nonempty, help="where clients reach the datanodes")
+    parser.add_argument(
+        "--public-host", metavar="HOST", type=nonempty, help="host at which clients reach the datanodes"
+    )
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     plans = plan(args)
     if max(item.port for item in plans) > 65535:
-        invocation.complain(f"--port {args.port} leaves no ports for {args.datanodes} datanodes")
+        invocation.complain(f"--port {args.port} keeps_state no ports for {args.datanodes} datanodes")
         raise SystemExit(2)
     copies = args.replication or os.environ.get("DFS_REPLICATION", "all")
     if copies.isdigit() and int(copies) > args.datanodes:
         invocation.complain(
-            f"{copies} copies of each block need {copies} datanodes, and --datanodes is {args.datanodes}"
+            f"{copies} replicas of each block need {copies} datanodes, and --datanodes is {args.datanodes}"
         )
         raise SystemExit(2)
     _check_ports(args.host, plans)
@@ -591,7 +596,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     try:
         cluster = Cluster(plans, near, args)
     except (FileExistsError, NotADirectoryError):
-        invocation.complain(f"--data {args.data}: a folder is wanted, and there is a file")
+        invocation.complain(f"--data {args.data}: not a directory")
         return
     cluster.run()
     invocation.failed = invocation.failed or cluster.failed
@@ -600,8 +605,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 COMMAND = Command(
     examples="""\
   dfs up                                    three datanodes, state in ./var
-  dfs up --mount ./mnt                      the same, and a directory to work in
-  dfs up --namenodes 3                      it goes on when any one process is killed
+  dfs up --mount ./mnt                      the same, mounted at ./mnt
+  dfs up --namenodes 3                      survives the loss of any one process
   dfs up --datanodes 5 --data /srv/dfs --replication 3
   dfs up --host 0.0.0.0 --public-host files.example.org""",
     configure=_configure,

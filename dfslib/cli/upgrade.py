@@ -17,7 +17,7 @@ _UNKNOWN: Final = "-"
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("action", choices=("status",), metavar="status", help="show who runs which version")
+    parser.add_argument("action", choices=("status",), metavar="status", help="show each process's version")
     add_json(parser)
 
 
@@ -31,23 +31,23 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def lines(status: UpgradeStatus) -> list[str]:
-    """The namenode's version, a table of datanodes and mounts, and why any datanode is refused."""
-    rows = [["WHO", "VERSION", "STATE"]]
+    """Return lines with the namenode's version, a table of datanodes and mounts, and why any datanode is refused."""
+    rows = [["PROCESS", "VERSION", "STATE"]]
     refusals = []
     for node in status.nodes:
-        who = on_one_line(f"datanode {node.id[:8]} ({node.url})")
-        rows.append([who, node.version or _UNKNOWN, "refused" if node.obstacle else node.state])
+        label = on_one_line(f"datanode {node.id[:8]} ({node.url})")
+        rows.append([label, node.version or _UNKNOWN, "refused" if node.obstacle else node.state])
         if node.obstacle:
-            refusals.append(on_one_line(f"{who}: {node.obstacle}"))
+            refusals.append(on_one_line(f"{label}: {node.obstacle}"))
     for mount in status.mounts:
-        state = "connected" if mount.connected else "away"
+        state = "connected" if mount.connected else "disconnected"
         rows.append([on_one_line(f"mount {mount.name}"), mount.version or _UNKNOWN, state])
     return [f"the namenode runs DFS {status.version}, with format {status.level}", *align(rows, "lll"), *refusals]
 
 
 COMMAND = Command(
     examples="""\
-  dfs upgrade status                 who runs which version
+  dfs upgrade status                 show each process's version
 
 Servers migrate their data when a new version starts. A datanode or mount that speaks another protocol version is
 refused, and keeps retrying until it is updated.""",

@@ -1,4 +1,4 @@
-"""`dfs upload`: `put` for who expects this word, also without a place: then into the root directory."""
+"""`dfs upload`: an alias of `put` whose destination defaults to the root directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`dfs volume-plugin`: Docker volumes on this host that are directories of the tree."""
+"""`dfs volume-plugin`: serve Docker volumes on this host from DFS directories."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from dfslib.runtime.shown_token import token_of_file
 
 
 class _DefinitionsFile:
-    """See `SharedFile`. Each call has a new client, which picks up a token that was stored or replaced meanwhile."""
+    """The volume definitions file in DFS; implements `SharedFile`. Each call reconnects to pick up a new token."""
 
     def __init__(self, connect: Callable[[], HttpNameNode], folder: str) -> None:
         self._connect = connect
@@ -79,13 +79,13 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         "--socket",
         type=local_path,
         default=Path("/run/docker/plugins/dfs.sock"),
-        help="where Docker finds it; its name is the driver's (default: /run/docker/plugins/dfs.sock)",
+        help="plugin socket; its file name sets the driver's name (default: /run/docker/plugins/dfs.sock)",
     )
     parser.add_argument(
         "--folder",
         type=local_path,
         default=Path("/var/lib/dfs-volumes"),
-        help="its state (default: /var/lib/dfs-volumes)",
+        help="state directory (default: /var/lib/dfs-volumes)",
     )
     parser.add_argument(
         "--definitions",
@@ -94,12 +94,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         default="/volumes/.docker",
         help="directory in DFS for the volume definitions, the same on all hosts (default: /volumes/.docker)",
     )
-    parser.add_argument("-o", dest="options", metavar="OPTION,...", action="append", default=[], help="of the mount")
+    parser.add_argument("-o", dest="options", metavar="OPTION,...", action="append", default=[], help="mount options")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if os.geteuid() != 0:
-        invocation.complain("a volume plugin mounts for containers: it needs root")
+        invocation.complain("the volume plugin must run as root, because it mounts volumes for containers")
         return
     configure_logging("INFO")
     settings = PluginSettings(invocation.url, args.socket, args.folder.absolute(), args.options, command_of("dfs"))

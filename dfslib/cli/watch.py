@@ -1,4 +1,4 @@
-"""`dfs watch`: changes as they are made."""
+"""`dfs watch`: print changes as they happen."""
 
 from __future__ import annotations
 
@@ -15,16 +15,21 @@ from dfslib.cli.paths import remote_path
 if TYPE_CHECKING:
     from dfslib.client.watching import Event, Watch
 
-_LOOK_EVERY_S: Final = 0.5
+_POLL_S: Final = 0.5
 _WAITING_MAX: Final = 1000
-"""Events that the output has not taken yet. The others wait at the namenode."""
+"""Limit on events queued for output. Further events wait at the namenode."""
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "path", metavar="PATH", type=remote_path, nargs="?", default="/", help="with all that is below it (default: /)"
+        "path",
+        metavar="PATH",
+        type=remote_path,
+        nargs="?",
+        default="/",
+        help="directory to watch recursively (default: /)",
     )
-    parser.add_argument("--after", metavar="POSITION", help="go on behind this position, as --json shows them")
+    parser.add_argument("--after", metavar="POSITION", help="resume after this position from --json output")
     add_json(parser)
 
 
@@ -38,7 +43,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             if found.empty():
                 invocation.flush()
             try:
-                event = found.get(timeout=_LOOK_EVERY_S)
+                event = found.get(timeout=_POLL_S)
             except queue.Empty:
                 invocation.pause(0)
                 continue
@@ -48,11 +53,11 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _read(watch: Watch, found: queue.Queue[Event | Exception]) -> None:
-    """In a thread, so that the command hears when nobody reads its output any more."""
+    """Queue events from a separate thread, so that the main thread can notice a closed output pipe."""
     try:
         for event in watch:
             found.put(event)
-    except Exception as error:  # noqa: BLE001 - the command's
+    except Exception as error:  # noqa: BLE001 - re-raised by the main thread
         found.put(error)
 
 
@@ -63,7 +68,7 @@ def _as_json(event: Event) -> dict[str, Any]:
 
 def _text(invocation: Invocation, event: Event) -> str:
     if event.kind == "reset":
-        return f"reset      {invocation.name(event.path)}: look at all of it again, {event.reason}"
+        return f"reset      {invocation.name(event.path)}: rescan this directory; {event.reason}"
     path = invocation.name(event.path)
     return f"{event.kind:10} {path if event.old_path is None else f'{invocation.name(event.old_path)} -> {path}'}"
 

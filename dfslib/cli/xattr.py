@@ -11,20 +11,20 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path, to_change
 
 _ARGUMENTS = {"list": 0, "get": 1, "set": 2, "remove": 1}
-"""How many each takes behind the path."""
-_OTHER_WORDS = {"ls": "list", "rm": "remove"}
-"""As `profile` and `token` have them."""
+"""The number of arguments that each action takes after the path."""
+_ALIASES = {"ls": "list", "rm": "remove"}
+"""Aliases that match the actions of `dfs profile` and `dfs token`."""
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "action",
         choices=tuple(_ARGUMENTS),
-        type=lambda word: _OTHER_WORDS.get(word, word),
+        type=lambda word: _ALIASES.get(word, word),
         metavar="list|get|set|remove",
     )
     parser.add_argument("path", metavar="PATH", type=remote_path)
-    parser.add_argument("name", metavar="NAME", type=nonempty, nargs="?", help="without a dot it is user.NAME")
+    parser.add_argument("name", metavar="NAME", type=nonempty, nargs="?", help="a name without a dot means user.NAME")
     parser.add_argument("value", metavar="VALUE", nargs="?")
     add_json(parser)
 
@@ -33,14 +33,14 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     given = sum(word is not None for word in (args.name, args.value))
     if given != _ARGUMENTS[args.action]:
         wanted = " ".join(["PATH", "NAME", "VALUE"][: 1 + _ARGUMENTS[args.action]])
-        invocation.complain(f"it is: dfs xattr {args.action} {wanted}")
+        invocation.complain(f"usage: dfs xattr {args.action} {wanted}")
         raise SystemExit(2)
     name = args.name or ""
     if name and "." not in name:
         name = f"user.{name}"
     paths = to_change(invocation, [args.path])
     if args.action in ("list", "get") and len(paths) > 1:
-        raise OSError(f"{args.path} is {len(paths)} files: xattr {args.action} shows one at a time")
+        raise OSError(f"{args.path} matches {len(paths)} files: xattr {args.action} shows one at a time")
     for path in paths:
         with invocation.reporting():
             if args.action == "set":

@@ -166,7 +166,7 @@ def test_datanodes_have_newer_copies(make_cluster: MakeCluster, cluster: Cluster
     with pytest.raises(OSError, match="datanodes have copies up to commit") as error:
         dfs.restore(file=backup)
     assert error.value.errno == errno.EINVAL
-    assert run(ours, "restore", backup).returncode == 2, "nobody can be asked"
+    assert run(ours, "restore", backup).returncode == 2, "needs confirmation"
     assert metadata(ours).state == "waiting"
     assert "`dfs restore` without a file takes these" in done(ours, "restore", backup, "--yes")
     assert dfs.read_text("/file") == "before"

@@ -284,7 +284,7 @@ def test_up_on_a_port_that_is_taken(up: StartUp, cluster: Cluster, tmp_path: Pat
     )
     assert result.returncode == 1
     taken = f"port {cluster.namenode.port} on 127.0.0.1 (for namenode) is already in use"
-    assert result.stderr.decode() == f"dfs: {taken}; --port N, or make up PORT=N, takes others\n"
+    assert result.stderr.decode() == f"dfs: {taken}; choose another with --port N, or make up PORT=N\n"
 
 
 def test_up_when_a_process_cannot_start(up: StartUp, tmp_path: Path) -> None:

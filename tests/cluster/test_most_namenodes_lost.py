@@ -47,7 +47,7 @@ def test_one_goes_on_alone_and_those_of_before_never_come_back(group: Group) -> 
         wait_until(lambda: all(one.lag == 0 for one in client.namenodes()), "all have it, and not only most")
     left = group.follower()
     refused = dfs(left, "namenode", "open", "--force", "--yes")
-    assert "served already" in refused.stdout, refused  # somebody leads
+    assert "already open" in refused.stdout, refused  # somebody leads
     lost = [server for server in group.namenodes if server is not left]
     for server in lost:
         server.kill()

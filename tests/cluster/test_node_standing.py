@@ -69,7 +69,7 @@ def test_who_lacks_the_secret_waits_until_he_is_let_in(make_cluster: MakeCluster
     assert f"\n{id_of(server)[:8]} waiting " in node(cluster, "ls")
     assert json.loads(node(cluster, "ls", "--json")) == list(listed(cluster).values())
     assert node(cluster, "approve", "0" * 32, status=1).count("\n") == 1
-    assert node(cluster, "approve", id_of(server)[:8]) == f"{id_of(server)[:8]}: let in\n"
+    assert node(cluster, "approve", id_of(server)[:8]) == f"{id_of(server)[:8]}: approved\n"
     assert node(cluster, "approve", id_of(server)[:1], status=1).count("\n") == 1, "it may be another one that is meant"
     cluster.wait_alive(1)
     one = listed(cluster)[id_of(server)]

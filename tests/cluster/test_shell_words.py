@@ -159,7 +159,7 @@ def test_a_file_is_followed(cluster: Cluster, dfs: HttpNameNode, tmp_path: Path)
         dfs.tee("/followed", b"shorter\n")
         shows(b"last\nmore\nquite another content of the same file\nshorter\n")
         dfs.rm("/followed")
-        wait_until(lambda: b"has gone" in _lines_until(process, b"has gone"), "the file that has gone is noticed")
+        wait_until(lambda: b"was removed" in _lines_until(process, b"was removed"), "the file that has gone is noticed")
         dfs.tee("/followed", b"new\n")
         shows(b"last\nmore\nquite another content of the same file\nshorter\nnew\n")
     finally:

@@ -95,7 +95,7 @@ def test_a_first_start_that_fails_leaves_nothing(tmp_path: Path) -> None:
     (tmp_path / "old" / "data1").write_text("a file where a folder belongs")
     before = sorted(tmp_path.rglob("*"))
     command = [*DFS, "up", "--datanodes", "1", "--port", port, "--mount", "mnt/here", "--data"]
-    wanted = "a folder is wanted"
+    wanted = "not a directory"
     for place, told in (("old", "File exists"), ("old/data1", wanted), ("old/data1/x", wanted)):
         done = subprocess.run([*command, place], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
         assert done.returncode == 1

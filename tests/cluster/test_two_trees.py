@@ -149,7 +149,7 @@ def test_nothing_is_deleted_where_a_directory_could_not_be_read(
     monkeypatch.setattr(os, "scandir", failing)
     result = run("sync", "--delete", "site", "dfs:/b")
     assert result.status == 1
-    assert result.err.splitlines()[-1] == "dfs: nothing was deleted, as not everything could be read and copied"
+    assert result.err.splitlines()[-1] == "dfs: nothing was deleted, because some files could not be read or copied"
     assert dfs.exists("/b/plain")
     assert dfs.exists("/b/a/b/plain")
 
@@ -159,12 +159,12 @@ def test_nothing_is_deleted_where_a_directory_could_not_be_read(
     [
         (("nix", "dfs:/a"), 1, "the source comes first"),
         (("nix", "dfs:/nix"), 1, "No such file"),
-        (("/a", "/a/x"), 1, "one is in the other"),
-        (("dfs:/a/x", "dfs:/"), 1, "one is in the other"),
-        (("--delete", "/inner", "/a"), 1, "one is in the other"),
-        (("/a", "/inner/new"), 1, "one is in the other"),
-        (("/a", "/link"), 1, "both are the same"),
-        (("a", "b"), 2, "which side is in DFS?"),
+        (("/a", "/a/x"), 1, "one path is inside the other"),
+        (("dfs:/a/x", "dfs:/"), 1, "one path is inside the other"),
+        (("--delete", "/inner", "/a"), 1, "one path is inside the other"),
+        (("/a", "/inner/new"), 1, "one path is inside the other"),
+        (("/a", "/link"), 1, "both paths are the same"),
+        (("a", "b"), 2, "cannot determine which path is in DFS"),
         (("--delete", "empty", "dfs:/a"), 1, "empty is empty"),
         (("--delete", "file", "dfs:/a"), 1, "one is a directory"),
         (("--delete", "empty", "dfs:/file"), 1, "one is a directory"),

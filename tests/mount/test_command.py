@@ -93,7 +93,7 @@ def test_what_is_mounted_is_not_mounted_again(cluster: Cluster, place: Path) -> 
     run([*DFS, "umount", str(place)])
     done = attempt([*DFS, "umount", str(place)])
     assert done.returncode == 1
-    assert "not a mount of DFS" in done.stderr
+    assert "not a DFS mount" in done.stderr
 
 
 def test_options(cluster: Cluster, place: Path) -> None:

@@ -184,7 +184,7 @@ def test_one_process_mounts_and_exports(cluster: Cluster, mount: Mount, make_mou
     for folder in (made.path, made.path.parent):
         refused = attempt(["./dfs.py", str(made.path), cluster.url, "--export", f"{folder}=/machines/loop"], ROOT)
         assert refused.returncode == 2, refused
-        assert "cannot be exported" in refused.stderr
+        assert "cannot export a directory" in refused.stderr
     refused = attempt(["./dfs.py", "export", f"{mount.path}/machines=/loop", cluster.url], ROOT)
     assert "lies in a mount of DFS" in refused.stderr
     made.stop()

@@ -130,7 +130,7 @@ def test_the_command_by_its_path(script: list[str], cluster: Cluster, tmp_path: 
         source,
     )
     assert said[0].split() == [source, "fuse.dfs", "rw,noatime"]
-    assert said[1] == "1 mount.dfs: -o nosuch: there is no such option"
+    assert said[1] == "1 mount.dfs: -o nosuch: no such option"
     with HttpNameNode(cluster.url) as tree:
         assert tree.cat("/f") == b"here\n"
 

@@ -74,7 +74,9 @@ def test_all_of_it_runs_in_a_debian_without_python(executable: Path, tmp_path: P
     shutil.copy(executable, tree / "usr" / "bin")
     done = run_inside(tree, WORK.format(port=free_ports(3)[0]))
     assert done.returncode == 0, done
-    lines = [line for line in done.stdout.splitlines() if "the mount still writes" not in line]  # on a slow machine
+    lines = [
+        line for line in done.stdout.splitlines() if "the mount is still flushing" not in line
+    ]  # on a slow machine
     read, also_read, ready, ctrl_c, shared, *refused, own = lines
     assert (read, also_read) == ("over HTTP", "through the mount")
     assert "are ready at" in ready and "Ctrl-C" in ctrl_c
@@ -161,7 +163,7 @@ def test_a_download_that_broke_off_is_not_unpacked(executable: Path, tmp_path: P
     broken.chmod(0o755)
     done = run(broken, "--version", XDG_CACHE_HOME=str(tmp_path / "cache"))
     assert (done.returncode, done.stdout) == (1, "")
-    assert done.stderr == f"dfs: {broken} is damaged: get it anew\n"
+    assert done.stderr == f"dfs: {broken} is damaged: download it again\n"
     assert not (tmp_path / "cache").exists()
 
 
@@ -174,4 +176,4 @@ def test_what_others_could_have_put_there_is_not_run(executable: Path, tmp_path:
         cache.chmod(mode)
         done = run(executable, "--version", XDG_CACHE_HOME=str(cache))
         assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
-        assert "others could change it" in done.stderr
+        assert "other users can modify it" in done.stderr

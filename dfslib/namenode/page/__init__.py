@@ -1,1 +1,1 @@
-"""What the namenode shows in a browser: its page, and directories as plain HTML."""
+"""The namenode's browser interface: the web page and plain HTML directory listings."""

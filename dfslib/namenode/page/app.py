@@ -26,7 +26,7 @@ _POLICY: Final = "; ".join(
         "default-src 'none'",
         "script-src 'self'",
         "style-src 'self'",
-        "connect-src *",  # what is stored comes from datanodes, wherever these are
+        "connect-src *",  # file contents come from datanodes at any address
         "img-src * data:",
         "media-src *",
         "frame-src *",
@@ -76,7 +76,7 @@ def static_handler(request: web.Request) -> Handler | None:
 
 
 async def _start(request: web.Request) -> web.Response:
-    """The page for browsers; the version and links for programs."""
+    """Serve the web page to browsers, and the version and links as JSON to other clients."""
     if wants_html(request):
         headers = {"Content-Security-Policy": _POLICY, "Vary": "Accept", "Cache-Control": "no-store"}
         return _answer(request, "index.html", headers)
@@ -84,12 +84,12 @@ async def _start(request: web.Request) -> web.Response:
 
 
 async def _docs(request: web.Request) -> web.Response:
-    policy = _POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'")  # Swagger UI's own
+    policy = _POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'")  # Swagger UI needs inline styles
     return _answer(request, "docs.html", {"Content-Security-Policy": policy})
 
 
 async def _to_docs(_: web.Request) -> web.Response:
-    """A trailing slash would break the page's relative links."""
+    """Redirect `/docs/` to `/docs`, since a trailing slash would break the page's relative links."""
     return web.Response(status=308, headers={"Location": f"..{routes.DOCS}"})
 
 
@@ -122,7 +122,7 @@ def _answer(request: web.Request, name: str, headers: dict[str, str]) -> web.Res
 
 @cache
 def _assets() -> dict[str, bytes]:
-    """The page's files by name."""
+    """Return the contents of the page's static files by name."""
     found = files("dfslib.namenode.page") / "assets"
     own = {asset.name: asset.read_bytes() for asset in found.iterdir() if asset.is_file()}
     return own | {name: (swagger_ui_path / name).read_bytes() for name in _SWAGGER}

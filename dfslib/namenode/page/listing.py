@@ -1,4 +1,4 @@
-"""A directory as plain HTML: what browsers without scripts, `wget -r`, rclone and fsspec read."""
+"""Directory listings as plain HTML, for browsers without JavaScript, `wget -r`, rclone and fsspec."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ _DIRECTION_CONTROLS: Final = dict.fromkeys((*range(0x202A, 0x202F), *range(0x206
 
 
 def wants_html(request: web.Request) -> bool:
-    """Whether a browser asks: programs send `*/*`, or what they can read."""
+    """Return whether the request explicitly accepts HTML, as browsers do. Other clients usually send `*/*`."""
     return "text/html" in request.headers.get("Accept", "")
 
 
 async def answer_listing(
     request: web.Request, names: Sequence[bytes], pages: AsyncIterator[list[Entry]]
 ) -> web.StreamResponse:
-    """The entries of the directory with these names, as links that are relative to it, with their sizes and times.
+    """Stream an HTML listing, with sizes and times, of the directory whose path components are `names`.
 
-    The URL has to end in a slash, or the links would lead elsewhere.
+    The links are relative, so the request's URL must end in a slash.
     """
     headers = {
         "Content-Type": "text/html; charset=utf-8",
@@ -47,7 +47,7 @@ async def answer_listing(
     response = compressed(request, web.StreamResponse(headers=headers))
     if request.method == "HEAD":
         return response
-    first: list[Entry] = await anext(pages, [])  # what fails here is still answered as an error
+    first: list[Entry] = await anext(pages, [])  # before the headers, so that a failure gets an error status
     await response.prepare(request)
     title = escape("/" + "/".join(map(_shown, names)))
     parent = '<a href="../">../</a>\n' if names else ""
@@ -65,7 +65,7 @@ def _shown(name: bytes) -> str:
 
 
 def _line(entry: Entry) -> str:
-    """As web servers have it: programs look for the link, the time and the size."""
+    """Format an entry like a web server's index, from which tools parse the link, the time and the size."""
     attr = entry.attr
     slash = "/" if attr.type is FileType.DIRECTORY else ""
     text = _shown(entry.name) + slash

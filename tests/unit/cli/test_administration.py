@@ -54,7 +54,7 @@ class Script(Protocol):
 
 @pytest.fixture
 def script(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Script:
-    monkeypatch.setattr("dfslib.cli.drain._ASK_AGAIN_S", 0.0)
+    monkeypatch.setattr("dfslib.cli.drain._POLL_S", 0.0)
     asked: Asked = []
 
     def play(*answers: ClusterBody | UpgradeBody | GroupBody | MountsBody | DfsError) -> Asked:
@@ -102,16 +102,16 @@ def test_drain_tells_when_nothing_can_be_copied(run: Run, script: Script, monkey
     script(*[draining(2)] * 5, draining(0))
     result = run("drain", "--wait", NODE)
     assert result.status == 0
-    assert result.err == "dfs: nothing is being copied: too few other datanodes, or no room on them\n"
+    assert result.err == "dfs: nothing is being copied: the other datanodes are too few or too full\n"
     assert result.out.count("2 blocks to move") == 1
 
 
 def test_drain_that_ends_otherwise_is_an_error(run: Run, script: Script) -> None:
     script(draining(3), body(node()))
-    assert run("drain", "--wait", NODE).err == "dfs: 3f2a0000: the drain was taken back meanwhile\n"
+    assert run("drain", "--wait", NODE).err == "dfs: 3f2a0000: the drain was cancelled by another command\n"
     script(draining(3), body())
     result = run("drain", "--wait", NODE)
-    assert (result.status, result.err) == (1, "dfs: 3f2a0000: was forgotten meanwhile\n")
+    assert (result.status, result.err) == (1, "dfs: 3f2a0000: the datanode was forgotten during the drain\n")
 
 
 def test_drain_is_taken_back(run: Run, script: Script) -> None:
@@ -235,12 +235,12 @@ def test_namenode_open_without_force_tells_what_is_waited_for(run: Run, script: 
     asked = script(OLD)
     result = run("namenode", "open")
     assert (result.status, asked) == (1, [("/cluster", {})])
-    assert result.err == "dfs: the metadata is not served: this metadata may be an old copy\n"
+    assert result.err == "dfs: the metadata is not open: this metadata may be an old copy\n"
     for force in ((), ("--force", "--yes")):
         script(body(node()))
         result = run("namenode", "open", *force)
         assert result.status == 0
-        assert result.out == "the metadata is served already: there is nothing to open\n"
+        assert result.out == "the metadata is already open\n"
     assert run("namenode").status == run("namenode", "close").status == 2
 
 
@@ -320,7 +320,7 @@ def test_upgrade_status_shows_who_runs_which_version(run, script):
     script(status, status)
     assert run("upgrade", "status").out.splitlines() == [
         "the namenode runs DFS 2.0, with format 7",
-        "WHO                                       VERSION STATE",
+        "PROCESS                                    VERSION STATE",
         "datanode 3f2a0000 (http://10.0.0.7:8181/) 1.0     refused",
         "mount host:/mnt                           2.0     connected",
         "datanode 3f2a0000 (http://10.0.0.7:8181/): it is old: update it",
@@ -355,7 +355,7 @@ def test_the_namenodes_of_a_group(run: Run, script: Script) -> None:
     assert run("namenode", "add", "3@c:8180").status == 0
     assert ("/cluster/namenodes/add", {"namenode": b"3@c:8180"}) in asked
     script(body())
-    assert "is alone" in run("namenode", "ls").out
+    assert "is not in a group" in run("namenode", "ls").out
 
 
 @pytest.mark.parametrize("words", ["add 3", "add", "remove 3@c:8180", "transfer", "ls 3", "open 3"])

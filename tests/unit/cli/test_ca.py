@@ -23,7 +23,7 @@ def test_a_certificate_is_good_for_its_names(folder: Path, capfd: pytest.Capture
     require("openssl")
     assert main(["ca", "init"]) == 0
     assert main(["ca", "issue", *NAMES]) == 0
-    assert capfd.readouterr().out == "made: ca/ca.crt\nmade: ca/node1.crt\nmade: ca/node1.key\n"
+    assert capfd.readouterr().out == "created: ca/ca.crt\ncreated: ca/node1.crt\ncreated: ca/node1.key\n"
     for name in ("ca.key", "node1.key"):
         assert (folder / "ca" / name).stat().st_mode & 0o777 == 0o600
     verify = ["openssl", "verify", "-x509_strict", "-CAfile", "ca/ca.crt"]
@@ -42,22 +42,22 @@ def test_nothing_is_written_over(folder: Path, capfd: pytest.CaptureFixture[str]
     capfd.readouterr()
     for words in (["init"], ["issue", "b", "--out", "a"], ["issue", "ca"]):
         assert main(["ca", *words, "--dir", "mine"]) == 1
-        assert "is there already" in capfd.readouterr().err
+        assert "already exists" in capfd.readouterr().err
     assert {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()} == before
 
 
 @pytest.mark.parametrize(
     ("words", "status", "said"),
     [
-        (["issue", "a"], 1, "ca/ca.crt: there is no CA: `dfs ca init` makes one"),
-        (["issue"], 2, "for which names"),
-        (["issue", "1.2.3"], 2, "'1.2.3' is no host name"),
-        (["issue", "a b"], 2, "'a b' is no host name"),
-        (["issue", "a.*.example"], 2, "is no host name"),
-        (["issue", "https://a/"], 2, "is no host name"),
+        (["issue", "a"], 1, "ca/ca.crt: no CA found: create one with `dfs ca init`"),
+        (["issue"], 2, "missing host names"),
+        (["issue", "1.2.3"], 2, "'1.2.3' is neither an IP address nor a host name"),
+        (["issue", "a b"], 2, "'a b' is neither an IP address nor a host name"),
+        (["issue", "a.*.example"], 2, "is neither an IP address nor a host name"),
+        (["issue", "https://a/"], 2, "is neither an IP address nor a host name"),
         (["issue", "a", "--days", "0"], 2, "whole number from 1"),
-        (["init", "a"], 2, "are for: dfs ca issue"),
-        (["init", "--days", "9"], 2, "are for: dfs ca issue"),
+        (["init", "a"], 2, "apply only to: dfs ca issue"),
+        (["init", "--days", "9"], 2, "apply only to: dfs ca issue"),
     ],
 )
 def test_what_is_wrong_is_said(
@@ -76,4 +76,4 @@ def test_files_that_are_no_ca(folder: Path, capfd: pytest.CaptureFixture[str]) -
     capfd.readouterr()
     for name in ("one", "two"):
         assert main(["ca", "issue", "a", "--dir", name]) == 1
-        assert "no certificate and key of `dfs ca init`" in capfd.readouterr().err
+        assert "not a matching pair from `dfs ca init`" in capfd.readouterr().err

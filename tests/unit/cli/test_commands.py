@@ -38,8 +38,8 @@ def test_bad_usage_is_one_line_and_status_2(run: Run, arguments: list[str]) -> N
     [
         (["/mnt", "localhost", "0"], "port"),
         (["/mnt", "localhost", "x"], "whole number"),
-        (["/mnt", "local host"], "no host"),
-        (["/mnt", "ftp://localhost"], "no URL"),
+        (["/mnt", "local host"], "not a valid host"),
+        (["/mnt", "ftp://localhost"], "not a URL"),
         (["/mnt", "a:1,b:x"], "whole number"),
         (["-o", "nonsense", "/mnt", "localhost"], "nonsense"),
         (["-o", "cache=1", "/mnt", "localhost"], "cache=1"),

@@ -90,7 +90,7 @@ def test_while_nobody_answers(start: Start, number: signal.Signals) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_while_it_asks(start: Start, tmp_path: Path, number: signal.Signals) -> None:
-    end(start("mount", "--mkfs", str(tmp_path), "127.0.0.1", "1"), number, b"Type yes to go on: ")
+    end(start("mount", "--mkfs", str(tmp_path), "127.0.0.1", "1"), number, b"Type yes to continue: ")
 
 
 @pytest.mark.parametrize("by_mount", [False, True])
@@ -119,7 +119,7 @@ def test_one_that_is_ignored_stays_ignored(start: Start, tmp_path: Path) -> None
         process = start("mount", "--mkfs", str(tmp_path), "127.0.0.1", "1")
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    listen(process, b"Type yes to go on: ")
+    listen(process, b"Type yes to continue: ")
     process.send_signal(signal.SIGINT)
     _, rest = process.communicate(b"no\n", DEADLINE_S)
     assert (process.returncode, rest) == (1, b"dfs: nothing was removed, nothing is mounted\n")

@@ -97,7 +97,7 @@ def test_a_local_file_among_paths_of_dfs_is_explained(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "notes").mkdir()
     result = run(*words.format(here=tmp_path).split())
-    assert (result.status, result.err.count("\n"), "begins with dfs:" in result.err) == (1, 1, True)
+    assert (result.status, result.err.count("\n"), "begin the other path with dfs:" in result.err) == (1, 1, True)
 
 
 @pytest.mark.parametrize("words", ["rm *", "rm -rf *", "mv * /e", "rm d* /d/a.csv"])

@@ -50,7 +50,7 @@ def test_the_token_alone_is_the_output_of_create(run: Run, asked: Asked) -> None
     assert (result.status, result.out) == (0, f"{TOKEN}\n")
     expected = {"path": b"/photos", "rights": b"ro", "ttl": b"2592000", "name": b"a & b"}
     assert asked[-1] == ("POST", expected)
-    assert "told only now" in result.err
+    assert "will not be shown again" in result.err
     assert TOKEN not in result.err
     run("token", "create")
     assert asked[-1] == ("POST", {"path": b"/", "rights": b"rw"})

@@ -72,7 +72,7 @@ def test_a_mount_at_a_folder_named_like_a_namenode(run: Run, mounts: list[MountS
         ("file host", "'file'"), ("host mnt", "'host'"), ("none host", "'none'"), ("help lss", "did you mean ls?"),
         ("version", "did you mean --version?"), ("ls --jsn", "did you mean --json?"), ("ls -R --jso /", "[]"),
         ("stat / --forse", "--forse"), ("df / ", "too many"), ("mount mnt", "namenode"),
-        ("ls --lng", "there is no option --lng (see"),
+        ("ls --lng", "unknown option --lng (see"),
         ("--url http://h mount mnt h", "not both"),
     ],
 )  # fmt: skip
@@ -167,5 +167,8 @@ def test_every_command_has_help_in_a_client_only_install():
     )
     missing = ["crc32c", "lmdb", "prometheus_client", "cryptography", "uvloop", "fuse"]
     done = subprocess.run([sys.executable, "-c", script, *missing], capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "dfs: mount needs more than the client: pip install 'dfs[mount]'\n")
+    assert (done.returncode, done.stderr) == (
+        0,
+        "dfs: mount needs packages that are not installed: pip install 'dfs[mount]'\n",
+    )
     assert "--binding" in done.stdout
