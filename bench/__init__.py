@@ -1,1 +1,1 @@
-"""What is claimed about speed, as commands: `python -m bench`. RESULTS.md has the figures reached."""
+"""Benchmarks. docs/performance.md has the commands and the results."""

@@ -1,4 +1,4 @@
-"""`python -m bench`: DFS with three datanodes beside what the machine can do, in one run."""
+"""Compare DFS, on three datanodes, with what this machine does without it."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ ROOT = Path(__file__).resolve().parents[1]
 
 @dataclass(frozen=True)
 class Row:
-    """One figure of DFS and of the machine, in the same unit; more is better."""
+    """A rate of DFS and the machine's baseline for it, in the same unit."""
 
     name: str
     unit: str
     dfs: float
     machine: float
-    beside: str
+    baseline: str
     cpu: str
 
     @property
@@ -44,7 +44,7 @@ class Row:
 
 
 class Bench:
-    """Measures in turns, so that a drift of the machine hits both sides alike; medians are kept."""
+    """Measures DFS and its baseline in turns, so that a change in the machine's speed affects both alike."""
 
     def __init__(self, cluster: Cluster, folder: Path, server: str, rounds: int) -> None:
         self.cluster = cluster
@@ -56,13 +56,13 @@ class Bench:
         self._numbers = itertools.count()
 
     def fresh(self, name: str) -> str:
-        """A name that was not used before."""
+        """Return `name` with a number that makes it unique."""
         return f"{name}{next(self._numbers)}"
 
     def measure(
-        self, name: str, unit: str, amount: float, dfs: Callable[[], float], machine: Callable[[], float], beside: str
+        self, name: str, unit: str, amount: float, dfs: Callable[[], float], machine: Callable[[], float], baseline: str
     ) -> None:
-        """`dfs` and `machine` return seconds for the same `amount`."""
+        """Add a row of median rates. `dfs` and `machine` each process `amount` units and return the seconds taken."""
         pairs = []
         before = self._cpu()
         for _ in range(self.rounds):
@@ -73,14 +73,14 @@ class Bench:
             unit,
             statistics.median(pair[0] for pair in pairs),
             statistics.median(pair[1] for pair in pairs),
-            beside,
+            baseline,
             f"{spent['namenode']:.2f} / {spent['datanodes']:.2f}",
         )
         self.rows.append(row)
-        print(f"{row.name}: {row.dfs:,.0f} {unit}, {row.beside}: {row.machine:,.0f}", flush=True)
+        print(f"{row.name}: {row.dfs:,.0f} {unit}, {row.baseline}: {row.machine:,.0f}", flush=True)
 
     def _cpu(self) -> dict[str, float]:
-        """CPU seconds of the servers so far."""
+        """Return the CPU seconds that the servers have used so far."""
         return {
             "namenode": cpu_s(self.cluster.namenode.pid),
             "datanodes": cpu_s(*(datanode.pid for datanode in self.cluster.datanodes)),
@@ -88,8 +88,11 @@ class Bench:
 
 
 def large_files(bench: Bench, mib: int) -> None:
-    """Both sides write under new names and delete what they wrote before: memory that was never touched, or
-    was just freed, makes a large difference to both alike."""
+    """Measure PUT and GET of one large file.
+
+    Both sides delete their previous file and write under a new name, because the speed depends on whether the page
+    cache gets fresh or recently freed memory.
+    """
     block = os.urandom(MIB)
     size = mib * MIB
     last = ""
@@ -149,9 +152,9 @@ def small_files(bench: Bench, files: int) -> None:
         def bare(clients: int = clients) -> float:
             return run(address, [request("GET", f"/small{n}") for n in range(files)], clients)
 
-        who = f"{clients} client" + "s" * (clients > 1)
-        bench.measure(f"PUT 4 KiB, {who}", "files/s", files, put, three_files_each, "three plain files, one by one")
-        bench.measure(f"GET 4 KiB, {who}", "files/s", files, get, bare, "bare FileResponse, no redirect")
+        label = f"{clients} client" + "s" * (clients > 1)
+        bench.measure(f"PUT 4 KiB, {label}", "files/s", files, put, three_files_each, "three plain files, one by one")
+        bench.measure(f"GET 4 KiB, {label}", "files/s", files, get, bare, "bare FileResponse, no redirect")
 
 
 def metadata(bench: Bench, count: int) -> None:
@@ -175,12 +178,12 @@ def metadata(bench: Bench, count: int) -> None:
         return run(bench.address, messages, clients)
 
     for clients in (1, 16):
-        who = f"{clients} client" + "s" * (clients > 1)
-        beside = f"raw LMDB commits of {clients}"
-        bench.measure(f"mkdir, {who}", "/s", count, partial(mkdir, clients), commits(clients), beside)
-        bench.measure(f"rename, {who}", "/s", count, partial(rename, clients), commits(clients), beside)
+        label = f"{clients} client" + "s" * (clients > 1)
+        baseline = f"raw LMDB commits of {clients}"
+        bench.measure(f"mkdir, {label}", "/s", count, partial(mkdir, clients), commits(clients), baseline)
+        bench.measure(f"rename, {label}", "/s", count, partial(rename, clients), commits(clients), baseline)
         bench.measure(
-            f"stat, {who}",
+            f"stat, {label}",
             "/s",
             count * 4,
             partial(stat, clients),
@@ -213,7 +216,7 @@ def listing(bench: Bench, entries: int) -> None:
 
 
 def batch(bench: Bench, files: int) -> None:
-    """Both limits of `read_many`: the files from the disk, and the same bytes as one file of DFS."""
+    """Compare `read_many` with two upper bounds: local files, and the same bytes as one file in DFS."""
     body = os.urandom(4096)
     folder = bench.fresh("batch")
     names = [f"/{folder}/{number}" for number in range(files)]
@@ -228,7 +231,7 @@ def batch(bench: Bench, files: int) -> None:
     def read_many() -> None:
         with HttpNameNode(bench.cluster.url) as dfs:
             if any(data != body for _, data in dfs.read_many(names)):
-                raise RuntimeError("a file has other bytes than were written")
+                raise RuntimeError("read_many returned wrong contents")
 
     def one_file() -> float:
         url = requests.get(f"{bench.cluster.url}fs/{folder}/all?redirect=false", timeout=60).json()["location"]
@@ -241,10 +244,10 @@ def batch(bench: Bench, files: int) -> None:
 
 
 def table(rows: list[Row]) -> Table:
-    made = Table("what", "unit", "DFS", "machine", "ratio", "beside", "CPU s, name / data")
+    made = Table("what", "unit", "DFS", "machine", "ratio", "baseline", "CPU s, namenode / datanodes")
     for row in rows:
         made.add_row(
-            row.name, row.unit, f"{row.dfs:,.0f}", f"{row.machine:,.0f}", f"{row.ratio:.2f}", row.beside, row.cpu
+            row.name, row.unit, f"{row.dfs:,.0f}", f"{row.machine:,.0f}", f"{row.ratio:.2f}", row.baseline, row.cpu
         )
     return made
 
@@ -253,12 +256,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("--mib", type=int, default=1024, help="size of the large file (default: 1024)")
     parser.add_argument("--files", type=int, default=2000, help="number of small files (default: 2000)")
-    parser.add_argument("--entries", type=int, default=10_000, help="entries of the listed directory; files of a batch")
-    parser.add_argument("--rounds", type=int, default=3, help="of each measurement; medians are shown")
+    parser.add_argument("--entries", type=int, default=10_000, help="files in the listing and batch tests")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per measurement (default: 3)")
     groups_of_rows = ["large", "small", "metadata", "listing", "batch", "waiting", "start"]
-    parser.add_argument("--only", choices=groups_of_rows, help="one group of rows")
+    parser.add_argument("--only", choices=groups_of_rows, help="run only this group of tests")
     parser.add_argument("--json", type=Path, help="also write the figures to this file")
-    parser.add_argument("--folder", type=Path, default=ROOT, help="where the data goes: the disk that is measured")
+    parser.add_argument("--folder", type=Path, default=ROOT, help="a directory on the disk to measure")
     args = parser.parse_args()
     waits: list[waiting.Wait] = []
     starts: list[start.Start] = []

@@ -1,4 +1,4 @@
-"""`python -m bench.balance`: how long rebalancing and the spreading of replicas hold the namenode's event loop.
+"""Measure how long rebalancing and the spreading of replicas block the namenode's event loop.
 
 The store is a real LMDB, filled directly as in bench/blocks.py: 20 datanodes, three replicas. The datanodes are fakes
 that finish every copy at once, and surplus replicas are dropped without proofs.
@@ -76,7 +76,7 @@ class Namenode:
 
 
 async def measure(seconds: float, *tasks: Callable[[], Awaitable[object]]) -> Loop:
-    """Run each task again and again for so long."""
+    """Run each task repeatedly for `seconds`, and return the event loop's longest step."""
 
     async def repeat(task: Callable[[], Awaitable[object]]) -> None:
         while True:

@@ -1,7 +1,7 @@
-"""The most that Python processes commit over aiohttp here: the limit for namenodes on this machine.
+"""A minimal replicated log in Python and aiohttp: the upper bound for a group of namenodes on this machine.
 
-The leader sends the bodies that wait to the others, syncs them to a file, and answers once one of those has, too.
-There are no names, no store, no checksums, no elections and no threads. As a program this is one of them.
+The leader sends the queued request bodies to the followers, syncs them to a file, and answers once one follower has
+synced too. There are no names, store, checksums, elections or threads. Run as a program, this module is one member.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from typing import Final
 import uvloop
 from aiohttp import web
 
+from bench.groups import VALUE
 from bench.load import Address, request
-from bench.raft_log import VALUE
 from dfslib.runtime.checkout import command_of
 from tests.cluster.real_cluster import free_ports
 
@@ -37,7 +37,7 @@ class BareGroup:
             process = subprocess.Popen(command, stdout=subprocess.PIPE)
             self._processes.append(process)
             assert process.stdout is not None
-            process.stdout.readline()  # it listens
+            process.stdout.readline()  # wait until it listens
 
     def address(self) -> Address:
         return Address(_HOST, self._port)
@@ -52,7 +52,7 @@ class BareGroup:
 
 
 class Ring:
-    """A file that does not grow, so that a sync writes nothing but the bytes."""
+    """A preallocated circular file, so that a sync writes no file system metadata."""
 
     def __init__(self, path: Path) -> None:
         path.write_bytes(bytes(2 * _RING_BYTES))
@@ -79,15 +79,15 @@ def _follow(ring: Ring, port: int) -> None:
 async def _lead(ring: Ring, port: int, others: list[int]) -> None:
     waiting: asyncio.Queue[tuple[bytes, asyncio.Event]] = asyncio.Queue()
     synced: asyncio.Queue[int] = asyncio.Queue()
-    """The numbers of batches, as each of the others has them."""
+    """Batch numbers, once for each follower that has synced the batch."""
 
-    async def put(asked: web.Request) -> web.Response:
+    async def put(incoming: web.Request) -> web.Response:
         is_committed = asyncio.Event()
-        waiting.put_nowait((await asked.read(), is_committed))
+        waiting.put_nowait((await incoming.read(), is_committed))
         await is_committed.wait()
         return web.Response()
 
-    async def hear(follower: asyncio.StreamReader) -> None:
+    async def read_acknowledgements(follower: asyncio.StreamReader) -> None:
         for number in count():
             await follower.readexactly(1)
             synced.put_nowait(number)
@@ -101,7 +101,7 @@ async def _lead(ring: Ring, port: int, others: list[int]) -> None:
     print(flush=True)
     async with asyncio.TaskGroup() as tasks:
         for reader, _ in followers:
-            tasks.create_task(hear(reader))
+            tasks.create_task(read_acknowledgements(reader))
         for number in count():
             batch = [await waiting.get(), *(waiting.get_nowait() for _ in range(waiting.qsize()))]
             data = b"".join(body for body, _ in batch)

@@ -1,8 +1,7 @@
-"""`python -m bench.blocks`: what a datanode's death costs a namenode that knows millions of blocks.
+"""Measure how a namenode with millions of blocks handles the death of a datanode.
 
-The blocks are written straight into the store, as files of 16 blocks in three copies on 20 datanodes, and a namenode's
-repair is run on it. The event loop's longest hold is told in time and in the loop's own CPU time, since other programs
-on the machine hold it, too.
+The store is filled directly: files of 16 blocks, with three replicas on 20 datanodes. The longest step of the event
+loop is reported in both wall time and CPU time, because other programs can delay the loop.
 """
 
 from __future__ import annotations
@@ -36,12 +35,12 @@ from dfslib.runtime.system import SYSTEM
 from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 
 NODES: Final = sorted((NodeId(f"{number:032x}") for number in range(1, 21)), key=keys.node_number)
-"""In the order in which the index has them."""
+"""Sorted as in the index."""
 COPIES: Final = 3
 FILE_BLOCKS: Final = 16
 FIRST_INODE: Final = 2
 ONLY_TWO: Final = 1000
-"""One of so many blocks has a copy less: after a death these are the urgent ones. A multiple of the datanodes."""
+"""One block in this many has only two replicas, and so is urgent after a death. A multiple of the node count."""
 BATCH: Final = 1_000_000
 PAGE: Final = 5000
 RUN: Final = b"bench---"
@@ -59,13 +58,13 @@ def nodes_of(number: int) -> tuple[NodeId, ...]:
 
 
 def held_by(node: NodeId, count: int) -> Iterator[int]:
-    """The numbers of its blocks, in order."""
+    """Return the numbers of the blocks on `node`, in ascending order."""
     places = [number for number in range(ONLY_TWO) if node in nodes_of(number)]
     return (number for first in range(0, count, ONLY_TWO) for place in places if (number := first + place) < count)
 
 
 def contents(count: int, *, with_indexes: bool) -> Iterator[tuple[bytes, bytes]]:
-    """All keys of the store, in their order."""
+    """Yield all keys and values of the store, sorted by key."""
     for number in range(count):
         yield keys.block(block_of(number)), encode(BlockRecord(BLOCK_SIZE, 1, BLOCK_SIZE, nodes_of(number)))
     for number in range(count):
@@ -99,7 +98,7 @@ def fill(folder: Path, count: int, *, with_indexes: bool) -> None:
         with env.begin(write=True) as txn:
             txn.cursor().putmulti(batch, append=True)
             number = txn.id()
-    with env.begin(write=True) as txn:  # else opening it would add up all keys
+    with env.begin(write=True) as txn:  # without this record, opening the store would hash all keys
         txn.put(LINEAGE, encode(Lineage(RUN, number + 1, bytes(16), bytes(16), 0)))
         txn.put(RUNS, encode((Run(RUN, 1, b""),)))
     env.sync(True)
@@ -107,7 +106,7 @@ def fill(folder: Path, count: int, *, with_indexes: bool) -> None:
 
 
 class Loop:
-    """The longest time for which nobody else had a turn."""
+    """Records the longest step of the event loop."""
 
     def __init__(self) -> None:
         self.wall_s = self.cpu_s = 0.0
@@ -120,7 +119,7 @@ class Loop:
             self.cpu_s = max(self.cpu_s, time.thread_time() - cpu_s)
 
     def __str__(self) -> str:
-        return f"longest hold of the loop {self.wall_s * 1e3:.1f} ms, {self.cpu_s * 1e3:.1f} ms of them its own work"
+        return f"longest event loop step {self.wall_s * 1e3:.1f} ms, {self.cpu_s * 1e3:.1f} ms of CPU time"
 
 
 class Namenode:
@@ -143,23 +142,23 @@ class Namenode:
     def now_s(self) -> float:
         return time.monotonic() + self.shift_s
 
-    def hear_of(self, nodes: list[NodeId]) -> None:
+    def send_heartbeats(self, nodes: list[NodeId]) -> None:
         for node in nodes:
             self.registry.heartbeat(HeartbeatRequest(node, 1 << 50, 0, 1 << 50, 0), self.now_s(), 0)
 
 
 async def death(folder: Path) -> None:
-    """One datanode is silent for a minute; what is ordered is never done."""
+    """Let one datanode miss its heartbeats for a minute, and measure repair. The ordered copies never complete."""
     namenode = Namenode(folder)
     await namenode.survey.run_once()
     await namenode.repair.run_once()
     loop = Loop()
     watching = asyncio.create_task(loop.watch())
     namenode.shift_s = 61
-    namenode.hear_of(NODES[1:])
+    namenode.send_heartbeats(NODES[1:])
     began_s = time.perf_counter()
     repairing = asyncio.create_task(namenode.repair.run_once())
-    while not namenode.repair.progress.running:  # noqa: ASYNC110 - what is measured knows nothing of it
+    while not namenode.repair.progress.running:  # noqa: ASYNC110 - repair has no event to wait for
         await asyncio.sleep(0)
     print(f"first copy ordered {time.perf_counter() - began_s:.3f} s after the death")
     urgent, urgent_s = namenode.repair._looking._urgent, None
@@ -167,7 +166,7 @@ async def death(folder: Path) -> None:
         if repairing.done():
             await repairing
             await asyncio.sleep(0.1)
-            namenode.hear_of(NODES[1:])
+            namenode.send_heartbeats(NODES[1:])
             repairing = asyncio.create_task(namenode.repair.run_once())
         if urgent_s is None and not urgent.is_under_way:
             urgent_s = time.perf_counter() - began_s
@@ -195,8 +194,8 @@ async def timed(call: Callable[[], Awaitable[object]]) -> float:
     return time.perf_counter() - began_s
 
 
-async def takeover(folder: Path, count: int) -> None:
-    """Of a store that a release without the indexes has written."""
+async def build_indexes(folder: Path, count: int) -> None:
+    """Measure building the block indexes of a store that has none."""
     namenode = Namenode(folder)
     loop = Loop()
     watching = asyncio.create_task(loop.watch())
@@ -221,7 +220,7 @@ def main() -> None:
         print(f"{args.blocks:,} blocks written in {time.perf_counter() - began_s:.0f} s, {size / 1e9:.1f} GB")
         asyncio.run(death(folder / "many"))
         fill(folder / "before", args.taken_over, with_indexes=False)
-        asyncio.run(takeover(folder / "before", args.taken_over))
+        asyncio.run(build_indexes(folder / "before", args.taken_over))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`python -m bench.databases`: PostgreSQL on mounts, and on the disk below, in turns."""
+"""Compare PostgreSQL on mounts and on the local disk."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _HERE: Final = Path(__file__).parents[1]
 
 
 def measure(folder: Path, log: Path, seconds: int) -> tuple[float, float]:
-    """Seconds that initdb takes, and transactions in a second."""
+    """Return the seconds that initdb takes, and pgbench's transactions per second."""
     folder.mkdir()
     if AS_USER:
         shutil.chown(folder, "postgres")
@@ -31,25 +31,25 @@ def measure(folder: Path, log: Path, seconds: int) -> tuple[float, float]:
         address = ["-h", "127.0.0.1", "-p", str(server.port), "-U", "postgres", "postgres"]
         run_tool("pgbench", "-i", "-q", *address)
         command = [str(BINARIES / "pgbench"), "-c", "4", "-T", str(seconds), *address]
-        said = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+        output = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     finally:
         server.stop()
         shutil.rmtree(folder)
-    found = re.search(r"tps = ([\d.]+)", said)
-    assert found is not None, said
+    found = re.search(r"tps = ([\d.]+)", output)
+    assert found is not None, output
     return made_s, float(found[1])
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.databases", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=3, help="medians are shown")
-    parser.add_argument("--seconds", type=int, default=10, help="of each run of pgbench")
+    parser.add_argument("--rounds", type=int, default=3, help="default: 3")
+    parser.add_argument("--seconds", type=int, default=10, help="length of a pgbench run (default: 10)")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-", dir=_HERE) as name:
         folder = Path(name)
         cluster = Cluster(folder, 3)
         mounts = [Mount(cluster.url, folder / meta, "-o", f"meta={meta}") for meta in ("sync", "local")]
-        places = {"the disk below": folder, **{f"`meta={mount.path.name}`": mount.path for mount in mounts}}
+        places = {"the local disk": folder, **{f"`meta={mount.path.name}`": mount.path for mount in mounts}}
         figures: dict[str, list[tuple[float, float]]] = {place: [] for place in places}
         try:
             cluster.start()

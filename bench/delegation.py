@@ -1,5 +1,4 @@
-"""`python -m bench.delegation`: what it costs that mounts complete names themselves: two of them that take turns in one
-directory, and the memory of one that copies and removes a large tree."""
+"""Measure the costs of metadata write-back: two mounts that share a directory, and memory use for a large tree."""
 
 from __future__ import annotations
 
@@ -20,12 +19,12 @@ _HERE: Final = Path(__file__).parents[1]
 _ROUNDS: Final = 5
 _TURNS: Final = 300
 _PARTS: Final = 4
-"""The tree is copied in so many, and the memory is told behind each."""
+"""The tree is copied in this many parts, and the memory is printed after each."""
 _IN_A_DIRECTORY: Final = 100
 
 
 def take_turns(one: Path, other: Path) -> None:
-    """Both are the same new directory, on two mounts. Each removes the file that the other one has just made."""
+    """Create files on one mount and remove them on the other, alternately. Both paths name one new directory."""
     one.mkdir()
     for number in range(_TURNS):
         (one / str(number)).write_bytes(b"x")
@@ -39,33 +38,33 @@ def measure_turns(pairs: dict[str, list[Mount]]) -> None:
         for meta in pairs if number % 2 else reversed(pairs):
             directories = (mount.path / f"{meta}{number}" for mount in pairs[meta])
             rates[meta].append(_TURNS / timed(partial(take_turns, *directories)))
-    print("| two mounts with | turns in a second | least | most |\n|---|---|---|---|")
+    print("| two mounts with | turns per second | minimum | maximum |\n|---|---|---|---|")
     for meta, found in rates.items():
         print(f"| `meta={meta}` | {statistics.median(found):,.0f} | {min(found):,.0f} | {max(found):,.0f} |")
 
 
 def measure_tree(mount: Mount, part: Path, files: int) -> None:
-    """`part` is made here, on the disk below, with that many files."""
+    """Create `files` local files in `part`, copy them to the mount several times, and remove the copies."""
     for number in range(files):
         directory = part / str(number // _IN_A_DIRECTORY)
         directory.mkdir(parents=True, exist_ok=True)
         (directory / f"file{number}").write_bytes(b"%d" % number * 100)
 
-    def tell(what: str, count: int, *command: str | Path) -> None:
+    def report(what: str, count: int, *command: str | Path) -> None:
         rate = count / timed(partial(subprocess.run, command, check=True))
         print(f"| {what} | {rate:,.0f} | {peak_rss(mount.pid) >> 20} |", flush=True)
 
     tree = mount.path / "tree"
     tree.mkdir()
-    print("\n| | files in a second | the mount's memory at most, MiB |\n|---|---|---|")
+    print("\n| | files per second | peak memory of the mount, MiB |\n|---|---|---|")
     for number in range(1, _PARTS + 1):
-        tell(f"`cp -a`, up to {number * files:,} files", files, "cp", "-a", part, tree / str(number))
-    tell("`rm -rf` of all", _PARTS * files, "rm", "-rf", tree)
+        report(f"`cp -a`, up to {number * files:,} files", files, "cp", "-a", part, tree / str(number))
+    report("`rm -rf` of all", _PARTS * files, "rm", "-rf", tree)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.delegation", description=__doc__)
-    parser.add_argument("--files", type=int, default=200_000, help="of the tree")
+    parser.add_argument("--files", type=int, default=200_000, help="size of the tree (default: 200000)")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-", dir=_HERE) as name:
         folder = Path(name)

@@ -1,4 +1,4 @@
-"""`python -m bench.encryption`: what TLS costs. The same reads of two clusters of one datanode each, in turns."""
+"""Compare downloads with and without TLS, on two clusters of one datanode each."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ROUNDS: Final = 5
 
 
 def large(cluster: Cluster) -> float:
-    """Seconds for the large file, from the datanode itself."""
+    """Return the seconds that downloading the large file from its datanode takes."""
     url = urlsplit(requests.get(f"{cluster.url}fs/large?redirect=false", timeout=60).json()["location"])
     assert url.hostname is not None
     encrypted = url.scheme == "https"
@@ -43,7 +43,7 @@ def large(cluster: Cluster) -> float:
         while count := answer.readinto(buffer):
             size += count
         if size != _LARGE:
-            raise RuntimeError(f"{size} bytes of {_LARGE} came")
+            raise RuntimeError(f"received {size} of {_LARGE} bytes")
 
     try:
         connection.connect()
@@ -53,7 +53,7 @@ def large(cluster: Cluster) -> float:
 
 
 def small(cluster: Cluster) -> float:
-    """Seconds for small files, one after the other on kept connections: a redirect and a file each."""
+    """Return the seconds that sequential downloads of small files take, including their redirects."""
     with HttpNameNode(cluster.url) as dfs:
 
         def read() -> None:

@@ -1,5 +1,4 @@
-"""`python -m bench.exports`: a large file of an export, read over HTTP by several clients at once, and in turns the
-same file from a server that does nothing but sendfile(2)."""
+"""Compare concurrent HTTP downloads of a large file from an export and from a minimal sendfile(2) server."""
 
 from __future__ import annotations
 
@@ -18,10 +17,10 @@ from tests.cluster.real_cluster import Cluster
 
 
 def read(url: str, readers: int) -> None:
-    """By as many programs, which throw it away."""
+    """Download and discard the file with `readers` concurrent curl processes."""
     command = ["curl", "-sfL", "-o", os.devnull, url]
     if any(reader.wait() for reader in [subprocess.Popen(command) for _ in range(readers)]):
-        raise RuntimeError(f"{url} was not read")
+        raise RuntimeError(f"curl could not download {url}")
 
 
 def main() -> None:

@@ -1,7 +1,9 @@
-"""`python -m bench.fsyncs DISK NAME=FOLDER[:PID,PID...] ...`: append of 4 KiB and fsync, side by side.
+"""Compare the latency and CPU time of appending 4 KiB and calling fsync.
 
-Beside them stands what DFS has its disks do for one, done in the folder DISK by this process alone: a synced write
-into a log, and then a synced append. PIDs: the processes that serve the folder. Ratios are to the last folder.
+    python -m bench.fsyncs DISK NAME=DIRECTORY[:PID,...] ...
+
+The PIDs are the processes that serve the directory. Ratios are to the last directory. The baseline does the disk work
+of one DFS append in the directory DISK: a synced overwrite, then a synced append.
 """
 
 from __future__ import annotations
@@ -18,8 +20,7 @@ from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from bench.load import cpu_s, timed
-from bench.sequential import Served
+from bench.load import FileSystem, cpu_s, timed
 
 _PIECE: Final = os.urandom(4096)
 _TIMES: Final = 300
@@ -47,20 +48,21 @@ def disks_alone(stack: ExitStack, disk: Path) -> Callable[[], None]:
     return work
 
 
-def measure(work: Callable[[], None], processes: tuple[int, ...]) -> tuple[float, float]:
-    """Seconds that one takes in the median, and of CPU time in the mean."""
+def measure(work: Callable[[], None], processes: list[int]) -> tuple[float, float]:
+    """Return the median seconds and the mean CPU seconds of one call of `work`."""
     before = cpu_s(*processes)
     seconds = statistics.median(timed(work) for _ in range(_TIMES))
     return seconds, (cpu_s(*processes) - before) / _TIMES
 
 
 def main() -> None:
+    if len(sys.argv) < 3:
+        sys.exit(__doc__)
     with ExitStack() as stack:
-        works: dict[str, tuple[Callable[[], None], tuple[int, ...]]]
-        works = {"the disks' part alone": (disks_alone(stack, Path(sys.argv[1])), (os.getpid(),))}
-        for served in map(Served.parse, sys.argv[2:]):
-            stack.callback(served.file.unlink)
-            file = stack.enter_context(served.file.open("ab", buffering=0))
+        works: dict[str, tuple[Callable[[], None], list[int]]]
+        works = {"the two synced writes alone": (disks_alone(stack, Path(sys.argv[1])), [os.getpid()])}
+        for served in map(FileSystem.parse, sys.argv[2:]):
+            file = stack.enter_context(tempfile.NamedTemporaryFile("ab", buffering=0, dir=served.folder))
             works[served.name] = partial(append, file), served.processes
         found: dict[str, list[tuple[float, float]]] = {name: [] for name in works}
         for _ in range(_ROUNDS):

@@ -1,4 +1,4 @@
-"""A cheap client: raw sockets, prebuilt requests, keep-alive connections. It costs a fraction of the servers."""
+"""A minimal HTTP client with prebuilt requests, which uses far less CPU time than the servers, and timers."""
 
 from __future__ import annotations
 
@@ -27,20 +27,34 @@ class Address(NamedTuple):
         return cls(parts.hostname or "127.0.0.1", parts.port or 80)
 
 
+class FileSystem(NamedTuple):
+    """A directory to measure and the processes that serve it, written as NAME=DIRECTORY[:PID,...]."""
+
+    name: str
+    folder: Path
+    processes: list[int]
+
+    @classmethod
+    def parse(cls, text: str) -> FileSystem:
+        name, _, rest = text.partition("=")
+        folder, _, processes = rest.partition(":")
+        return cls(name, Path(folder), [int(one) for one in processes.split(",") if one])
+
+
 def request(method: str, path: str, body: bytes | None = None, token: str = "") -> bytes:
     length = "" if body is None else f"Content-Length: {len(body)}\r\n"
-    shown = f"Authorization: Bearer {token}\r\n" if token else ""
-    return f"{method} {path} HTTP/1.1\r\nHost: bench\r\n{shown}{length}\r\n".encode() + (body or b"")
+    authorization = f"Authorization: Bearer {token}\r\n" if token else ""
+    return f"{method} {path} HTTP/1.1\r\nHost: bench\r\n{authorization}{length}\r\n".encode() + (body or b"")
 
 
 class Connections:
-    """One client's keep-alive connections, one an address."""
+    """One client's keep-alive connections, one per address."""
 
     def __init__(self) -> None:
         self._open: dict[Address, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = {}
 
-    async def ask(self, address: Address, message: bytes) -> tuple[int, bytes, bytes]:
-        """Status, head and body of the answer."""
+    async def send(self, address: Address, message: bytes) -> tuple[int, bytes, bytes]:
+        """Send a request, and return the response's status, head and body."""
         if address not in self._open:
             self._open[address] = await asyncio.open_connection(*address, limit=CHUNK)
         reader, writer = self._open[address]
@@ -68,20 +82,20 @@ def _location(head: bytes) -> str:
 
 
 def run(address: Address, messages: Sequence[bytes], clients: int) -> float:
-    """Seconds until all messages are answered, shared among so many clients; redirects are followed.
+    """Send the requests from `clients` concurrent clients, following redirects, and return the seconds taken.
 
-    Raises RuntimeError for any answer that is no success.
+    Raises RuntimeError if a request fails.
     """
     todo = list(reversed(messages))
 
     async def client() -> None:
         connections = Connections()
         while todo:
-            status, head, body = await connections.ask(address, todo.pop())
+            status, head, body = await connections.send(address, todo.pop())
             if status == 307:
                 location = _location(head)
                 path = location[location.index("/", 8) :]
-                status, head, body = await connections.ask(Address.of(location), request("GET", path))
+                status, head, body = await connections.send(Address.of(location), request("GET", path))
             if status >= 300:
                 raise RuntimeError((head + body).decode())
         connections.close()
@@ -95,7 +109,7 @@ def run(address: Address, messages: Sequence[bytes], clients: int) -> float:
 
 
 def put_large(address: Address, path: str, block: bytes, count: int) -> float:
-    """Seconds to send a file of `count` times `block`."""
+    """Upload `block` repeated `count` times, and return the seconds taken."""
     started = time.perf_counter()
     connection = http.client.HTTPConnection(*address)
     connection.putrequest("PUT", path)
@@ -112,7 +126,7 @@ def put_large(address: Address, path: str, block: bytes, count: int) -> float:
 
 
 def get_large(url: str, size: int) -> float:
-    """Seconds to receive `size` bytes of a URL that needs no redirect, thrown away as they come."""
+    """Download and discard `size` bytes, and return the seconds taken. Redirects are not followed."""
     parts = urlsplit(url)
     started = time.perf_counter()
     with socket.create_connection(Address.of(url)) as connection:
@@ -120,7 +134,7 @@ def get_large(url: str, size: int) -> float:
         buffer = bytearray(CHUNK)
         received = connection.recv_into(buffer)
         if not buffer.startswith(b"HTTP/1.1 200 "):
-            raise RuntimeError(f"the answer begins with {bytes(buffer[: min(received, 200)])!r}")
+            raise RuntimeError(f"GET failed: {bytes(buffer[: min(received, 200)])!r}")
         head_end = buffer.index(b"\r\n\r\n") + 4
         left = size - (received - head_end)
         while left > 0:
@@ -132,7 +146,7 @@ def get_large(url: str, size: int) -> float:
 
 
 def cpu_s(*processes: int) -> float:
-    """What they have used so far."""
+    """Return the total CPU seconds that these processes have used so far."""
     fields = [Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split() for process in processes]
     return sum(int(one[11]) + int(one[12]) for one in fields) / os.sysconf("SC_CLK_TCK")
 

@@ -1,6 +1,6 @@
-"""`python -m bench.local`: reads of a mount beside a datanode, from the disk itself and over HTTP, and of a plain file.
+"""Compare cold reads on a mount over HTTP, directly from its host's datanode, and of a local file.
 
-In turns. Each time the kernel has forgotten the file, and the mount is a new one.
+Each measurement uses a new mount.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ _ROUNDS: Final = 5
 _READS: Final = 1000
 
 
-def forget(path: Path) -> None:
-    """The kernel has nothing of the file in memory."""
+def evict(path: Path) -> None:
+    """Evict the file from the page cache."""
     descriptor = os.open(path, os.O_RDONLY)
     os.fsync(descriptor)
     os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
@@ -70,9 +70,9 @@ class Bench:
         self.mount.stop()
 
     def through_mount(self, read: Callable[[Path], None], sockets: str) -> tuple[float, float]:
-        """Seconds, and those of CPU time that mount and datanode take."""
+        """Return the seconds taken, and the CPU seconds of the mount and the datanode."""
         for path in self.blocks.glob("*/*"):
-            forget(path)
+            evict(path)
         usual, self.mount.sockets = self.mount.sockets, sockets or self.mount.sockets
         self.mount.start()
         try:
@@ -83,22 +83,22 @@ class Bench:
             self.mount.sockets = usual
             self.mount.stop()
 
-    def plainly(self, read: Callable[[Path], None]) -> float:
-        forget(self.plain)
+    def from_local_file(self, read: Callable[[Path], None]) -> float:
+        evict(self.plain)
         return timed(lambda: read(self.plain))
 
     def measure(self, read: Callable[[Path], None]) -> tuple[float, ...]:
-        """As `print_reads` wants it."""
+        """Return the figures that `print_reads` expects."""
         http, http_cpu = self.through_mount(read, "off")
         disk, disk_cpu = self.through_mount(read, "")
-        return http, disk, self.plainly(read), http_cpu, disk_cpu
+        return http, disk, self.from_local_file(read), http_cpu, disk_cpu
 
 
 def main() -> None:
     rows: tuple[tuple[str, float, Callable[[Path], None]], ...] = (
-        ("in order, MB/s", _SIZE / 1e6, in_order),
-        ("4 KiB all over, 1 thread, reads/s", _READS, lambda path: scattered(path, 1)),
-        ("4 KiB all over, 16 threads, reads/s", _READS, lambda path: scattered(path, 16)),
+        ("sequential, MB/s", _SIZE / 1e6, in_order),
+        ("random 4 KiB, 1 thread, reads/s", _READS, lambda path: scattered(path, 1)),
+        ("random 4 KiB, 16 threads, reads/s", _READS, lambda path: scattered(path, 16)),
     )
     with tempfile.TemporaryDirectory(prefix="bench-", dir=Path(__file__).parents[1]) as name:
         bench = Bench(Path(name))

@@ -1,4 +1,4 @@
-"""What this machine can do without DFS: plain files, LMDB, and a bare aiohttp server of files."""
+"""Baselines without DFS: plain files, LMDB, and a minimal aiohttp file server."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ web.run_app(app, host="127.0.0.1", port=int(sys.argv[1]), access_log=None, print
 
 
 def write_files(folder: Path, names: list[str], block: bytes, count: int) -> None:
-    """Plain files of `count` times `block`, written and fsynced one after the other, and their folder."""
+    """Write and fsync each file in turn, with `block` repeated `count` times, and then fsync the directory."""
     for name in names:
         with (folder / name).open("wb", buffering=0) as file:
             for _ in range(count):
@@ -39,7 +39,7 @@ def write_files(folder: Path, names: list[str], block: bytes, count: int) -> Non
 
 
 def lmdb_commits(folder: Path, commits: int, group: int) -> None:
-    """Durable commits of `group` puts of 8 records each, as a change of the namespace has."""
+    """Run durable commits that each hold `group` changes. A change is 8 records, as in the namespace."""
     with lmdb.open(str(folder), map_size=1 << 30) as env:
         for number in range(commits):
             with env.begin(write=True) as txn:
@@ -48,7 +48,7 @@ def lmdb_commits(folder: Path, commits: int, group: int) -> None:
 
 
 def lmdb_gets(folder: Path, count: int) -> None:
-    """Lookups of 3 records each in a transaction of their own, as a stat has."""
+    """Run `count` read transactions of 3 records each, as a stat does."""
     with lmdb.open(str(folder), map_size=1 << 30) as env:
         for number in range(count):
             with env.begin() as txn:
@@ -64,7 +64,7 @@ def _listens(port: int) -> bool:
 
 @contextlib.contextmanager
 def file_server(folder: Path) -> Iterator[str]:
-    """A bare aiohttp FileResponse over a folder, in a process of its own; its URL."""
+    """Serve a directory with aiohttp's FileResponse in another process, and yield the URL."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     with subprocess.Popen([sys.executable, "-c", _SERVER, str(port), str(folder)]) as process:

@@ -1,7 +1,8 @@
-"""`python -m bench.mdtest [NAME=FOLDER[:PID,...]]...`: names by 1, 8 and 64 threads, each in a directory of its own, as
-`mdtest -u` counts them; on a mount of three datanodes, and in turns with other file systems.
+"""Measure metadata operations with 1, 8 and 64 threads, each in its own directory, like `mdtest -u`.
 
-CPU time is that of mount and namenode together, and of the processes that are named for the others.
+    python -m bench.mdtest [NAME=DIRECTORY[:PID,...]] ...
+
+A DFS mount takes turns with the given file systems. CPU time covers the mount and the namenode, or the given PIDs.
 """
 
 from __future__ import annotations
@@ -14,9 +15,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from bench.load import cpu_s, timed
+from bench.load import FileSystem, cpu_s, timed
 from tests.cluster.real_cluster import Cluster
 from tests.mount.real_mount import Mount
 
@@ -32,20 +33,8 @@ _PHASES: Final[dict[str, Callable[[str], object]]] = {
 }
 
 
-class Side(NamedTuple):
-    name: str
-    folder: Path
-    processes: list[int]
-
-    @classmethod
-    def parse(cls, text: str) -> Side:
-        name, _, rest = text.partition("=")
-        folder, _, processes = rest.partition(":")
-        return cls(name, Path(folder), [int(one) for one in processes.split(",") if one])
-
-
-def measure(side: Side, threads: int) -> Iterator[tuple[str, float, float]]:
-    """Each phase with its seconds, and those of CPU time. It ends with an fsync: nothing is left for the next one."""
+def measure(side: FileSystem, threads: int) -> Iterator[tuple[str, float, float]]:
+    """Yield each phase's name, seconds and CPU seconds. A phase ends with an fsync, so it leaves no work behind."""
     with tempfile.TemporaryDirectory(dir=side.folder) as top, ThreadPoolExecutor(threads) as pool:
         folders = [tempfile.mkdtemp(dir=top) for _ in range(threads)]
         descriptor = os.open(top, os.O_RDONLY)
@@ -60,7 +49,7 @@ def measure(side: Side, threads: int) -> Iterator[tuple[str, float, float]]:
         os.close(descriptor)
 
 
-def compare(sides: list[Side]) -> None:
+def compare(sides: list[FileSystem]) -> None:
     rounds: dict[tuple[str, int, str], list[tuple[float, float]]] = defaultdict(list)
     for number in range(_ROUNDS):
         for threads in _THREADS:
@@ -84,7 +73,9 @@ def main() -> None:
         try:
             cluster.start()
             mount.start()
-            compare([Side("DFS", mount.path, [mount.pid, cluster.namenode.pid]), *map(Side.parse, sys.argv[1:])])
+            compare(
+                [FileSystem("DFS", mount.path, [mount.pid, cluster.namenode.pid]), *map(FileSystem.parse, sys.argv[1:])]
+            )
         finally:
             mount.clean_up()
             cluster.stop()

@@ -1,6 +1,6 @@
-"""`python -m bench.passthrough`: a file that the kernel reads itself, the same one through a mount, and a plain file.
+"""Compare cold reads through a mount, with `-o passthrough`, and of a local file. Needs root.
 
-In any order, and each time with nothing in the kernel's memory; they are opened before. For root.
+The time to open the file is not included.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _READS: Final = 512
 
 
 def in_order(threads: int, descriptor: int) -> None:
-    """Each thread reads a part of its own."""
+    """Read the file sequentially, in one part per thread."""
 
     def read(start: int) -> None:
         buffer = bytearray(1 << 20)
@@ -69,8 +69,7 @@ class Bench:
         wait_until(is_copied, "a copy of the file")
 
     def measure(self, read: Callable[[int], None]) -> tuple[float, ...]:
-        """Seconds through the mount, by the kernel itself, and of the plain file; then the CPU time of the servers that
-        the first two take."""
+        """Return the seconds for the mount, passthrough and the local file, then the CPU seconds of the first two."""
         paths = [*(mount.path / "file" for mount in self.mounts), self.plain]
         processes = [self.cluster.datanodes[0].pid, *(mount.pid for mount in self.mounts)]
         seconds, cpu = [0.0] * 3, [0.0] * 3
@@ -87,17 +86,17 @@ class Bench:
 
 def main() -> None:
     rows: tuple[tuple[str, float, Callable[[int], None]], ...] = (
-        ("in order, MB/s", _SIZE / 1e6, partial(in_order, 1)),
-        ("in order, 16 threads, MB/s", _SIZE / 1e6, partial(in_order, 16)),
-        ("4 KiB all over, 1 thread, reads/s", _READS, partial(scattered, 1)),
-        ("4 KiB all over, 16 threads, reads/s", _READS, partial(scattered, 16)),
+        ("sequential, MB/s", _SIZE / 1e6, partial(in_order, 1)),
+        ("sequential, 16 threads, MB/s", _SIZE / 1e6, partial(in_order, 16)),
+        ("random 4 KiB, 1 thread, reads/s", _READS, partial(scattered, 1)),
+        ("random 4 KiB, 16 threads, reads/s", _READS, partial(scattered, 16)),
     )
     with tempfile.TemporaryDirectory(prefix="bench-", dir=Path(__file__).parents[1]) as name:
         bench = Bench(Path(name))
         try:
             bench.cluster.start()
             bench.fill()
-            print_reads(("the mount", "the kernel"), rows, _ROUNDS, bench.measure)
+            print_reads(("mount", "passthrough"), rows, _ROUNDS, bench.measure)
         finally:
             for mount in bench.mounts:
                 mount.clean_up()

@@ -1,7 +1,7 @@
-"""Commits of a group at its log: three processes with Raft and a store each, and no request, name or inode before that.
+"""Commit rates of the Raft log alone: three processes with a log and a store each, without HTTP requests or files.
 
-As a program this is one of them. It prints a line once it leads, and then answers each line with a number of clients
-and seconds by the commits that those have made in a second.
+Run as a program, this module is one member. It prints a line when it becomes the leader. It then reads lines of
+"CLIENTS SECONDS" and answers each with the commits per second.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Final
 
 import uvloop
 from aiohttp import web
 
+from bench.groups import VALUE
 from dfslib.namenode.group.leading import agreeing
 from dfslib.namenode.group.replica import StoreReplica
 from dfslib.namenode.log.raft.driver import RaftLog
@@ -32,12 +32,11 @@ from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from tests.cluster.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
-VALUE: Final = b"x" * 100
 _keys = count()
 
 
 class LogMembers:
-    """Raises TimeoutError where none of them is elected."""
+    """Starts the three members. Raises TimeoutError if no leader is elected."""
 
     def __init__(self, folder: Path) -> None:
         ports = [str(port) for port in free_ports(3)]
@@ -47,12 +46,12 @@ class LogMembers:
         ready, _, _ = select.select(outputs, [], [], DEADLINE_S)
         if not ready:
             self.close()
-            raise TimeoutError("no member of the log leads")
+            raise TimeoutError("the Raft group elected no leader")
         self._leader = outputs[ready[0]]
         ready[0].readline()
 
     def commits(self, clients: int, seconds: float) -> float:
-        """In a second."""
+        """Return the commits per second."""
         assert self._leader.stdout is not None
         print(clients, seconds, file=self._leader.stdin, flush=True)
         return float(self._leader.stdout.readline())
@@ -63,7 +62,7 @@ class LogMembers:
                 process.kill()
 
 
-async def take_part(folder: Path, port: int, ports: Sequence[int]) -> None:
+async def run_member(folder: Path, port: int, ports: Sequence[int]) -> None:
     peers = [Peer(number, f"http://127.0.0.1:{one}/", f"{one:032x}") for number, one in enumerate(ports, 1)]
     own = peers[ports.index(port)]
     replica = StoreReplica(folder, CLOCK.wall_ns, DISK, EXECUTOR, has_log=True)
@@ -103,4 +102,4 @@ async def _rate(engine: LmdbEngine, clients: int, seconds: float) -> float:
 
 
 if __name__ == "__main__":
-    uvloop.run(take_part(Path(sys.argv[1]), int(sys.argv[2]), [int(port) for port in sys.argv[3:]]))
+    uvloop.run(run_member(Path(sys.argv[1]), int(sys.argv[2]), [int(port) for port in sys.argv[3:]]))

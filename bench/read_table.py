@@ -1,4 +1,4 @@
-"""The table of reads in three ways: a usual one, a quicker one, and that of a plain file."""
+"""The result table of local.py and passthrough.py."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ T = TypeVar("T")
 
 
 def print_reads(
-    ways: tuple[str, str],
+    paths: tuple[str, str],
     rows: Sequence[tuple[str, float, Callable[[T], None]]],
     rounds: int,
     measure: Callable[[Callable[[T], None]], tuple[float, ...]],
 ) -> None:
-    """`rows`: what is read, how much of it, and what reads it. `measure` gives the seconds of the three ways, and the
-    CPU seconds of the first two."""
-    usual, quicker = ways
+    """Print a table that compares two read paths and a local file.
+
+    Each row is a label, the amount read, and the function that reads it. `measure` returns the seconds of the two paths
+    and the local file, followed by the CPU seconds of the two paths.
+    """
+    usual, quicker = paths
     print(f"| what | {usual} | {quicker} | ratio | plain file | ratio to it | CPU s: {usual} / {quicker} |")
     print("|---|---|---|---|---|---|---|")
     for what, amount, read in rows:

@@ -1,7 +1,6 @@
-"""`python -m bench.recovery`: how long it takes until a broken cluster is whole again, in one run.
+"""Measure recovery from datanode failures: refilling an empty volume, and the requests that fail after a SIGKILL.
 
-A datanode with an empty volume, beside a plain copy of the same bytes; a datanode that is killed, as plain clients see
-it. scale.py has a namenode that is killed, and one that has lost all it had.
+scale.py covers namenode failures.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ FILE_BYTES = 4 * MIB
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--mib", type=int, default=1024, help="how much a datanode is filled with (default: 1024)")
+    parser.add_argument("--mib", type=int, default=1024, help="data per datanode (default: 1024)")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
         repair(Path(folder), args.mib)
@@ -43,7 +42,7 @@ def healthy(cluster: Cluster) -> bool:
 
 
 def repair(folder: Path, mib: int) -> None:
-    """MB/s at which an empty volume is filled."""
+    """Print the rate at which an emptied datanode is refilled, and that of plain synced copies."""
     cluster = started(folder / "repair", DFS_DEAD_AFTER="3")
     try:
         data = os.urandom(FILE_BYTES)
@@ -81,7 +80,7 @@ def stored(url: str) -> int:
 
 
 def failover(folder: Path) -> None:
-    """Seconds from SIGKILL of a datanode to the last request that failed, for clients that repeat nothing."""
+    """Kill a datanode under clients that do not retry, and print how many requests fail and for how long."""
     cluster = started(folder / "failover")
     try:
         data = os.urandom(100_000)
@@ -106,11 +105,11 @@ def failover(folder: Path) -> None:
         threads = [threading.Thread(target=client, args=(which,)) for which in range(4)]
         for thread in threads:
             thread.start()
-        wait_until(lambda: done[0] > 100, "the clients are at work")
+        wait_until(lambda: done[0] > 100, "the clients are running")
         killed = time.perf_counter()
         cluster.datanodes[0].kill()
         count = done[0]
-        wait_until(lambda: done[0] > count + 1000, "the clients have gone on", 120)
+        wait_until(lambda: done[0] > count + 1000, "the clients have sent 1,000 more requests", 120)
         stop.set()
         for thread in threads:
             thread.join()

@@ -1,6 +1,6 @@
-"""`python -m bench.scale`: a namenode with millions of files, beside one that has a single file.
+"""Measure a namenode with millions of files: start, lookups, checkpoints and restore.
 
-The files are written straight into the store of a stopped cluster: copies of one small file, a thousand in a directory.
+The files are written directly into the store of a stopped cluster, as copies of one small file, 1,000 per directory.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ CLIENTS: Final = 16
 _BATCH: Final = 1_000_000
 _LOOKUPS: Final = 1000
 _MAP_LOCKED: Final = 0x2000
-"""Of mmap(2)."""
+"""The mmap(2) flag."""
 _TURNS: Final = 10
 _WORK_S: Final = 30.0
-_PATIENCE_S: Final = 3600.0
+_TIMEOUT_S: Final = 3600.0
 _names = itertools.count()
 
 
@@ -52,7 +52,7 @@ def path_of(number: int) -> str:
 
 
 def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
-    """The keys that so many copies of `/seed` add or change, each kind in its order."""
+    """Return the keys and values that `files` copies of `/seed` add or change, sorted within each kind of key."""
     root, seed = records.get_attr(txn, ROOT), lookup.find(txn, lookup.TreePath([b"seed"]))
     chunk = records.get_chunk(txn, seed.ino, 0)
     block, totals = chunk[0].block, records.get_totals(txn)
@@ -89,7 +89,7 @@ def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
 
 
 def fill(folder: Path, files: int) -> None:
-    """As commits of the store's last run, so that nothing tells it from one that clients have filled."""
+    """Add the files to the store, and update its hash chain as if clients had committed them."""
     with lmdb.open(str(folder), map_size=1 << 37, sync=False) as env:
         with env.begin() as txn:
             seeded = LmdbTxn(txn)
@@ -104,8 +104,8 @@ def fill(folder: Path, files: int) -> None:
         env.sync(True)
 
 
-class Waits(NamedTuple):
-    """Of requests: how many in a second, and seconds that half of them and 99 of 100 took at most."""
+class Latencies(NamedTuple):
+    """The request rate, and the median and 99th percentile of the latency."""
 
     rate: float
     median_s: float
@@ -115,18 +115,18 @@ class Waits(NamedTuple):
         return f"{self.rate:,.0f}/s, median {self.median_s * 1e3:.1f} ms, p99 {self.p99_s * 1e3:.1f} ms"
 
 
-def work(cluster: Cluster, files: int, goes_on: Callable[[], bool]) -> Waits:
-    """Each client looks three files up, and makes a directory beside the last one."""
+def work(cluster: Cluster, files: int, keep_running: Callable[[], bool]) -> Latencies:
+    """Run clients while `keep_running()` is true. Each repeatedly looks up three files and creates a directory."""
     address, waits = Address.of(cluster.url), []
 
     async def client() -> None:
         connections = Connections()
-        while goes_on():
+        while keep_running():
             paths = [path_of(random.randrange(files)) for _ in range(3)]
             made = request("POST", f"{paths[-1]}-{next(_names)}?op=mkdir", b"")
             for message in (*(request("HEAD", path) for path in paths), made):
                 began_s = time.perf_counter()
-                status, head, _ = await connections.ask(address, message)
+                status, head, _ = await connections.send(address, message)
                 assert status < 300, head
                 waits.append(time.perf_counter() - began_s)
         connections.close()
@@ -137,11 +137,11 @@ def work(cluster: Cluster, files: int, goes_on: Callable[[], bool]) -> Waits:
     began_s = time.perf_counter()
     uvloop.run(all_clients())
     shares = statistics.quantiles(waits, n=100)
-    return Waits(len(waits) / (time.perf_counter() - began_s), shares[49], shares[98])
+    return Latencies(len(waits) / (time.perf_counter() - began_s), shares[49], shares[98])
 
 
 def lookups(cluster: Cluster, files: int) -> str:
-    """In turns with a namenode that has one file: the machine's speed drifts by more than the two differ."""
+    """Compare the CPU time of lookups with that of a namenode with one file, in turns."""
     empty = Cluster(Path(tempfile.mkdtemp(dir=cluster.folder)), 3)
     used_s, before = {cluster: 0.0, empty: 0.0}, cold_pages(cluster)
     try:
@@ -163,12 +163,12 @@ def lookups(cluster: Cluster, files: int) -> str:
 
 
 def cold_pages(cluster: Cluster) -> int:
-    """How often the namenode has waited for a page from the disk (`majflt` in proc_pid_stat(5))."""
+    """Return the namenode's number of major page faults (`majflt` in proc_pid_stat(5))."""
     return int(Path(f"/proc/{cluster.namenode.pid}/stat").read_text().rpartition(")")[2].split()[9])
 
 
 def cold_page_us(store: Path) -> float:
-    """Drop what the kernel can of a store from its cache; the CPU time that it then takes to read one page of a map."""
+    """Evict the store from the page cache, and return the CPU microseconds that reading one mapped page takes."""
     with store.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as pages:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         pages.madvise(mmap.MADV_RANDOM)
@@ -180,7 +180,7 @@ def cold_page_us(store: Path) -> float:
 
 
 def cached_lookups(cluster: Cluster, files: int, store: Path) -> str:
-    """The store is locked into memory meanwhile: some machines drop pages that they have just read."""
+    """Measure lookups with the store locked into memory, because some machines evict pages soon after reading them."""
     with store.open("rb") as file:
         try:
             pages = mmap.mmap(file.fileno(), 0, flags=mmap.MAP_SHARED | _MAP_LOCKED, prot=mmap.PROT_READ)
@@ -191,7 +191,7 @@ def cached_lookups(cluster: Cluster, files: int, store: Path) -> str:
 
 
 def seconds_to_serve(cluster: Cluster, path: str) -> float:
-    """From the start of the namenode until a file can be read."""
+    """Start the namenode, and return the seconds until a file can be read."""
 
     def reads() -> bool:
         try:
@@ -201,12 +201,12 @@ def seconds_to_serve(cluster: Cluster, path: str) -> float:
 
     began_s = time.perf_counter()
     cluster.namenode.start()
-    wait_until(reads, "a file can be read", _PATIENCE_S, pause_s=0.2)
+    wait_until(reads, "a file can be read", _TIMEOUT_S, pause_s=0.2)
     return time.perf_counter() - began_s
 
 
 def anonymous_mib(cluster: Cluster) -> int:
-    """The map of the store counts as resident, too, and is no memory of the process."""
+    """Return the namenode's anonymous memory. RSS would also count the mapped store."""
     status = Path(f"/proc/{cluster.namenode.pid}/status").read_text()
     return int(status.partition("RssAnon:")[2].split()[0]) >> 10
 
@@ -216,7 +216,7 @@ def store_mib(folder: Path) -> int:
 
 
 def restore(cluster: Cluster, files: int) -> str:
-    """The namenode is killed, and starts without its folder."""
+    """Kill the namenode, delete its directory, and measure the restore from the datanodes."""
     folder = Path(cluster.namenode.env["DFS_DB_PATH"])
     cluster.namenode.kill()
     shutil.rmtree(folder)
@@ -248,31 +248,31 @@ def measure(cluster: Cluster, files: int) -> None:
     print(f"{files:,} files written in {time.perf_counter() - began_s:.0f} s: {store_mib(folder):,} MiB")
     print(f"start: {seconds_to_serve(cluster, last):.1f} s")
     began_s = time.perf_counter()
-    wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
+    wait_until(lambda: checkpoints() - before, "a datanode has a checkpoint", _TIMEOUT_S, pause_s=1.0)
     (made,) = checkpoints() - before
     print(f"checkpoint of {made.stat().st_size >> 20} MiB on a datanode after {time.perf_counter() - began_s:.0f} s")
     page_us = cold_page_us(folder / DATA)
     print(f"lookups, cold: {lookups(cluster, files)}; one cold page alone: {page_us:.0f} µs")
     print("lookups, cached:", cached_lookups(cluster, files, folder / DATA))
-    wait_until(is_followed, "a datanode follows the log", _PATIENCE_S)
+    wait_until(is_followed, "a datanode follows the log", _TIMEOUT_S)
     began_s = time.perf_counter()
     print(f"{CLIENTS} clients: {work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S)}")
     print(f"RssAnon: {anonymous_mib(cluster)} MiB")
     cluster.namenode.kill()
     before = checkpoints()
     print(f"start after SIGKILL: {seconds_to_serve(cluster, last):.1f} s")
-    wait_until(is_followed, "a datanode follows the log", _PATIENCE_S)
+    wait_until(is_followed, "a datanode follows the log", _TIMEOUT_S)
     began_s = time.perf_counter()
-    beside = work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S and checkpoints() <= before)
-    print(f"{CLIENTS} clients beside the checkpoint of that start: {beside}; the store has {store_mib(folder):,} MiB")
-    print("restore, with the journals of these clients:", restore(cluster, files))
-    wait_until(lambda: checkpoints(epoch=1), "a datanode has a checkpoint", _PATIENCE_S, pause_s=1.0)
+    during = work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S and checkpoints() <= before)
+    print(f"{CLIENTS} clients during a checkpoint: {during}; the store has {store_mib(folder):,} MiB")
+    print("restore of a checkpoint and the log after it:", restore(cluster, files))
+    wait_until(lambda: checkpoints(epoch=1), "a datanode has a checkpoint", _TIMEOUT_S, pause_s=1.0)
     print("restore of a checkpoint alone:", restore(cluster, files))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--thousands", type=int, default=20_000, help="of files (default: 20,000, some 10 GB of disk)")
+    parser.add_argument("--thousands", type=int, default=20_000, help="thousands of files (default: 20000, 10 GB)")
     files = parser.parse_args().thousands * IN_DIRECTORY
     with tempfile.TemporaryDirectory(prefix="bench-", dir=Path.cwd()) as folder:
         cluster = Cluster(Path(folder), 3, **AT_ONCE)

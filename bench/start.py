@@ -1,4 +1,4 @@
-"""`python -m bench.start`: CPU time of a short command, or until it says what is wrong, beside `import requests`."""
+"""Measure the CPU time of short commands and usage errors, relative to `python -c 'import requests'`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _ROUNDS = 20
 
 
 class Start(NamedTuple):
-    """Medians. `ratio`: to what importing requests takes."""
+    """A command's median CPU time, and its ratio to that of importing requests."""
 
     command: str
     cpu_ms: float
@@ -36,7 +36,7 @@ class Start(NamedTuple):
 
 
 def run(url: str) -> list[Start]:
-    """In turns, so that a drift of the machine hits all alike. `url`: of a cluster, where `/start` is made."""
+    """Create `/start` in the cluster at `url`, and measure the commands in turns."""
     namenode = HttpNameNode(url)
     namenode.mkdir("/start", parents=True)
     namenode.write_text("/start/file", "a line\n")
@@ -49,8 +49,8 @@ def run(url: str) -> list[Start]:
         for name, command in commands.items():
             spent[name].append(_cpu_ms(command, environment))
     medians = {name: statistics.median(figures) for name, figures in spent.items()}
-    beside = next(iter(medians.values()))
-    return [Start(name, figure, figure / beside) for name, figure in medians.items()]
+    baseline = next(iter(medians.values()))
+    return [Start(name, figure, figure / baseline) for name, figure in medians.items()]
 
 
 def _cpu_ms(command: Sequence[str], environment: dict[str, str]) -> float:

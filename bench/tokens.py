@@ -1,5 +1,4 @@
-"""`python -m bench.tokens`: what clients' tokens cost. The same requests to two clusters of one datanode each, of which
-one asks for tokens, in short turns."""
+"""Compare requests with and without tokens, on two clusters of one datanode each."""
 
 from __future__ import annotations
 
@@ -21,14 +20,14 @@ _CLIENTS: Final = 4
 
 
 class Client(NamedTuple):
-    """`token`: empty where none is asked for."""
+    """A client of one cluster. `token` is empty if the cluster requires none."""
 
     name: str
     cluster: Cluster
     token: str = ""
 
-    def ask(self, method: str) -> tuple[float, float]:
-        """Requests a second, and the servers' CPU time for each, in microseconds."""
+    def measure(self, method: str) -> tuple[float, float]:
+        """Return the requests per second, and the servers' CPU microseconds per request."""
         paths = [f"/fs/d/{number % _FILES}" for number in range(_REQUESTS)]
         messages = [request(method, path, token=self.token) for path in paths]
         processes = [server.pid for server in self.cluster.servers]
@@ -44,8 +43,8 @@ def fill(dfs: HttpNameNode) -> None:
 
 
 def compare(what: str, method: str, clients: list[Client]) -> None:
-    """Each turn is compared with the one beside it: others use the machine, too."""
-    turns = [[client.ask(method) for client in clients] for _ in range(_TURNS)]
+    """Print each client's figures, with ratios to the first client's figures from the same turn."""
+    turns = [[client.measure(method) for client in clients] for _ in range(_TURNS)]
     for number, client in enumerate(clients):
         rate = statistics.median(turn[number][0] for turn in turns)
         ratio = statistics.median(turn[number][0] / turn[0][0] for turn in turns)
@@ -63,18 +62,18 @@ def main() -> None:
                 folder.mkdir()
                 clusters.append(Cluster(folder, 1, **AT_ONCE | {"DFS_MIN_REPLICAS": "1"}))
                 clusters[-1].start()
-            without, asking = clusters
+            without, protected = clusters
             with HttpNameNode(without.url) as dfs:
                 fill(dfs)
-            with HttpNameNode(asking.url) as dfs:
+            with HttpNameNode(protected.url) as dfs:
                 fill(dfs)
                 dfs.chmod("/d", 0o755)
                 bound = dfs.create_token("/d", rights="ro", uid=1000).token
                 whole = dfs.create_token(rights="rw").token
             clients = [
                 Client("no token", without),
-                Client("a token for all", asking, whole),
-                Client("a token for a directory and a user", asking, bound),
+                Client("an unscoped token", protected, whole),
+                Client("a token for a directory and a user", protected, bound),
             ]
             compare("stat", "HEAD", clients)
             compare("GET 4 KiB", "GET", clients)

@@ -35,7 +35,7 @@ def make_tree(top: Path, files: int) -> None:
 
 
 def measure(name: str, command: Sequence[str], files: int, servers: Sequence[int], env: Mapping[str, str]) -> None:
-    """`servers`: their process ids, the namenode's first."""
+    """Run a command and print its rate and cost. `servers` are process ids, the namenode's first."""
     began_s, before_s, namenode_kib = time.perf_counter(), cpu_s(*servers), 0
     pid = os.posix_spawnp(command[0], command, {**os.environ, **env})
     while not (ended := os.wait4(pid, os.WNOHANG))[0]:

@@ -1,4 +1,4 @@
-"""`python -m bench.waiting`: how long one client's HEAD takes while another one has the namenode do much."""
+"""Measure the latency of one client's HEAD requests while another client keeps the namenode busy."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ LOCKS = 4000
 OPENS = 100_000
 HEADS = 500
 _WINDOW = 256
-"""Requests of a session that are under way at a time."""
+"""The number of concurrent requests in a session."""
 _PAUSE_S = 0.01
 _FIRST_BYTE = {"Range": "bytes=0-0"}
 
 
 @dataclass(frozen=True)
 class Wait:
-    """Of HEAD requests, one after the other, while a load was on: milliseconds."""
+    """The latencies of sequential HEAD requests during one load."""
 
     load: str
     took_s: float
@@ -49,8 +49,8 @@ class Wait:
     worst_ms: float
 
 
-def _ask_again_and_again(address: Address, pipe: Connection) -> None:
-    """In a process of its own, until something comes through the pipe; then the seconds of each."""
+def _probe(address: Address, pipe: Connection) -> None:
+    """Send HEAD requests until a message arrives on the pipe, then send back their durations in seconds."""
     took: list[float] = []
     pipe.send(None)
     while not pipe.poll(_PAUSE_S) or not took:
@@ -66,12 +66,10 @@ def _ask_again_and_again(address: Address, pipe: Connection) -> None:
 def measure(address: Address, name: str, load: Callable[[], object]) -> Wait:
     here, there = multiprocessing.Pipe()
     # Forked: a new interpreter would not find this module, since the checkout is not in its path.
-    prober = multiprocessing.get_context("fork").Process(
-        target=_ask_again_and_again, args=(address, there), daemon=True
-    )
+    prober = multiprocessing.get_context("fork").Process(target=_probe, args=(address, there), daemon=True)
     prober.start()
-    there.close()  # so nobody waits for a prober that has died
-    here.recv()  # it begins
+    there.close()  # so that recv() fails if the prober dies
+    here.recv()  # wait until it has started
     started = time.perf_counter()
     load()
     seconds = time.perf_counter() - started
@@ -85,7 +83,7 @@ def measure(address: Address, name: str, load: Callable[[], object]) -> Wait:
 
 
 def session(url: str, operations: Sequence[wire.Operation], *, ahead: int = _WINDOW) -> wire.Answer:
-    """Have a mount's session do all of these, `ahead` of them under way at a time; the last answer."""
+    """Run the operations in a mount session, `ahead` at a time, and return the last answer."""
 
     async def run() -> wire.Answer:
         async with aiohttp.ClientSession() as http, http.ws_connect(f"{url}session", max_msg_size=0) as socket:
@@ -118,7 +116,7 @@ def _create(url: str, name: bytes, kind: FileType) -> InodeId:
     return result.attr.ino
 
 
-def _heads_without_end(address: Address) -> None:
+def _send_incomplete_headers(address: Address) -> None:
     with ExitStack() as held:
         for _ in range(HEADS):
             connection = held.enter_context(socket.create_connection(address))
@@ -127,13 +125,13 @@ def _heads_without_end(address: Address) -> None:
 
 
 def loads(url: str, entries: int) -> Iterator[tuple[str, Callable[[], object]]]:
-    """What each of them needs is there when it is its turn."""
+    """Yield each load with its name. A load may depend on files that earlier ones created."""
 
     def get(path: str) -> Callable[[], object]:
         return lambda: requests.get(url + path, timeout=300).content
 
     def delete() -> None:
-        """It is answered at once, and the namenode goes on with it."""
+        """Delete the tree, and wait until the namenode has finished in the background."""
         requests.delete(f"{url}fs/waiting?recursive=true", timeout=300).raise_for_status()
         wait_until(lambda: count_files() <= others, "the files are deleted", 600, 0.2)
 
@@ -154,12 +152,12 @@ def loads(url: str, entries: int) -> Iterator[tuple[str, Callable[[], object]]]:
         wire.Write(ino, [wire.Piece(2 * (start + number), b"x") for number in range(1000)], False, True)
         for start in range(0, EXTENTS, 1000)
     ]
-    yield f"a file of {EXTENTS:,} pieces is written", lambda: session(url, writes, ahead=1)
+    yield f"a file of {EXTENTS:,} extents written", lambda: session(url, writes, ahead=1)
     yield "its layout", lambda: requests.get(f"{url}fs/pieces", headers=_FIRST_BYTE, timeout=300).raise_for_status()
     locks = [wire.SetLock(ino, number, 1, 2 * number, 2 * number) for number in range(LOCKS)]
     yield f"{LOCKS:,} locks on a file", lambda: session(url, locks)
-    yield f"{OPENS:,} requests sent in advance", lambda: session(url, [wire.Open(ROOT)] * OPENS, ahead=OPENS // 10)
-    yield f"{HEADS} requests whose heads never end", lambda: _heads_without_end(Address.of(url))
+    yield f"{OPENS:,} requests pipelined", lambda: session(url, [wire.Open(ROOT)] * OPENS, ahead=OPENS // 10)
+    yield f"{HEADS} requests with incomplete headers", lambda: _send_incomplete_headers(Address.of(url))
 
 
 def run(cluster: Cluster, entries: int = ENTRIES) -> list[Wait]:
@@ -167,7 +165,7 @@ def run(cluster: Cluster, entries: int = ENTRIES) -> list[Wait]:
 
 
 def table(waits: Sequence[Wait]) -> Table:
-    made = Table("while another client has", "s", "HEAD, ms", "p99, ms", "at worst, ms")
+    made = Table("load", "s", "HEAD, ms", "p99, ms", "at worst, ms")
     for wait in waits:
         made.add_row(wait.load, *(f"{one:.1f}" for one in (wait.took_s, wait.median_ms, wait.p99_ms, wait.worst_ms)))
     return made
@@ -175,7 +173,7 @@ def table(waits: Sequence[Wait]) -> Table:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.waiting", description=__doc__)
-    parser.add_argument("--entries", type=int, default=ENTRIES, help="files that are made, listed, checked and deleted")
+    parser.add_argument("--entries", type=int, default=ENTRIES, help="number of files (default: 40000)")
     entries = parser.parse_args().entries
     with tempfile.TemporaryDirectory(prefix="bench-") as name:
         cluster = Cluster(Path(name), 3)

@@ -44,6 +44,8 @@ class Mount:
         self.process: subprocess.Popen[bytes] | None = None
         self.sockets = str(LOCAL_SOCKETS)
         """Where it looks for datanodes of this host; "off": nowhere."""
+        self.sources = ROOT
+        """The build that it runs."""
         self.command_prefix: list[str] = []
         """What the process is started through."""
 
@@ -51,7 +53,7 @@ class Mount:
         if not self.mounted:
             self.path.mkdir(exist_ok=True)
         before = self._times_mounted()
-        command = [sys.executable, str(ROOT / "dfs.py"), "-f", *self.arguments, str(self.path), self.url]
+        command = [sys.executable, str(self.sources / "dfs.py"), "-f", *self.arguments, str(self.path), self.url]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self.command_prefix, *command],
