@@ -130,7 +130,7 @@ def main() -> None:
                 rates = [[way(clients, args.seconds) for way in ways] for _ in range(args.rounds)]
                 print(clients, rates, flush=True)
                 of_etcd, whole, at_log, limit = map(statistics.median, zip(*rates, strict=True))
-                row(f"commits/s, {clients} clients", (whole, of_etcd))
+                row(f"commits/s, concurrency {clients}", (whole, of_etcd))
                 row("  the DFS log alone", (at_log, of_etcd))
                 row("  minimal Python processes", (limit, of_etcd))
         ends = [[failover(peers) for peers in both] for _ in range(args.ends)]

@@ -1,4 +1,4 @@
-"""Uploads in resumable parts, so that the time and size limits of proxies do not matter (docs/protocol.md).
+"""Uploads in resumable parts, so that the time and size limits of proxies do not matter (docs/http-api.md).
 
 A part is a chunked request that ends at a size limit or after PART_S, whichever comes first. Once the link has proved
 fast, parts announce their length instead, because chunked encoding doubles the CPU time of the client. A 413

@@ -1,4 +1,4 @@
-"""JSON bodies of the HTTP interface. Field names are the interface: docs/protocol.md lists them."""
+"""JSON bodies of the HTTP interface. Field names are the interface: /openapi.json lists them."""
 
 from __future__ import annotations
 

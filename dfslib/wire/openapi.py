@@ -40,7 +40,7 @@ def document() -> dict[str, Any]:
             "title": "DFS",
             "version": VERSION,
             "description": "The namenode. A file's bytes are at a datanode, to which it redirects. "
-            f"Errors have the codes of docs/protocol.md, with the statuses {', '.join(sorted(errors))}.",
+            f"Errors have the codes of docs/http-api.md, with the statuses {', '.join(sorted(errors))}.",
         },
         "servers": [{"url": "./"}],
         "paths": paths,

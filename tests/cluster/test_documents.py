@@ -212,7 +212,7 @@ def test_links_lead_somewhere(document: Path) -> None:
 
 
 @pytest.mark.smoke
-def test_the_protocol_lists_every_error_with_its_status() -> None:
-    rows = (ROOT / "docs" / "protocol.md").read_text().splitlines()
+def test_the_http_api_lists_every_error_with_its_status() -> None:
+    rows = (ROOT / "docs" / "http-api.md").read_text().splitlines()
     for code, error in error_classes().items():
         assert any(row.startswith(f"| {error.http_status} |") and f"`{code}`" in row for row in rows), code

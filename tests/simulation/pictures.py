@@ -114,7 +114,7 @@ def _tree_of(records: dict[bytes, bytes]) -> Tree:
 
 
 class Picture:
-    """What is at a prefix and below it, for somebody who lists it only where docs/protocol.md says so.
+    """What is at a prefix and below it, for somebody who lists it only where docs/http-api.md says so.
 
     Its listings are those of their position, as no true one is: so each event has to fit, and none may be missing.
     """
