@@ -11,18 +11,18 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.progress_bar import progress_bar
 from dfslib.cli.sizes import human
-from dfslib.cli.status import moment
+from dfslib.cli.status import format_time
 from dfslib.client.special_files import is_special, resolved
 
 if TYPE_CHECKING:
     from dfslib.client.results import BackupInfo
 
 
-def described(backup: BackupInfo) -> str:
+def describe_backup(backup: BackupInfo) -> str:
     """Summarize a backup in one line: `1,234 files as of 2026-12-20 03:00:00, commit 5678 of cluster 3f2a…, 60K`."""
     files = "1 file" if backup.files == 1 else f"{backup.files:,} files"
     commit = f"commit {backup.commit} of cluster {backup.cluster_id}"
-    return f"{files} as of {moment(backup.time)}, {commit}, {human(backup.bytes)}"
+    return f"{files} as of {format_time(backup.time)}, {commit}, {human(backup.bytes)}"
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -42,7 +42,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json({name: value for name, value in backup.as_json().items() if name != "newer"})
     elif not (to_output or invocation.quiet):
-        invocation.line(f"{invocation.name(args.file)}: {described(backup)}")
+        invocation.line(f"{invocation.name(args.file)}: {describe_backup(backup)}")
 
 
 COMMAND = Command(

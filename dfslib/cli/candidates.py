@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Final
 
 from dfslib.cli.arguments import local_name, local_path
+from dfslib.cli.command_line import add_common, build_parser, skip_leading_options
 from dfslib.cli.commands import ALIASES, COMMANDS
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.parsers import Parser, subparser
 from dfslib.cli.paths import SCHEME, either_path, remote_path
-from dfslib.cli.profiles import namenode_url, place, read
-from dfslib.cli.reading import add_common, build_parser, from_the_first_word
+from dfslib.cli.profiles import namenode_url, profiles_path, read
 from dfslib.config import ConfigError
 
 MAX_CANDIDATES: Final = 1000
@@ -76,7 +76,7 @@ def joined(words: Sequence[str]) -> list[str]:
 
 
 def _found(before: list[str], word: str) -> list[str]:
-    named = from_the_first_word(before)
+    named = skip_leading_options(before)
     if not named:
         names = sorted(listed.name for listed in COMMANDS if listed.name.startswith(word))
         return names or _candidates(build_parser(""), before, word)
@@ -110,7 +110,7 @@ def _candidates(parser: argparse.ArgumentParser, before: Sequence[str], word: st
         if action.choices is not None:
             found += [str(choice) for choice in action.choices if str(choice).startswith(word)]
         elif action.dest == "profile":
-            found += [name for name in read(place(os.environ)).urls if name.startswith(word)]
+            found += [name for name in read(profiles_path(os.environ)).urls if name.startswith(word)]
         for kind, paths in _PATHS.items():
             if action.type is kind:
                 with contextlib.suppress(OSError):  # the path may exist only locally or only in DFS

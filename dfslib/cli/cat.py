@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dfslib.cli.arguments import byte_range
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.client.parallel import Tally
 
 
@@ -54,7 +54,7 @@ def write_out(
             with invocation.reporting():
                 shutil.copyfileobj(sys.stdin.buffer, invocation)
             continue
-        for path in existing(invocation, [word]):
+        for path in expand_for_read(invocation, [word]):
             with invocation.reporting():
                 invocation.namenode.cat(path, output, start=start, end=end)
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import remote_path, to_change
+from dfslib.cli.paths import expand_for_write, remote_path
 from dfslib.cli.subtree import subtree
 
 IMMUTABLE: Final = "trusted.dfs.immutable"
@@ -27,7 +27,7 @@ def _rewrite(words: list[str]) -> list[str]:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    for path in to_change(invocation, args.paths, whole=args.recursive):
+    for path in expand_for_write(invocation, args.paths, whole=args.recursive):
         with invocation.reporting():
             if not args.recursive:
                 _change(invocation, path, args.change)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.cli.progress_bar import progress_bar
 from dfslib.cli.sizes import human
 from dfslib.client.parallel import Tally, run_all
@@ -60,7 +60,7 @@ def _files(invocation: Invocation, path: str) -> Iterator[tuple[str, FileInfo]]:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     found: dict[str, FileInfo] = {}
-    for path in existing(invocation, args.paths, whole=True):
+    for path in expand_for_read(invocation, args.paths, whole=True):
         with invocation.reporting():
             found.update(_files(invocation, path))
     with progress_bar(invocation, "check") as progress:

@@ -9,7 +9,7 @@ from typing import Final
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.modes import mode_change
-from dfslib.cli.paths import remote_path, to_change
+from dfslib.cli.paths import expand_for_write, remote_path
 from dfslib.cli.subtree import subtree
 from dfslib.client.owners import own_umask
 
@@ -34,7 +34,7 @@ def _rewrite(words: list[str]) -> list[str]:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     umask = own_umask()
-    for path in to_change(invocation, args.paths, whole=args.recursive):
+    for path in expand_for_write(invocation, args.paths, whole=args.recursive):
         with invocation.reporting():
             if not args.recursive:
                 info = invocation.namenode.stat(path)

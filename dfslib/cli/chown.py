@@ -6,7 +6,7 @@ import argparse
 
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import remote_path, to_change
+from dfslib.cli.paths import expand_for_write, remote_path
 from dfslib.cli.subtree import subtree
 from dfslib.model import ID_MAX
 
@@ -48,7 +48,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     uid, gid = args.owner
-    for path in to_change(invocation, args.paths, whole=args.recursive):
+    for path in expand_for_write(invocation, args.paths, whole=args.recursive):
         with invocation.reporting():
             if not args.recursive:
                 invocation.namenode.chown(path, uid, gid, follow_symlinks=not args.no_dereference)

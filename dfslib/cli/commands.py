@@ -93,7 +93,7 @@ COMMANDS: Final = (
     Listed("lsattr", "show which files are immutable"),
     Listed("setrep", "set the number of replicas of files"),
     Listed("completion", "print a shell completion script"),
-    Listed("profile", "manage named namenode addresses for --profile", "keep_profiles"),
+    Listed("profile", "manage named namenode addresses for --profile"),
     Listed("balance", "show the progress of disk rebalancing"),
     Listed("drain", "move a datanode's blocks elsewhere so that it can be removed"),
     Listed("forget", "remove a permanently stopped datanode from the cluster"),
@@ -114,7 +114,7 @@ ALIASES: Final = (
     Listed("upload", "upload files and directories (alias of put)"),
     Listed("download", "download files and directories (alias of get)"),
     Listed("delete", "remove files, and directories with -r (alias of rm)", "rm"),
-    Listed("master", "explain how to run a namenode", "other_servers"),
-    Listed("volume", "explain how to run a datanode", "other_servers"),
+    Listed("master", "explain how to run a namenode", "server_aliases"),
+    Listed("volume", "explain how to run a datanode", "server_aliases"),
 )
 """Commands that work but are not listed in the help."""

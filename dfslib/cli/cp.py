@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
-from dfslib.cli.destinations import places, remote_is_directory, remote_source_is_directory
+from dfslib.cli.destinations import destination_pairs, remote_is_directory, remote_source_is_directory
 from dfslib.cli.get import download_pairs
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import SidedPath, beside_local, either_path, explained, to_change
+from dfslib.cli.paths import SidedPath, classify_paths, either_path, expand_for_write, with_local_hint
 from dfslib.cli.put import put_data, upload_pairs
 from dfslib.cli.transferring import add_archive_argument, add_transfer_arguments, counting, transferring
 from dfslib.client.parallel import Tally
@@ -35,7 +35,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     args.recursive |= args.archive
-    sources, destination = two_sides(invocation, args.sources, args.destination)
+    sources, destination = classify_arguments(invocation, args.sources, args.destination)
     if sources[0].is_remote and destination.is_remote:
         _copy_within(args, invocation, [source.path for source in sources], destination.path)
     elif [source.path for source in sources] == ["-"]:
@@ -43,62 +43,64 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     elif destination.path == "-" and not destination.is_remote:
         write_out([source.path for source in sources], invocation, rate_bytes_s=args.bwlimit)
     else:
-        pairs = pairs_across(invocation, sources, destination, recursive=args.recursive)
+        pairs = transfer_pairs(invocation, sources, destination, recursive=args.recursive)
         with transferring(invocation, "cp", args) as transfer:
             options = transfer.options._replace(recursive=args.recursive, keep_modes=args.recursive)
-            transfer.add(copy_across(invocation, pairs, options, to_remote=destination.is_remote))
+            transfer.add(transfer_files(invocation, pairs, options, to_remote=destination.is_remote))
 
 
-def two_sides(invocation: Invocation, sources: Sequence[str], destination: str) -> tuple[list[SidedPath], SidedPath]:
+def classify_arguments(
+    invocation: Invocation, sources: Sequence[str], destination: str
+) -> tuple[list[SidedPath], SidedPath]:
     """Classify the sources and destination as local or in DFS. Raises SystemExit if the sources are mixed."""
-    *found, place = beside_local([*sources, destination])
+    *found, target = classify_paths([*sources, destination])
     if any(source.is_remote != found[0].is_remote for source in found):
         invocation.complain("some sources are local and some are in DFS: use a separate command for each kind")
         raise SystemExit(2)
-    return found, place
+    return found, target
 
 
-def pairs_across(
+def transfer_pairs(
     invocation: Invocation, sources: Sequence[SidedPath], destination: SidedPath, *, recursive: bool
 ) -> list[tuple[str, str]]:
     """Return (source, destination path) pairs for an upload or a download. Raises OSError."""
     paths = [source.path for source in sources]
     if destination.is_remote:
         uploads = upload_pairs(invocation, paths, destination.path, recursive=recursive)
-        return [(source, os.fsdecode(place)) for source, place in uploads]
+        return [(source, os.fsdecode(target)) for source, target in uploads]
     downloads = download_pairs(invocation, paths, destination.path, recursive=recursive)
-    return [(os.fsdecode(source), place) for source, place in downloads]
+    return [(os.fsdecode(source), target) for source, target in downloads]
 
 
-def copy_across(
+def transfer_files(
     invocation: Invocation, pairs: Sequence[tuple[str, str]], options: TransferOptions, *, to_remote: bool
 ) -> Summary:
     """Upload the (source, destination) pairs if `to_remote` is set, and otherwise download them."""
     if to_remote:
-        return invocation.namenode.upload([(source, os.fsencode(place)) for source, place in pairs], options)
-    return invocation.namenode.download([(os.fsencode(source), place) for source, place in pairs], options)
+        return invocation.namenode.upload([(source, os.fsencode(target)) for source, target in pairs], options)
+    return invocation.namenode.download([(os.fsencode(source), target) for source, target in pairs], options)
 
 
 def _copy_within(args: argparse.Namespace, invocation: Invocation, sources: Sequence[str], destination: str) -> None:
-    pairs = places(
-        to_change(invocation, sources, whole=args.recursive),
+    pairs = destination_pairs(
+        expand_for_write(invocation, sources, whole=args.recursive),
         destination,
         remote_is_directory(invocation),
         source_is_directory=remote_source_is_directory(invocation) if args.recursive else None,
     )
     with counting(invocation, args) as transfer:
         pace = Tally(None, args.bwlimit).pace
-        for source, place in pairs:
+        for source, target in pairs:
 
             def fail(error: OSError, source: str = source) -> None:
-                transfer.fail(explained(invocation, error, source))
+                transfer.fail(with_local_hint(invocation, error, source))
 
             try:
                 if args.recursive:
                     options = transfer.options._replace(on_error=fail, keep_times=False)
-                    transfer.add(invocation.namenode.copy_within(source, place, options))
+                    transfer.add(invocation.namenode.copy_within(source, target, options))
                 else:
-                    transfer.count(source, invocation.namenode.copy(source, place, pace).size)
+                    transfer.count(source, invocation.namenode.copy(source, target, pace).size)
             except OSError as error:
                 fail(error)
 

@@ -9,7 +9,7 @@ from typing import Final
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.servers import HERE, add_server_options, is_here, serve
+from dfslib.cli.servers import LOOPBACK, add_server_options, is_loopback_address, serve
 from dfslib.server_urls import DEFAULT_PORT
 
 _PORT: Final = DEFAULT_PORT + 1
@@ -32,8 +32,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         "DFS_NAMENODE_URL": ("--namenode", args.namenode),
         "DFS_PUBLIC_URL": ("--public-url", args.public_url),
     }
-    near = is_here(args.namenode or os.environ.get("DFS_NAMENODE_URL", ""))
-    serve("datanode", args, options, invocation, DFS_PORT=str(_PORT), DFS_HOST=HERE if near else "0.0.0.0")
+    near = is_loopback_address(args.namenode or os.environ.get("DFS_NAMENODE_URL", ""))
+    serve("datanode", args, options, invocation, DFS_PORT=str(_PORT), DFS_HOST=LOOPBACK if near else "0.0.0.0")
 
 
 COMMAND = Command(

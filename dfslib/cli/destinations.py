@@ -49,7 +49,7 @@ def local_source_is_directory(path: str) -> bool | None:
     return False if Path(path).is_symlink() else local_is_directory(path)
 
 
-def places(
+def destination_pairs(
     sources: Sequence[str],
     destination: str,
     is_directory: IsDirectory,

@@ -31,7 +31,7 @@ def find_node(status: ClusterStatus, wanted: str) -> DatanodeInfo | None:
     return found[0] if len(found) == 1 else None
 
 
-def whole_id(invocation: Invocation, wanted: str) -> str:
+def confirm_node_id(invocation: Invocation, wanted: str) -> str:
     """Return `wanted`, or the full datanode id after the user confirms a prefix short enough to be a typo.
 
     Raises SystemExit if the user declines or there is no terminal.
@@ -58,7 +58,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    wanted = whole_id(invocation, args.node)
+    wanted = confirm_node_id(invocation, args.node)
     node = find_node(invocation.namenode.drain(wanted, cancel=args.cancel), wanted)
     if node is None:  # removed by a concurrent `dfs forget`
         invocation.complain(f"{wanted}: no datanode has this id or URL any more")

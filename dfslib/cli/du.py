@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from dfslib.cli.command import Command, add_human, add_json
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.cli.sizes import human, kibibytes
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     size = str if args.bytes else human if args.human else kibibytes
     counter = _Counter(invocation)
     found = []
-    for path in existing(invocation, args.paths):
+    for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
             for below, total in counter.totals(path):
                 if args.summarize and below != path:

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.servers import HERE, add_server_options, is_here, serve
+from dfslib.cli.servers import LOOPBACK, add_server_options, is_loopback_address, serve
 from dfslib.config import parse_tree_paths
 from dfslib.server_urls import full_urls
 
@@ -115,7 +115,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def host_for(namenode: str, relay: str | None) -> str:
     """Return the exporter's default listen address. `relay` is the value of DFS_EXPORT_RELAY."""
-    return HERE if relay == "always" or is_here(namenode.partition(",")[0]) else "0.0.0.0"
+    return LOOPBACK if relay == "always" or is_loopback_address(namenode.partition(",")[0]) else "0.0.0.0"
 
 
 def free_port(host: str) -> int:

@@ -16,7 +16,7 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.find_tests import Test
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json
-from dfslib.cli.paths import existing, remote_path, to_take_away
+from dfslib.cli.paths import expand_for_read, expand_for_removal, remote_path
 from dfslib.cli.subtree import ANY_DEPTH, Found, subtree
 
 _WITH_VALUE: Final = {
@@ -250,7 +250,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         raise SystemExit(2) from error
     deletes = any(name == "delete" for name, _ in args.expression)
     deepest = ANY_DEPTH if args.maxdepth is None else args.maxdepth
-    for path in to_take_away(invocation, args.paths, whole=False) if deletes else existing(invocation, args.paths):
+    for path in (
+        expand_for_removal(invocation, args.paths, whole=False) if deletes else expand_for_read(invocation, args.paths)
+    ):
         with invocation.reporting():
             for found in subtree(invocation, path, deepest=deepest, contents_first=deletes):
                 if found.depth >= (args.mindepth or 0):

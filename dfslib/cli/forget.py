@@ -6,7 +6,7 @@ import argparse
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
-from dfslib.cli.drain import find_node, whole_id
+from dfslib.cli.drain import confirm_node_id, find_node
 from dfslib.cli.invocation import Invocation
 
 
@@ -15,7 +15,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    wanted = whole_id(invocation, args.node)
+    wanted = confirm_node_id(invocation, args.node)
     node = find_node(invocation.namenode.status(), wanted)
     invocation.namenode.forget(node.id if node else wanted)
     invocation.line(f"{node.id[:8]} ({node.url}): forgotten" if node else f"{wanted}: forgotten")

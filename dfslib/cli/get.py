@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from dfslib.cli.arguments import local_name
 from dfslib.cli.cat import write_out
 from dfslib.cli.command import Command
-from dfslib.cli.destinations import local_is_directory, places, remote_source_is_directory
+from dfslib.cli.destinations import destination_pairs, local_is_directory, remote_source_is_directory
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import remote_path, to_change
-from dfslib.cli.put import add_tree_arguments, tell_left_out
+from dfslib.cli.paths import expand_for_write, remote_path
+from dfslib.cli.put import add_tree_arguments, report_skipped
 from dfslib.cli.quoting import quote
 from dfslib.cli.transferring import transferring
 
@@ -41,17 +41,17 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         skip_equal = args.recursive and not args.force
         options = transfer.options._replace(recursive=args.recursive, skip_equal=skip_equal)
         transfer.add(invocation.namenode.download(pairs, options))
-    tell_left_out(invocation, transfer)
+    report_skipped(invocation, transfer)
 
 
 def download_pairs(
     invocation: Invocation, sources: Sequence[str], destination: str, *, recursive: bool
 ) -> list[tuple[bytes, str]]:
     """Expand glob patterns in the DFS sources and pair each source with its local destination path. Raises OSError."""
-    found = to_change(invocation, sources, whole=recursive)
+    found = expand_for_write(invocation, sources, whole=recursive)
     is_directory = remote_source_is_directory(invocation) if recursive else None
-    pairs = places(found, destination, local_is_directory, source_is_directory=is_directory)
-    return [(os.fsencode(source), place) for source, place in pairs]
+    pairs = destination_pairs(found, destination, local_is_directory, source_is_directory=is_directory)
+    return [(os.fsencode(source), target) for source, target in pairs]
 
 
 COMMAND = Command(

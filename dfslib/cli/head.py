@@ -7,9 +7,9 @@ import sys
 from typing import IO
 
 from dfslib.cli.command import Command
+from dfslib.cli.head_tail import Headings, add_arguments, chunks, opened, rewrite, start_of_last_lines
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.parts import Headings, add_arguments, opened, pieces, rewrite, start_of_last_lines
-from dfslib.cli.paths import existing
+from dfslib.cli.paths import expand_for_read
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -17,7 +17,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    paths = existing(invocation, args.paths)
+    paths = expand_for_read(invocation, args.paths)
     headings = Headings(invocation, paths)
     sign, count = args.lines if args.bytes is None else args.bytes
     for path in paths:
@@ -39,17 +39,17 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _show(invocation: Invocation, file: IO[bytes], count: int, *, in_bytes: bool) -> None:
     if in_bytes:
-        for piece in pieces(file, count):
-            invocation.write(piece)
+        for chunk in chunks(file, count):
+            invocation.write(chunk)
         return
     while count:
-        piece = next(pieces(file), b"")
-        if not piece:
+        chunk = next(chunks(file), b"")
+        if not chunk:
             return
         end = 0
-        while count and (end := piece.find(b"\n", end) + 1):
+        while count and (end := chunk.find(b"\n", end) + 1):
             count -= 1
-        invocation.write(piece if count else piece[:end])
+        invocation.write(chunk if count else chunk[:end])
 
 
 COMMAND = Command(

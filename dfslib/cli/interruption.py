@@ -29,7 +29,7 @@ class Interrupted(KeyboardInterrupt):
         self.number = number
 
 
-def end_at_once() -> None:
+def exit_on_signal() -> None:
     """Install handlers that print one line and exit. Signals that are ignored (nohup, background jobs) stay ignored."""
     for number in _handled_signals():
         signal.signal(number, lambda number, _frame: _end(number))
@@ -58,13 +58,13 @@ def cleaning_up() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def leave_to_python() -> None:
+def restore_default_handlers() -> None:
     """Restore Python's default signal handlers, for commands whose event loop installs its own."""
     for number in _handled_signals():
         signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
 
 
-def words(number: int) -> str:
+def message_for(number: int) -> str:
     """Return the message to print for a signal."""
     return "dfs: interrupted" if number == signal.SIGINT else "dfs: terminated"
 
@@ -79,7 +79,7 @@ def _handled_signals() -> list[signal.Signals]:
 
 def _end(number: int) -> NoReturn:
     with contextlib.suppress(OSError):  # standard error may be closed
-        os.write(2, f"{words(number)}\n".encode())
+        os.write(2, f"{message_for(number)}\n".encode())
     os._exit(status_of(number))
 
 

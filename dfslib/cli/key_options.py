@@ -37,10 +37,10 @@ def use_key(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.data_dir is not None:
         folder = Path(args.data_dir)
         (folder / ROOT_FILE).open("rb").close()  # otherwise a missing key would look like a refused one
-        invocation.token = root_key.shown_by_folder(folder)
+        invocation.token = root_key.token_from_folder(folder)
         return
     try:
-        invocation.token = root_key.shown_by_secret(args.secret_file)
+        invocation.token = root_key.token_from_secret(args.secret_file)
     except ConfigError as error:
         invocation.complain(f"--secret-file: {error}")
         raise SystemExit(2) from error

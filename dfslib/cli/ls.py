@@ -12,7 +12,7 @@ from dfslib.cli.colours import Colours, add_colour, rewrite
 from dfslib.cli.command import Command, add_human, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json, long_lines
-from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.cli.sizes import human
 from dfslib.cli.subtree import join
 from dfslib.cli.tables import in_columns
@@ -55,7 +55,7 @@ class _Lister:
         self._found: list[dict[str, Any]] = []
 
     def run(self) -> None:
-        paths = existing(self._invocation, self._args.paths)
+        paths = expand_for_read(self._invocation, self._args.paths)
         files: list[tuple[str, FileInfo]] = []
         directories: list[str] = []
         for path in paths:

@@ -7,7 +7,7 @@ import argparse
 from dfslib.cli.chattr import IMMUTABLE
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.cli.subtree import ANY_DEPTH, subtree
 
 
@@ -19,7 +19,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    for path in existing(invocation, args.paths):
+    for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
             for found in subtree(invocation, path, deepest=ANY_DEPTH if args.recursive else 1):
                 if found.info.is_file:

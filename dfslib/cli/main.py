@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from dfslib.cli import interruption
+from dfslib.cli.command_line import parse
 from dfslib.cli.invocation import Invocation, OutputFailed, describe, flush_output, write_error
-from dfslib.cli.mount_arguments import is_source_and_place
-from dfslib.cli.reading import parse
+from dfslib.cli.mount_arguments import is_fuse_helper_call
 from dfslib.errors import NoToken
 
 MOUNT_HELPER: Final = "--mount-helper"
@@ -35,7 +35,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             return status
     except KeyboardInterrupt as error:
         number = getattr(error, "number", signal.SIGINT)
-        write_error(interruption.words(number))
+        write_error(interruption.message_for(number))
         return interruption.status_of(number)
     except OutputFailed as failure:
         if isinstance(failure.error, BrokenPipeError):
@@ -54,7 +54,7 @@ def _run(arguments: list[str]) -> int:
         from dfslib.cli import umount_helper
 
         return umount_helper.run(arguments[1:])
-    if is_source_and_place(arguments):
+    if is_fuse_helper_call(arguments):
         from dfslib.cli import mount_helper
 
         return mount_helper.run(arguments)

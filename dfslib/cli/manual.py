@@ -6,9 +6,9 @@ import argparse
 import re
 from collections.abc import Iterator
 
+from dfslib.cli.command_line import build_parser
 from dfslib.cli.commands import COMMANDS
 from dfslib.cli.parsers import subparser
-from dfslib.cli.reading import build_parser
 from dfslib.config import SETTINGS
 from dfslib.version import VERSION
 

@@ -21,7 +21,7 @@ from dfslib.cli.arguments import whole_number
 from dfslib.cli.invocation import Invocation, describe
 from dfslib.cli.mount_arguments import configure
 from dfslib.cli.parsers import Parser
-from dfslib.cli.root_key import shown_by_environment
+from dfslib.cli.root_key import token_from_environment
 from dfslib.client.namenode import HttpNameNode
 from dfslib.config import ConfigError, load
 from dfslib.errors import DfsError
@@ -108,7 +108,7 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
         source=args.source,
         subdir=args.subdir,
         local_folders=folders_of_mount(os.environ),
-        token=None if args.data_dir is None else shown_by_environment(os.environ, args.data_dir.absolute()),
+        token=None if args.data_dir is None else token_from_environment(os.environ, args.data_dir.absolute()),
         max_fuse_minor=_max_fuse_minor(),
     )
     kernel_options: list[str] = []
@@ -291,7 +291,7 @@ def _mount(
     settings: MountSettings, exports: Sequence[Folder], ready: Callable[[], None], complain: Callable[[str], None]
 ) -> bool:
     """Serve the mount and `exports` until it is unmounted. Return whether it ended without errors."""
-    interruption.leave_to_python()
+    interruption.restore_default_handlers()
     try:
         with _exporting(exports, settings.url):
             is_written = run_mount(settings, ready)
@@ -308,9 +308,9 @@ def _mount(
 def _exporting(exports: Sequence[Folder], url: str) -> AbstractContextManager[None]:
     if not exports:
         return nullcontext()
-    from dfslib.cli.exporting import Exporting  # few mounts need it
+    from dfslib.cli.mount_export import BackgroundExporter  # few mounts need it
 
-    return Exporting(exports, url, os.environ)
+    return BackgroundExporter(exports, url, os.environ)
 
 
 def _log_to(place: Path | None) -> None:

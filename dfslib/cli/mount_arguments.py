@@ -78,7 +78,7 @@ def configure(parser: argparse.ArgumentParser) -> None:
     add_options(parser)
 
 
-def is_place(word: str) -> bool:
+def looks_like_mountpoint(word: str) -> bool:
     """Return whether the first word of a command line is a mount point, as in the short form `dfs ./mnt HOST`."""
     if "/" in word:
         return True
@@ -92,7 +92,7 @@ def is_place(word: str) -> bool:
         return is_mounted(Path(word))
 
 
-def is_source_and_place(arguments: Sequence[str]) -> bool:
+def is_fuse_helper_call(arguments: Sequence[str]) -> bool:
     """Return whether the arguments begin with SOURCE DIR, as mount.fuse(8) passes them for `dfs.py#HOST:PORT`.
 
     SOURCE must be a URL or include a port, and must not be the name of a local file.

@@ -15,7 +15,7 @@ from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
-from dfslib.cli.servers import HERE, add_server_options, is_here, serve
+from dfslib.cli.servers import LOOPBACK, add_server_options, is_loopback_address, serve
 from dfslib.cli.status import describe_metadata
 from dfslib.server_urls import DEFAULT_PORT
 
@@ -135,11 +135,11 @@ def _host(args: argparse.Namespace) -> str:
         peers = list(map(parse_peer, (args.peers or os.environ.get("DFS_PEERS") or "").split(",")))
         number = args.id or int(os.environ.get("DFS_NODE_ID", ""))
     except ValueError:  # no group, or a bad value that config validation reports later
-        return HERE
-    if not all(is_here(peer.url) for peer in peers):
+        return LOOPBACK
+    if not all(is_loopback_address(peer.url) for peer in peers):
         return "0.0.0.0"
     own = next((urlsplit(peer.url).hostname for peer in peers if peer.id == number), None)
-    return HERE if own is None or own == "localhost" else own
+    return LOOPBACK if own is None or own == "localhost" else own
 
 
 def _confirm_open(invocation: Invocation, before: MetadataState) -> bool:

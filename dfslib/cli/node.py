@@ -11,7 +11,7 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.login import add_setup_code
 from dfslib.cli.sizes import human
-from dfslib.cli.status import moment
+from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ def _list(nodes: list[MemberInfo], invocation: Invocation, *, as_json: bool) -> 
     rows = [["ID", "STATE", "KEY OF", "SINCE", "BLOCKS", "USED", "URL"]]
     for node in nodes:
         state = f"{node.state}, wants to join" if node.asks and node.state != "waiting" else node.state
-        since = "-" if node.since is None else moment(node.since)
+        since = "-" if node.since is None else format_time(node.since)
         rows.append(
             [node.id[:_SHORT_ID_LENGTH], state, node.root or "-", since, str(node.blocks), human(node.used), node.url]
         )

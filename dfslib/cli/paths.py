@@ -1,7 +1,7 @@
 """DFS paths on the command line: the optional `dfs:` prefix and shell-style glob patterns.
 
-A command declares its arguments with type `remote_path`. It expands them with `existing` if it only reads, and with
-`to_change` if it writes. Expansion lists only the directories that the pattern passes through.
+A command declares its arguments with type `remote_path`, and expands them with one of the `expand_for_*` functions.
+Expansion lists only the directories that the pattern passes through.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def remote_path(word: str) -> str:
 
 
 def either_path(word: str) -> str:
-    """Validate a path argument that may be local or in DFS. `beside_local` later decides which."""
+    """Validate a path argument that may be local or in DFS. `classify_paths` later decides which."""
     remote_path(word)
     return word
 
@@ -48,7 +48,7 @@ class SidedPath(NamedTuple):
         return SCHEME * self.is_remote + self.path
 
 
-def beside_local(words: Sequence[str]) -> list[SidedPath]:
+def classify_paths(words: Sequence[str]) -> list[SidedPath]:
     """Classify paths as local or in DFS. If any has the `dfs:` prefix the rest are local; otherwise all are in DFS."""
     any_marked = any(word.startswith(SCHEME) for word in words)
     return [
@@ -75,7 +75,7 @@ def matches(invocation: Invocation, word: str) -> list[str]:
     return list(dict.fromkeys(invocation.namenode.glob(pattern, recursive=True, prefer_names=True)))
 
 
-def existing(invocation: Invocation, words: Iterable[str], *, whole: bool = False) -> list[str]:
+def expand_for_read(invocation: Invocation, words: Iterable[str], *, whole: bool = False) -> list[str]:
     """Expand patterns, in order, for a command that only reads. A pattern without a match is reported and skipped.
 
     Set `whole` if the command is recursive: matches below another match are then omitted.
@@ -90,7 +90,7 @@ def existing(invocation: Invocation, words: Iterable[str], *, whole: bool = Fals
     return found
 
 
-def to_change(
+def expand_for_write(
     invocation: Invocation, words: Iterable[str], *, whole: bool = False, missing_ok: bool = False
 ) -> list[str]:
     """Expand patterns for a command that writes.
@@ -107,8 +107,10 @@ def to_change(
     return found
 
 
-def to_take_away(invocation: Invocation, words: Sequence[str], *, whole: bool, missing_ok: bool = False) -> list[str]:
-    """Expand patterns, like `to_change`, for a command that removes or moves the paths.
+def expand_for_removal(
+    invocation: Invocation, words: Sequence[str], *, whole: bool, missing_ok: bool = False
+) -> list[str]:
+    """Expand patterns, like `expand_for_write`, for a command that removes or moves the paths.
 
     Raises OSError for a wildcard in the first component of a relative path. In an empty local directory the shell
     passes `*` on unexpanded, and the user did not mean DFS's root.
@@ -117,21 +119,21 @@ def to_take_away(invocation: Invocation, words: Sequence[str], *, whole: bool, m
         if _MAGIC.search(word.partition("/")[0]) and matches(invocation, word) != [word]:
             text = f"this pattern may have been meant for local files; to match in DFS, write {shlex.quote('/' + word)}"
             raise OSError(errno.EINVAL, text, word)
-    return to_change(invocation, words, whole=whole, missing_ok=missing_ok)
+    return expand_for_write(invocation, words, whole=whole, missing_ok=missing_ok)
 
 
-def explained(invocation: Invocation, error: OSError, source: str) -> OSError:
+def with_local_hint(invocation: Invocation, error: OSError, source: str) -> OSError:
     """Return the error of a copy within DFS, replaced by a usage hint if `source` exists only locally."""
     with contextlib.suppress(OSError):
         if isinstance(error, FileNotFoundError) and os.path.lexists(source):
             try:
                 invocation.namenode.lstat(source)
             except FileNotFoundError:
-                return missing_beside_local(source)
+                return local_only_error(source)
     return error
 
 
-def missing_beside_local(path: str) -> OSError:
+def local_only_error(path: str) -> OSError:
     """Return the error for a path that is missing in DFS but exists locally."""
     text = "not in DFS; to use the local file, begin the other path with dfs:, as in dfs:/x"
     return FileNotFoundError(errno.ENOENT, text, path)

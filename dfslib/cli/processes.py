@@ -61,12 +61,12 @@ class Child:
         with contextlib.suppress(ProcessLookupError):
             self.process.send_signal(number)
 
-    def how_it_ended(self) -> str:
+    def describe_exit(self) -> str:
         """Describe the exit for a message, such as `was killed by SIGKILL`."""
         code = self.process.returncode
         return f"was killed by {signal.Signals(-code).name}" if code < 0 else f"ended with exit status {code}"
 
-    def last_words(self) -> list[str]:
+    def last_output(self) -> list[str]:
         """Return the last lines of output, preferring those that are not INFO messages."""
         lines = list(self._last)
         return ([line for line in lines if " INFO " not in line] or lines)[-_SHOWN_LINES:]

@@ -46,7 +46,7 @@ def check_name(text: str) -> str:
     return text
 
 
-def place(env: Mapping[str, str]) -> Path:
+def profiles_path(env: Mapping[str, str]) -> Path:
     """Return the path of the user's profiles file."""
     return config_folder(env) / "profiles.json"
 
@@ -82,7 +82,7 @@ def namenode_url(url: str | None, profile: str | None, env: Mapping[str, str]) -
         return _checked(env["DFS_URL"])
     name = profile if profile is not None else env.get("DFS_PROFILE") or None
     try:
-        found = read(place(env))
+        found = read(profiles_path(env))
     except PermissionError:  # under sudo the file may be another user's; that matters only if a profile is named
         if name is not None:
             raise

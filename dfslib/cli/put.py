@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dfslib.cli.arguments import local_name
 from dfslib.cli.command import Command
-from dfslib.cli.destinations import local_source_is_directory, places, remote_is_directory
+from dfslib.cli.destinations import destination_pairs, local_source_is_directory, remote_is_directory
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import quote
@@ -32,7 +32,7 @@ def add_tree_arguments(parser: argparse.ArgumentParser) -> None:
     add_transfer_arguments(parser)
 
 
-def tell_left_out(invocation: Invocation, transfer: Transfer) -> None:
+def report_skipped(invocation: Invocation, transfer: Transfer) -> None:
     """Report how many unchanged files a recursive transfer skipped, and how to copy them anyway."""
     if transfer.skipped and not transfer.as_json:
         files = "1 file" if transfer.skipped == 1 else f"{transfer.skipped} files"
@@ -73,7 +73,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             keep_owners=args.preserve,
         )
         transfer.add(invocation.namenode.upload(pairs, options))
-    tell_left_out(invocation, transfer)
+    report_skipped(invocation, transfer)
 
 
 def _put_text(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -102,8 +102,8 @@ def upload_pairs(
 ) -> list[tuple[str, bytes]]:
     """Pair each local source with its destination path in DFS. Raises OSError."""
     is_directory = local_source_is_directory if recursive else None
-    pairs = places(sources, destination, remote_is_directory(invocation), source_is_directory=is_directory)
-    return [(source, os.fsencode(place)) for source, place in pairs]
+    pairs = destination_pairs(sources, destination, remote_is_directory(invocation), source_is_directory=is_directory)
+    return [(source, os.fsencode(target)) for source, target in pairs]
 
 
 COMMAND = Command(

@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dfslib.cli.arguments import local_name
-from dfslib.cli.backup import described
+from dfslib.cli.backup import describe_backup
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.key_options import add_key_options, use_key
@@ -52,7 +52,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.line(f"cluster {before.cluster_id}: {alive} datanodes alive")
     if args.file is not None:
         backup = invocation.namenode.check_backup(args.file)
-        invocation.line(f"{invocation.name(args.file)}: {described(backup)}")
+        invocation.line(f"{invocation.name(args.file)}: {describe_backup(backup)}")
         if backup.newer:
             invocation.line(backup.newer)
     invocation.flush()

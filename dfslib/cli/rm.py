@@ -6,7 +6,7 @@ import argparse
 
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import remote_path, to_take_away
+from dfslib.cli.paths import expand_for_removal, remote_path
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -16,7 +16,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    for path in to_take_away(invocation, args.paths, whole=args.recursive, missing_ok=args.force):
+    for path in expand_for_removal(invocation, args.paths, whole=args.recursive, missing_ok=args.force):
         with invocation.reporting():
             try:
                 invocation.namenode.rm(path, recursive=args.recursive)

@@ -13,7 +13,7 @@ from dfslib.security.keys import ROOT_FILE, root_of
 from dfslib.security.tokens import operator_token
 
 
-def shown_by_folder(folder: Path) -> TokenSource:
+def token_from_folder(folder: Path) -> TokenSource:
     """Return a token source that reads the root key from the namenode's data directory on each use.
 
     It gives no token while the key is missing, because a starting namenode has not written it yet.
@@ -30,21 +30,21 @@ def shown_by_folder(folder: Path) -> TokenSource:
     return token
 
 
-def shown_by_secret(file: str) -> TokenSource:
+def token_from_secret(file: str) -> TokenSource:
     """Return a token source for the cluster secret in `file`. Raises ConfigError if the file is invalid."""
     secrets: tuple[bytes, ...] = load({"DFS_SECRET_FILE": file}, "DFS_SECRET_FILE")["DFS_SECRET_FILE"]
     return lambda: _token(secrets[0])
 
 
-def shown_by_environment(env: Mapping[str, str], folder: Path | None = None) -> TokenSource | None:
+def token_from_environment(env: Mapping[str, str], folder: Path | None = None) -> TokenSource | None:
     """Return a token source for DFS_SECRET_FILE, or else for the key in `folder` or DFS_DB_PATH, or None."""
     if env.get("DFS_SECRET_FILE"):
         try:
-            return shown_by_secret(env["DFS_SECRET_FILE"])
+            return token_from_secret(env["DFS_SECRET_FILE"])
         except ConfigError:
             return None
     folder = folder or (Path(env["DFS_DB_PATH"]) if env.get("DFS_DB_PATH") else None)
-    return None if folder is None else shown_by_folder(folder)
+    return None if folder is None else token_from_folder(folder)
 
 
 def _token(secret: bytes) -> str:

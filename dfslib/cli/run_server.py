@@ -19,7 +19,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     from dfslib.runtime.server import run  # takes 0.1 s to import, which --help should not pay
 
-    interruption.leave_to_python()
+    interruption.restore_default_handlers()
     status = run({**os.environ, **({"DFS_NEW_CLUSTER": "true"} if args.new_cluster else {})}, "dfs")
     if status:
         raise SystemExit(status)

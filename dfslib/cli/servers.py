@@ -19,7 +19,7 @@ from dfslib.cli.invocation import Invocation
 from dfslib.config import ConfigError, load_for
 from dfslib.server_urls import DEFAULT_PORT, full_urls, is_local_url, server_url
 
-HERE: Final = "127.0.0.1"
+LOOPBACK: Final = "127.0.0.1"
 _REFRESH_S: Final = 1.0
 _CLASSES: Final = {
     "namenode": "dfslib.namenode.node.NameNode",
@@ -28,7 +28,7 @@ _CLASSES: Final = {
 }
 
 
-def is_here(url: str) -> bool:
+def is_loopback_address(url: str) -> bool:
     """Return whether every address in `url` is a loopback address or name."""
     try:
         return all(map(is_local_url, full_urls(url)))
@@ -43,7 +43,7 @@ def add_server_options(parser: argparse.ArgumentParser, port: int, what: str) ->
     )
     parser.add_argument("--port", type=whole_number(1, 65535), help=f"port to listen on (default: DFS_PORT, or {port})")
     parser.add_argument(
-        "--host", type=nonempty, help=f"address to listen on; 0.0.0.0 means all (default: DFS_HOST, or {HERE})"
+        "--host", type=nonempty, help=f"address to listen on; 0.0.0.0 means all (default: DFS_HOST, or {LOOPBACK})"
     )
 
 
@@ -84,7 +84,7 @@ def serve(
     port = None if args.port is None else str(args.port)
     options = {"DFS_HOST": ("--host", args.host), "DFS_PORT": ("--port", port), **options}
     env = {
-        "DFS_HOST": HERE,
+        "DFS_HOST": LOOPBACK,
         "DFS_PORT": str(DEFAULT_PORT),
         "DFS_LOG_LEVEL": "WARNING",
         **defaults,
@@ -106,7 +106,7 @@ def serve(
         with contextlib.suppress(OSError):  # keep serving even if standard output is closed
             os.write(1, f"the {role} serves at {url}, until Ctrl-C\n".encode())
 
-    interruption.leave_to_python()
+    interruption.restore_default_handlers()
     status = run(env, "dfs", announce)
     if status:
         raise SystemExit(status)

@@ -7,7 +7,7 @@ from typing import Final
 
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import remote_path, to_change
+from dfslib.cli.paths import expand_for_write, remote_path
 from dfslib.cli.subtree import subtree
 from dfslib.config import parse_replication
 
@@ -36,7 +36,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    for path in to_change(invocation, args.paths, whole=args.recursive):
+    for path in expand_for_write(invocation, args.paths, whole=args.recursive):
         with invocation.reporting():
             info = invocation.namenode.stat(path)
             if not args.recursive:

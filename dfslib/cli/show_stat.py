@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json, group_name, mode_text, user_name
-from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.paths import expand_for_read, remote_path
 
 if TYPE_CHECKING:
     from dfslib.client.results import FileInfo
@@ -43,7 +43,7 @@ def _lines(invocation: Invocation, path: str, info: FileInfo) -> list[str]:
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     found = []
-    for path in existing(invocation, args.paths):
+    for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
             info = invocation.namenode.stat(path) if args.follow else invocation.namenode.lstat(path)
             if args.json:

@@ -12,7 +12,7 @@ from dfslib.cli import interruption
 
 def main() -> int:
     """Run the process's own command line. Returns its exit status."""
-    interruption.end_at_once()
+    interruption.exit_on_signal()
     _open_standard_streams()
     from dfslib.cli.main import main as run  # takes 0.5 s to import, so Ctrl-C must already be handled
 

@@ -55,7 +55,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     add_key_options(parser)
 
 
-def moment(seconds: float) -> str:
+def format_time(seconds: float) -> str:
     """Format a Unix time in the local time zone, to the second."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(seconds))
 
@@ -99,7 +99,7 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
     if metadata.detail or not is_open:
         found.append(f"metadata: {metadata.state}" + (f": {metadata.detail}" if metadata.detail else ""))
     if is_open and metadata.copied_until is not None:
-        copied = f"{moment(metadata.copied_until)} ({duration(now_s - metadata.copied_until)} ago)"
+        copied = f"{format_time(metadata.copied_until)} ({duration(now_s - metadata.copied_until)} ago)"
         found.append(f"metadata: archived on the datanodes up to {copied}")
     elif is_open:
         found.append("metadata: not archived on the datanodes since this namenode started")
@@ -115,14 +115,14 @@ def describe_metadata(metadata: MetadataState, now_s: float) -> list[str]:
     if is_open and metadata.small_files is not None:
         found.append(f"no datanodes: small files are kept with the metadata (used: {human(metadata.small_files)})")
     if metadata.checked is not None:
-        checked = f"{moment(metadata.checked)} ({duration(now_s - metadata.checked)} ago)"
+        checked = f"{format_time(metadata.checked)} ({duration(now_s - metadata.checked)} ago)"
         found.append(f"metadata: checked {checked}" + ("; another check is running" if metadata.checking else ""))
     elif metadata.checking:
         found.append("metadata: the first check is running")
     if metadata.damage:
         found.append(f"metadata: was damaged before: {metadata.damage}")
     if metadata.restored_until is not None:
-        found.append(f"metadata: restored to {moment(metadata.restored_until)}; later changes are missing")
+        found.append(f"metadata: restored to {format_time(metadata.restored_until)}; later changes are missing")
     if metadata.held:
         found.append("metadata: nothing is deleted from the datanodes until `dfs release`")
     return found

@@ -7,9 +7,9 @@ import errno
 from typing import Final
 
 from dfslib.cli.command import Command
+from dfslib.cli.head_tail import Headings, add_arguments, chunks, opened, rewrite, start_of_last_lines
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.parts import Headings, add_arguments, opened, pieces, rewrite, start_of_last_lines
-from dfslib.cli.paths import existing
+from dfslib.cli.paths import expand_for_read
 
 _POLL_S: Final = 0.5
 _KNOWN_BYTES: Final = 4096
@@ -76,8 +76,8 @@ class _Tail:
             file.seek(self._position - before)
             self._known = file.read(before)
             self._headings.show(self.path)
-            for piece in pieces(file):
-                self._show(piece)
+            for chunk in chunks(file):
+                self._show(chunk)
 
     def poll(self) -> None:
         """Print the data added since the last call. Raises OSError."""
@@ -113,26 +113,26 @@ class _Tail:
             if file.read(len(self._known)) != self._known:
                 self._start_over("was replaced")
                 file.seek(0)
-            for piece in pieces(file):
-                self._show(piece)
+            for chunk in chunks(file):
+                self._show(chunk)
 
     def _start_over(self, why: str) -> None:
         self._position, self._known = 0, b""
         self._report(why)
 
-    def _show(self, piece: bytes) -> None:
+    def _show(self, chunk: bytes) -> None:
         self._headings.show(self.path)
-        self._invocation.write(piece)
-        self._position += len(piece)
-        self._shown += len(piece)
-        self._known = (self._known + piece[-_KNOWN_BYTES:])[-_KNOWN_BYTES:]
+        self._invocation.write(chunk)
+        self._position += len(chunk)
+        self._shown += len(chunk)
+        self._known = (self._known + chunk[-_KNOWN_BYTES:])[-_KNOWN_BYTES:]
 
     def _report(self, what: str) -> None:
         self._invocation.write_error(f"dfs: {self._invocation.name(self.path)} {what}")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    paths = existing(invocation, args.paths)
+    paths = expand_for_read(invocation, args.paths)
     headings = Headings(invocation, paths)
     sign, count = args.lines if args.bytes is None else args.bytes
     followed = []

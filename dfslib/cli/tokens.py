@@ -14,8 +14,8 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.key_options import add_key_options, use_key
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.servers import is_here
-from dfslib.cli.status import moment
+from dfslib.cli.servers import is_loopback_address
+from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 from dfslib.model import ID_MAX
 
@@ -103,8 +103,8 @@ def _use_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
 
     use_key(args, invocation)
     has_token = invocation.token or os.environ.get("DFS_TOKEN") or os.environ.get("DFS_TOKEN_FILE")
-    if not has_token and is_here(invocation.url):
-        invocation.token = root_key.shown_by_environment(os.environ)
+    if not has_token and is_loopback_address(invocation.url):
+        invocation.token = root_key.token_from_environment(os.environ)
 
 
 def _create(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -128,7 +128,7 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.json(made.as_json())
         return
     if not invocation.quiet:
-        until = "until it is revoked" if made.expires_s is None else f"until {moment(made.expires_s)}"
+        until = "until it is revoked" if made.expires_s is None else f"until {format_time(made.expires_s)}"
         invocation.write_error(f"dfs: token {made.id} ({made.rights}, {on_one_line(made.path)}) is valid {until}")
         invocation.write_error("dfs: it will not be shown again. To use it, set DFS_TOKEN=... or DFS_TOKEN_FILE=FILE")
         if is_first:
@@ -162,7 +162,7 @@ def _list(tokens: list[TokenInfo], invocation: Invocation, *, as_json: bool) -> 
                 token.rights,
                 "root" if token.uid is None else f"{token.uid}:{','.join(map(str, (token.gid, *token.groups)))}",
                 on_one_line(token.path),
-                moment(token.created_s),
+                format_time(token.created_s),
                 _expiry(token),
                 on_one_line(token.name),
             ]
@@ -174,7 +174,7 @@ def _list(tokens: list[TokenInfo], invocation: Invocation, *, as_json: bool) -> 
 def _expiry(token: TokenInfo) -> str:
     if token.expires_s is None:
         return "never"
-    return "expired" if token.expires_s <= time.time() else moment(token.expires_s)
+    return "expired" if token.expires_s <= time.time() else format_time(token.expires_s)
 
 
 COMMAND = Command(

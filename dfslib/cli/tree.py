@@ -10,7 +10,7 @@ from dfslib.cli.colours import Colours, add_colour, rewrite
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
 from dfslib.cli.listing import as_json
-from dfslib.cli.paths import existing, remote_path
+from dfslib.cli.paths import expand_for_read, remote_path
 from dfslib.cli.subtree import join
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class _Tree:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     tree = _Tree(invocation, args.depth, Colours(args.color, invocation.on_terminal))
     found = []
-    for path in existing(invocation, args.paths):
+    for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
             if args.json:
                 found.append(tree.json(path))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import SCHEME, SidedPath, beside_local, missing_beside_local
+from dfslib.cli.paths import SCHEME, SidedPath, classify_paths, local_only_error
 
 if TYPE_CHECKING:
     from dfslib.client.trees.selection import Selection
@@ -46,7 +46,7 @@ def two_trees(
     Raises SystemExit if it is unclear which path is in DFS. Raises OSError if the first is missing, the second is
     missing without `may_be_new`, only one is a directory, or they overlap.
     """
-    places = beside_local([first, second])
+    places = classify_paths([first, second])
     both = all(place.is_remote for place in places)
     if both and not all(word.startswith(("/", SCHEME)) for word in (first, second)):
         invocation.complain("cannot determine which path is in DFS: begin it with dfs:, as in dfs:/projects")
@@ -55,7 +55,7 @@ def two_trees(
     found, there = a.status("", follow=True), b.status("", follow=True)
     if found is None:
         if both and os.path.lexists(places[0].path):
-            raise missing_beside_local(places[0].path)
+            raise local_only_error(places[0].path)
         text = os.strerror(errno.ENOENT)
         if there is not None:
             text += f", but {places[1]} exists: the source comes first"

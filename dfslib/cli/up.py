@@ -28,7 +28,7 @@ from dfslib.cli.footprint import Footprint
 from dfslib.cli.interruption import status_of
 from dfslib.cli.invocation import Invocation, describe, write_error
 from dfslib.cli.processes import Child, labels
-from dfslib.cli.root_key import shown_by_environment
+from dfslib.cli.root_key import token_from_environment
 from dfslib.client.namenode import HttpNameNode
 from dfslib.client.owners import own_user
 from dfslib.config import PEERS_MAX, load, parse_replication
@@ -147,7 +147,7 @@ class Cluster:
         self._remote_address = ""
         """The address at which other machines log in, if the cluster requires tokens."""
         self._namenode_folder: Path = args.data / _NAMENODE
-        self._root_key = shown_by_environment(os.environ, self._namenode_folder)
+        self._root_key = token_from_environment(os.environ, self._namenode_folder)
         self._events: queue.SimpleQueue[object] = queue.SimpleQueue()
         self._children: list[Child] = []
         """The servers."""
@@ -394,7 +394,7 @@ class Cluster:
                 continue
             if event is self._mount_process:
                 if self._mounted and event.process.returncode:  # status 0 means that the user unmounted it
-                    self._complain(f"mount {event.how_it_ended()}; the log is {self._data / _MOUNT_LOG}")
+                    self._complain(f"mount {event.describe_exit()}; the log is {self._data / _MOUNT_LOG}")
             else:
                 left = sum(child.running for child in self._children)
                 self._report_exit(event, f"; {left} processes still running")
@@ -446,13 +446,13 @@ class Cluster:
         for child in running:
             child.finish()
             if child.process.returncode not in _STOPPED:
-                self._complain(f"{child.name} {child.how_it_ended()}")
+                self._complain(f"{child.name} {child.describe_exit()}")
 
     def _report_exit(self, child: Child, then: str = "") -> None:
         """Report a child's unexpected exit, with its last output unless that was already shown."""
         child.finish()
-        words = [] if self._log is None else child.last_words()
-        self._complain("\n    ".join([f"{child.name} {child.how_it_ended()}{then}{self._log_hint()}", *words]))
+        words = [] if self._log is None else child.last_output()
+        self._complain("\n    ".join([f"{child.name} {child.describe_exit()}{then}{self._log_hint()}", *words]))
 
     def _log_hint(self) -> str:
         """Return a pointer to the log for a message, or "" if a failed start is about to remove the log."""

@@ -8,7 +8,7 @@ import os
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.paths import remote_path, to_change
+from dfslib.cli.paths import expand_for_write, remote_path
 
 _ARGUMENTS = {"list": 0, "get": 1, "set": 2, "remove": 1}
 """The number of arguments that each action takes after the path."""
@@ -38,7 +38,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     name = args.name or ""
     if name and "." not in name:
         name = f"user.{name}"
-    paths = to_change(invocation, [args.path])
+    paths = expand_for_write(invocation, [args.path])
     if args.action in ("list", "get") and len(paths) > 1:
         raise OSError(f"{args.path} matches {len(paths)} files: xattr {args.action} shows one at a time")
     for path in paths:

@@ -7,7 +7,7 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 def hold(*others: signal.Signals) -> None:
     """Keep Ctrl-C, SIGTERM and those others back, also in the program that replaces this one. There a command lets
-    them in by `interruption.end_at_once`, and a server by `ServerSignals`."""
+    them in by `interruption.exit_on_signal`, and a server by `ServerSignals`."""
     signal.pthread_sigmask(signal.SIG_BLOCK, (*SIGNALS, *others))
 
 

@@ -19,7 +19,7 @@ import msgspec
 import pytest
 import requests
 
-from dfslib.cli.root_key import shown_by_secret
+from dfslib.cli.root_key import token_from_secret
 from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import NotFound, from_code
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId
@@ -436,7 +436,7 @@ def test_what_is_open_outlives_the_secret(tmp_path: Path, monkeypatch: pytest.Mo
 
     try:
         cluster.start()
-        with HttpNameNode(cluster.url, token=shown_by_secret(secret)) as keeper:
+        with HttpNameNode(cluster.url, token=token_from_secret(secret)) as keeper:
             token = keeper.create_token("/mine").token
         asyncio.run(scenario(token))
     finally:

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from dfslib.cli.command_line import build_parser
 from dfslib.cli.listing import when
 from dfslib.cli.quoting import quote
-from dfslib.cli.reading import build_parser
 from dfslib.cli.sizes import human, kibibytes, percent
 from dfslib.cli.status import describe_metadata, describe_node, duration, lines
 from dfslib.cli.tables import align, in_columns, width

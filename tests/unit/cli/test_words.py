@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from dfslib.cli import mount
+from dfslib.cli.command_line import build_parser
 from dfslib.cli.commands import COMMANDS
-from dfslib.cli.reading import build_parser
 from dfslib.mount.running import MountSettings
 from dfslib.version import VERSION
 from tests.unit.cli.command import Run

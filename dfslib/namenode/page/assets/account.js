@@ -1,4 +1,4 @@
-// The header's corner: who is logged in, and the button to log out.
+// The account area of the header: the current login and the logout button.
 
 import { question } from "./dialogs.js";
 import { $, element } from "./elements.js";

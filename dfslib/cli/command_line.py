@@ -8,7 +8,7 @@ from typing import Final
 
 from dfslib.cli.arguments import nonempty, seconds
 from dfslib.cli.commands import ALIASES, COMMANDS
-from dfslib.cli.mount_arguments import add_options, is_place
+from dfslib.cli.mount_arguments import add_options, looks_like_mountpoint
 from dfslib.cli.parsers import CommandParser, Parser, did_you_mean
 from dfslib.version import VERSION
 
@@ -113,7 +113,7 @@ def command_first(arguments: list[str]) -> list[str]:
 
     `-f /mnt host` becomes `mount -f /mnt host`, and `help ls` becomes `ls --help`.
     """
-    words = from_the_first_word(arguments)
+    words = skip_leading_options(arguments)
     if not words:
         return arguments
     options, word, rest = arguments[: len(arguments) - len(words)], words[0], words[1:]
@@ -122,12 +122,12 @@ def command_first(arguments: list[str]) -> list[str]:
         return command_first([*rest[:1], "--help"])
     if word in names:
         return [word, *options, *rest]
-    if not is_place(word):
+    if not looks_like_mountpoint(word):
         Parser(prog="dfs").error(f"unknown command {word!r}{did_you_mean(word, [*names, '--version'], _SYNONYMS)}")
     return ["mount", *options, *words]
 
 
-def from_the_first_word(arguments: list[str]) -> list[str]:
+def skip_leading_options(arguments: list[str]) -> list[str]:
     """Return the arguments from the first one that is neither an option nor an option's value."""
     scanner = Parser(prog="dfs", add_help=False)
     add_common(scanner, None)

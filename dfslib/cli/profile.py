@@ -28,7 +28,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if given != _USAGE[args.action].count(" "):
         invocation.complain(f"usage: dfs profile {_USAGE[args.action]}")
         raise SystemExit(2)
-    path = profiles.place(os.environ)
+    path = profiles.profiles_path(os.environ)
     try:
         if args.action == "ls":
             _list(profiles.read(path), invocation, as_json=args.json)

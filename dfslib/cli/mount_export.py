@@ -26,7 +26,7 @@ _HANDSHAKES_PER_S: Final = 1000
 """Limit on TLS handshakes per second from one address."""
 
 
-class Exporting:
+class BackgroundExporter:
     """Context manager that exports local directories. Entering blocks until other clients can see them.
 
     Raises DfsError, OSError or ConfigError if the export fails.

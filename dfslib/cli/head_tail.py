@@ -13,7 +13,7 @@ from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import remote_path
 from dfslib.units import parse_size
 
-PIECE_BYTES: Final = 256 << 10
+CHUNK_BYTES: Final = 256 << 10
 """Size of one read from a datanode."""
 
 
@@ -77,33 +77,33 @@ def opened(invocation: Invocation, path: str) -> Iterator[IO[bytes]]:
             yield file
         return
     with tempfile.SpooledTemporaryFile(8 << 20) as file:
-        for piece in pieces(sys.stdin.buffer):
-            file.write(piece)
+        for chunk in chunks(sys.stdin.buffer):
+            file.write(chunk)
         file.seek(0)
         yield file
 
 
-def pieces(file: IO[bytes], size: int | None = None) -> Iterator[bytes]:
+def chunks(file: IO[bytes], size: int | None = None) -> Iterator[bytes]:
     """Yield the rest of a file in chunks, up to `size` bytes in total."""
     read: Callable[[int], bytes] = getattr(file, "read1", file.read)
     while size is None or size > 0:
-        piece = read(PIECE_BYTES if size is None else min(size, PIECE_BYTES))
-        if not piece:
+        chunk = read(CHUNK_BYTES if size is None else min(size, CHUNK_BYTES))
+        if not chunk:
             return
         if size is not None:
-            size -= len(piece)
-        yield piece
+            size -= len(chunk)
+        yield chunk
 
 
 def start_of_last_lines(file: IO[bytes], lines: int) -> int:
     """Return the offset of the last `lines` lines, reading backwards. The final line need not end in a newline."""
     end = position = file.seek(0, 2)
     while lines and position:
-        start = (position - 1) // PIECE_BYTES * PIECE_BYTES
+        start = (position - 1) // CHUNK_BYTES * CHUNK_BYTES
         file.seek(start)
-        piece = file.read(position - start)
-        at = len(piece) - 1 if position == end and piece.endswith(b"\n") else len(piece)
-        while (at := piece.rfind(b"\n", 0, at)) >= 0:
+        chunk = file.read(position - start)
+        at = len(chunk) - 1 if position == end and chunk.endswith(b"\n") else len(chunk)
+        while (at := chunk.rfind(b"\n", 0, at)) >= 0:
             lines -= 1
             if not lines:
                 return start + at + 1
