@@ -320,7 +320,7 @@ def test_upgrade_status_shows_who_runs_which_version(run, script):
     script(status, status)
     assert run("upgrade", "status").out.splitlines() == [
         "the namenode runs DFS 2.0, with format 7",
-        "PROCESS                                    VERSION STATE",
+        "PROCESS                                   VERSION STATE",
         "datanode 3f2a0000 (http://10.0.0.7:8181/) 1.0     refused",
         "mount host:/mnt                           2.0     connected",
         "datanode 3f2a0000 (http://10.0.0.7:8181/): it is old: update it",
