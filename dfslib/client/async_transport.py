@@ -36,9 +36,16 @@ class _Raw:
         """Read up to `count` bytes. Raises OSError if the connection breaks."""
         assert not decode_content
         try:
-            return wait(self._response.content.read(count), self._loop)
+            return wait(self._read(count), self._loop)
         except aiohttp.ClientError as error:
             raise ConnectionResetError(errno.ECONNRESET, str(error) or "the response ended early") from error
+
+    async def _read(self, count: int) -> bytes:
+        try:
+            return await self._response.content.read(count)
+        except BaseException:
+            self._response.close()  # aiohttp keeps the connection if a read is cancelled
+            raise
 
     def stream(self, count: int, decode_content: bool = False) -> Iterator[bytes]:
         """Yield chunks as they arrive."""
@@ -155,9 +162,16 @@ class AsyncTransport(Transport):
                 if not await run(self._is_alive, server) and not sending.done():
                     raise TimeoutError
             return sending.result()
-        finally:
+        except BaseException:
+            sending.add_done_callback(_close_response)  # the response may have arrived already
             if sending.cancel():  # wait for it: it still reads the body, which a retry will send again
                 await asyncio.wait([sending])
+            raise
+
+
+def _close_response(sending: asyncio.Future[aiohttp.ClientResponse]) -> None:
+    if not sending.cancelled() and sending.exception() is None:
+        sending.result().close()
 
 
 async def _pieces(body: Payload) -> AsyncIterator[bytes]:

@@ -454,12 +454,14 @@ class SessionClient:
             self._ready, self._socket, self._outbox = False, None, None
             reading.cancel()
             writing.cancel()
-            await asyncio.gather(reading, writing, return_exceptions=True)
-            if not self._closing:
-                self._listener.disconnected()
-            if isinstance(socket.exception(), TimeoutError):  # one that hangs would take the next connection, too
-                self._turn_to_next()
-            await socket.close()  # which waits for a peer that may be gone
+            try:
+                await asyncio.gather(reading, writing, return_exceptions=True)
+                if not self._closing:
+                    self._listener.disconnected()
+                if isinstance(socket.exception(), TimeoutError):  # a hung namenode would accept a new connection too
+                    self._turn_to_next()
+            finally:  # also if `close` cancels the wait above: nothing else refers to the socket by now
+                await socket.close()
 
     async def _recovered(self, reading: asyncio.Task[None]) -> bool:
         """Wait until the namenode has been told all, if it is to be, or the connection ends under it: then it goes on

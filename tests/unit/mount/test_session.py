@@ -18,6 +18,7 @@ from dfslib.transfer.http_errors import error_response
 from dfslib.wire import routes
 from dfslib.wire import session as wire
 from tests.deadline import DEADLINE_S
+from tests.fixtures.connections import no_leaked_connections
 
 INO = InodeId(5)
 OPEN, CLAIM, TOLD = wire.Open(INO), wire.SetLock(INO, 1, 1, 0, 9, reclaim=True), wire.Forget([])
@@ -300,5 +301,24 @@ def test_a_namenode_that_is_not_understood_is_an_error_at_the_start() -> None:
                 await SessionClient(
                     str(server.make_url("/")), "test", Listener(), 5.0, CHANCE, CLOCK.monotonic_s
                 ).start()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("steps", range(8))
+def test_closing_at_any_step_of_a_reconnect_releases_the_connection(steps: int) -> None:
+    async def run() -> None:
+        app = web.Application()
+        app.add_routes([web.get(routes.SESSION, Namenode().session)])
+        async with asyncio.timeout(DEADLINE_S), TestServer(app) as server:
+            with no_leaked_connections():
+                url = str(server.make_url("/"))
+                session = SessionClient(url, "test", Listener(), DEADLINE_S, CHANCE, CLOCK.monotonic_s)
+                await session.start()
+                await session.call(look(0))
+                session.begin_anew()
+                for _ in range(steps):
+                    await asyncio.sleep(0)
+                await session.close()
 
     asyncio.run(run())
