@@ -1,4 +1,4 @@
-"""Compare downloads with and without TLS, on two clusters of one datanode each."""
+"""Compare downloads with and without TLS, on two clusters of one datanode each. Needs pytest."""
 
 from __future__ import annotations
 
