@@ -1,1 +1,1 @@
-"""The namenode: owns every byte of metadata, fans writes out, redirects reads."""
+"""The namenode: owns all metadata, fans writes out to datanodes, and redirects reads to them."""

@@ -1,4 +1,4 @@
-"""What the cluster has done in the last minutes, for its page: requests, and bytes in and out."""
+"""Recent request and byte counts for the charts on the status page."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from dfslib.wire.messages import ActivityBody
 
 EVERY_S: Final = 5.0
 _KEPT: Final = 180
-"""A quarter of an hour."""
+"""Samples kept: a quarter of an hour."""
 
 
 class Activity:
-    """Differences between what is counted since the starts of processes; one that began anew began at 0."""
+    """Samples the growth of per-process counters. A counter that has shrunk is taken to have restarted at 0."""
 
     def __init__(self, registry: Registry, requests: Callable[[], int]) -> None:
         self._registry = registry

@@ -1,4 +1,4 @@
-"""What a namenode's process shows to others, and by what it knows them: files that are read again at SIGHUP."""
+"""A namenode's TLS files and cluster secret, which are reloaded on SIGHUP."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dfslib.security.keys import RootKey, root_of
 
 
 class Credentials:
-    """One for all parts of the process. `secret`: the operator's; None where there is none."""
+    """The credentials shared by the whole process. `secret` is the cluster secret, or None if none is set."""
 
     def __init__(self, settings: Mapping[str, Any], secret_file: str = "") -> None:
         """Raises ConfigError."""
@@ -22,9 +22,11 @@ class Credentials:
         self._secret_file = secret_file
 
     def rereads(self, secrets: Callable[[], None]) -> Rereads:
-        """`secrets` takes those of the operator, if there are any, as `read_secrets` has them then."""
+        """Return the actions to run on SIGHUP. `secrets` reloads the cluster secret, and is included only if one is
+        set.
+        """
         return {**self.tls.rereads(), **({"secrets": secrets} if self.secret is not None else {})}
 
     def read_secrets(self) -> Sequence[RootKey]:
-        """As the file has them now. Raises ConfigError."""
+        """Read the cluster secrets from their file again. Raises ConfigError."""
         return read_secrets(self._secret_file)

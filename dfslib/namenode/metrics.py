@@ -1,4 +1,4 @@
-"""What a namenode counts, for `/metrics`. A registry per node: several may run in one process (tests)."""
+"""The namenode's `/metrics`. Each namenode has its own registry, because tests run several in one process."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Metrics:
         self._registry = CollectorRegistry()
         self._registry.register(GroupCollector(group, leads=True))
         self._registry.register(_ClusterCollector(facts, df))
-        self._registry.register(_CopiesCollector(metadata, shipper))
+        self._registry.register(_ArchiveCollector(metadata, shipper))
         self._registry.register(DelegationsCollector(sessions.delegations))
         self._registry.register(MountsCollector(sessions))
         self._registry.register(traffic)
@@ -43,7 +43,7 @@ class Metrics:
         self._labelled = requests.labels
         self._counters: dict[tuple[str, int], Counter] = {}
         self.requests = 0
-        limited = "Requests and sessions refused because a client had asked for too much"
+        limited = "Requests and sessions refused because a client exceeded a limit"
         self._refusals = Counter("dfs_namenode_limited", limited, ["limit"], registry=self._registry)
         for limit in (REQUESTS, BYTES, SESSIONS):
             self._refusals.labels(limit)
@@ -84,18 +84,18 @@ class _ClusterCollector(Collector):
             GaugeMetricFamily(f"dfs_{name}", meaning, value=getattr(df, field))
             for name, meaning, field in (
                 ("capacity_bytes", "Bytes of the live datanodes' volumes", "capacity"),
-                ("used_bytes", "Bytes that blocks take", "used"),
-                ("available_bytes", "Bytes that files can still take", "available"),
-                ("files_bytes", "Bytes that files hold", "bytes"),
-                ("files", "Files, links and other inodes that are no directories", "files"),
+                ("used_bytes", "Bytes used by blocks", "used"),
+                ("available_bytes", "Bytes of file data that can still be stored", "available"),
+                ("files_bytes", "Total size of all files", "bytes"),
+                ("files", "Files, links and all other inodes except directories", "files"),
                 ("directories", "Directories", "directories"),
             )
         ]
         return [*health_metrics(facts), nodes, garbage, *values]
 
 
-class _CopiesCollector(Collector):
-    """The metadata's copies on the datanodes. Their age is the scraper's time less the timestamp."""
+class _ArchiveCollector(Collector):
+    """The state of the metadata archive on the datanodes. To get an age, subtract a timestamp from the current time."""
 
     def __init__(self, metadata: Callable[[], MetadataBody], shipper: Shipper) -> None:
         self._metadata = metadata
@@ -107,18 +107,18 @@ class _CopiesCollector(Collector):
     def collect(self) -> list[GaugeMetricFamily | CounterMetricFamily]:
         metadata, shipper = self._metadata(), self._shipper
         gauges = (
-            ("copied_timestamp_seconds", "All changes up to then are on a datanode", metadata.copied_until or 0),
-            ("copies", "Datanodes that have all of the metadata", shipper.complete()),
+            ("copied_timestamp_seconds", "Time up to which all changes are archived", metadata.copied_until or 0),
+            ("copies", "Datanodes with a complete metadata archive", shipper.complete()),
             ("log_copies", "Datanodes that have each change before it is acknowledged", int(bool(metadata.log_copy))),
-            ("copy_bytes", "Bytes of one copy, compressed", shipper.shipped_bytes()),
-            ("checked_timestamp_seconds", "All of the metadata was last found to be right then", metadata.checked or 0),
-            ("checking", "1 while all of the metadata is checked", int(metadata.checking)),
-            ("damaged", "1 where metadata was damaged, and was set aside", int(bool(metadata.damage))),
+            ("copy_bytes", "Compressed size of one metadata archive", shipper.shipped_bytes()),
+            ("checked_timestamp_seconds", "Time of the last successful metadata check", metadata.checked or 0),
+            ("checking", "1 while a full metadata check is running", int(metadata.checking)),
+            ("damaged", "1 if damaged metadata was quarantined", int(bool(metadata.damage))),
             ("held", "1 after a restore, while nothing is deleted from the datanodes", int(metadata.held)),
         )
         return [
             *(GaugeMetricFamily(f"dfs_metadata_{name}", meaning, value=value) for name, meaning, value in gauges),
             CounterMetricFamily(
-                "dfs_metadata_copy_failures", "Times a datanode could not be brought a copy", value=shipper.failures
+                "dfs_metadata_copy_failures", "Failed uploads of the metadata archive", value=shipper.failures
             ),
         ]

@@ -1,4 +1,4 @@
-"""The parameters of a request, typed and checked at the edge. Unknown ones are refused."""
+"""Parses and validates a request's query parameters. Unknown ones are refused."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ class Params:
         for name in self._values:
             if name not in allowed:
                 known = ", ".join(sorted(allowed)) or "none"
-                raise InvalidArgument(f"unknown parameter {name!r}; known here: {known}")
+                raise InvalidArgument(f"unknown parameter {name!r}; allowed: {known}")
 
     @property
     def values(self) -> Mapping[str, bytes]:
-        """All of them, as they were sent."""
+        """All parameters, unvalidated."""
         return self._values
 
     def raw(self, name: str) -> bytes | None:
@@ -65,7 +65,7 @@ class Params:
         return int(text, 8)
 
     def time_ns(self, name: str) -> int | None:
-        """Seconds since the epoch, with up to 9 decimals, as nanoseconds: the nearest that an inode can have."""
+        """Parse seconds since the epoch, with up to 9 decimals, into nanoseconds clamped to an inode's range."""
         text = self._text(name)
         if text is None:
             return None
@@ -83,7 +83,7 @@ class Params:
             raise self._wrong(name, str(error)) from None
 
     def entry_name(self, name: str) -> bytes:
-        """A directory entry's name, or nothing."""
+        """Return a parameter that is a valid file name, or b"" if it is absent."""
         value = self._values.get(name, b"")
         if value:
             check_name(value)

@@ -1,6 +1,6 @@
-"""The root of all keys: an operator's secret, or one of this namenode's own that lies beside the metadata.
+"""The root key, from which all other keys are derived: the cluster secret, or else a file beside the metadata.
 
-It is in no log, no copy and no backup of the metadata. A namenode that has lost it gives its datanodes new keys.
+It is never written to a log, metadata archive or backup. A namenode that loses it issues new keys to its datanodes.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from dfslib.security.keys import KEY_BYTES, ROOT_FILE, Root, root_of
 
 
 def open_root(folder: Path, secret: Root | None, chance: Random, disk: Disk) -> Root:
-    """`secret`: the operator's, if there is one. `folder` is the metadata's. Raises InputOutput where the file there is
-    no key any more, OSError."""
+    """Return `secret` if it is set, or else the key in the metadata's `folder`, which is created if it is missing.
+
+    Raises InputOutput if the key file is damaged, and OSError.
+    """
     if secret is not None:
         return secret
     path = folder / ROOT_FILE
@@ -26,6 +28,6 @@ def open_root(folder: Path, secret: Root | None, chance: Random, disk: Disk) -> 
         disk.replace_file(path, text + b"\n", private=True)
     if len(text) != 2 * KEY_BYTES:
         raise InputOutput(
-            "this is no key: put the right file back, or remove it to have the datanodes given new keys", str(path)
+            "the root key file is damaged: restore it, or remove it to issue new keys to the datanodes", str(path)
         )
     return root_of(text)

@@ -1,4 +1,4 @@
-"""The cluster as operators see it: nodes, space, health. Reads only."""
+"""Read-only reports for operators: the cluster's status, its disk usage, and fsck."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from dfslib.wire.messages import ClusterBody, DfBody, FsckBody, MetadataBody, No
 
 _PROBLEMS_SHOWN: Final = 1000
 _GARBAGE_COUNTED: Final = 10_000
-"""Counted on every request for the status; more than this is shown as this."""
+"""Garbage blocks are counted on every status request, so the count stops here."""
 
 
 class ClusterStatus:
@@ -57,8 +57,10 @@ class ClusterStatus:
         *,
         relies_on_own_disk: bool,
     ) -> None:
-        """`required` gives the copies that a write with so many copies needs. `are_asked`: whether clients need a
-        token. `group`: the namenodes. `size_alone`: as Deferral's. `relies_on_own_disk`: as Given's."""
+        """`required` maps a replication factor to the replicas that a write needs. `are_asked` returns whether clients
+        need a token, and `group` the status of the namenodes. For `size_alone`, see Deferral; for `relies_on_own_disk`,
+        see NodeContext.
+        """
         self._relies_on_own_disk = relies_on_own_disk
         self._size_alone = size_alone
         self._are_asked = are_asked
@@ -78,7 +80,7 @@ class ClusterStatus:
 
     def cluster(self) -> ClusterBody:
         now = self._monotonic()
-        garbage = self._engine.read(_count_garbage) if self._is_there else 0
+        garbage = self._engine.read(_count_garbage) if self._is_readable else 0
         nodes = [
             NodeBody(
                 id=node.id,
@@ -109,13 +111,13 @@ class ClusterStatus:
             repair=RepairBody(*self._repair.progress),
             metadata=self.metadata(),
             nodes=nodes,
-            auth="" if not self._is_there else "required" if self._are_asked() else "open",
-            exports=self._engine.read(self._exports) if self._is_there else [],
+            auth="" if not self._is_readable else "required" if self._are_asked() else "open",
+            exports=self._engine.read(self._exports) if self._is_readable else [],
             group=self._group(),
         )
 
     def _exports(self, txn: ReadTxn) -> list[ExportBody]:
-        """By their paths."""
+        """Return the exports, sorted by path."""
         now = self._monotonic()
         found = []
         for ino, record in scan_exports(txn):
@@ -129,14 +131,14 @@ class ClusterStatus:
         return sorted(found, key=lambda one: one.path)
 
     @property
-    def _is_there(self) -> bool:
-        """There is a store that can be read, with or without metadata in it. What is being restored may be wrong."""
+    def _is_readable(self) -> bool:
+        """Whether the store can be read, even if it is empty. A store that is being restored may be inconsistent."""
         return self._keeper.cluster.state not in (State.CHECKING, State.RESTORING)
 
     def metadata(self) -> MetadataBody:
-        """Whether there is metadata here, whether it is right, and its copies."""
+        """Return the state of the metadata, of its verification, and of its archive and standby log."""
         cluster, guard = self._keeper.cluster, self._guard
-        aside = guard.marker.set_aside
+        quarantined = guard.marker.set_aside
         stored, logged = self._engine.positions if cluster.state is State.OPEN else (None, None)
         return MetadataBody(
             state=cluster.state.value,
@@ -146,7 +148,7 @@ class ClusterStatus:
             held=self._keeper.safe_mode.held,
             checked=_seconds(guard.marker.checked_ns or None),
             checking=guard.is_checking,
-            damage=f"{aside.reason}; it was set aside in {aside.folder}" if aside is not None else "",
+            damage=f"{quarantined.reason}; it was moved to {quarantined.folder}" if quarantined is not None else "",
             log_copy=self._second_log.node or "",
             log_alone=self._second_log.is_wanted and self._second_log.node is None,
             small_files=self._size_alone(),
@@ -158,7 +160,7 @@ class ClusterStatus:
 
     def df(self) -> DfBody:
         alive = self._registry.alive(self._monotonic())
-        totals = self._engine.read(records.get_totals) if self._is_there else Totals()
+        totals = self._engine.read(records.get_totals) if self._is_readable else Totals()
         disks = {node.pool: node for node in sorted(alive, key=attrgetter("free"))}.values()
         spaces = tuple(Space(node.domain, node.pool, node.free) for node in alive)
         return DfBody(
@@ -173,11 +175,11 @@ class ClusterStatus:
         )
 
     def urls(self, nodes: Sequence[NodeId]) -> list[str]:
-        """Where those of the datanodes that are there can be asked by peers."""
+        """Return the internal URLs of those of `nodes` that are readable."""
         return [node.url for node in self._registry.readable(self._monotonic()) if node.id in nodes]
 
     def fsck(self) -> FsckBody:
-        """Check every invariant of the metadata and every block's copies. Not for the event loop's thread."""
+        """Check every invariant of the metadata and the replicas of every block. Slow: call it in a thread."""
         return self._engine.read_long(self._fsck)
 
     def _fsck(self, txn: ReadTxn) -> FsckBody:
@@ -198,7 +200,7 @@ class ClusterStatus:
                 block = "" if damage.block is None else format_block(damage.block)
                 others.append(ProblemBody("metadata", where, damage.detail, block=block))
         totals = records.get_totals(txn)
-        problems = _named(txn, (lost + others)[:_PROBLEMS_SHOWN])
+        problems = _with_paths(txn, (lost + others)[:_PROBLEMS_SHOWN])
         return FsckBody(count == 0, totals.files + totals.directories, blocks, count, problems)
 
     def _missing(self, txn: ReadTxn) -> Iterator[list[ProblemBody]]:
@@ -217,7 +219,7 @@ class ClusterStatus:
                 continue
             users = list(dict.fromkeys(str(ino) for ino, _ in records.scan_references(txn, block)))
             if copies:
-                kind, detail = "missing copies", f"{copies} of {wanted} copies are on live datanodes"
+                kind, detail = "missing copies", f"{copies} of {wanted} replicas are on live datanodes"
                 if copies >= wanted:
                     kind, detail = "misplaced", f"its {len(placed)} replicas are in too few failure domains: "
                     detail += ", ".join(sorted(set(placed)))
@@ -226,9 +228,9 @@ class ClusterStatus:
                 users = users[:1]
             elif record.nodes:
                 away = ", ".join(node[:8] for node in record.nodes)
-                kind, detail = "lost", f"every copy is on a datanode that is away: {away}"
+                kind, detail = "lost", f"every replica is on an unreachable datanode: {away}"
             else:
-                kind, detail = "lost", "no datanode has a good copy; damaged ones are kept in their quarantine"
+                kind, detail = "lost", "no datanode has a good replica; damaged ones are kept in quarantine"
             yield [ProblemBody(kind, ino, detail, format_block(block), copies, wanted) for ino in users or [""]]
 
 
@@ -240,8 +242,8 @@ def _count_garbage(txn: ReadTxn) -> int:
     return sum(1 for _ in islice(records.scan_state(txn, keys.GARBAGE), _GARBAGE_COUNTED))
 
 
-def _named(txn: ReadTxn, problems: list[ProblemBody]) -> list[ProblemBody]:
-    """The problems with paths in the place of inode numbers; one pass over all entries finds the names."""
+def _with_paths(txn: ReadTxn, problems: list[ProblemBody]) -> list[ProblemBody]:
+    """Replace the inode numbers in `problems` by paths, found in one pass over all directory entries."""
     wanted = {InodeId(int(problem.path)) for problem in problems if problem.path.isdigit()}
     if not wanted:
         return problems

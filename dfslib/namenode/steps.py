@@ -1,6 +1,6 @@
-"""Reads of any length in steps, each in a snapshot of its own: none keeps the event loop from others for long.
+"""Splits long metadata reads into short steps, each with its own snapshot, so that none blocks the event loop.
 
-However many are under way, one of them has a step in a turn of the loop.
+However many reads are running, only one takes a step per iteration of the loop.
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ from dfslib.namenode.namespace.sighting import Sighting
 T = TypeVar("T")
 
 ENTRIES: Final = 64
-"""Of a directory in one step, below 1 ms: a request of somebody else needs some turns of the loop, each behind such a
-step."""
+"""Directory entries per step, which takes under 1 ms. Any other request needs several loop iterations, and waits for
+one step in each.
+"""
 EXTENTS: Final = 1024
-"""Of a file in one step. The first step in a chunk decodes all of it: 15 ms for 100,000 extents."""
+"""Extents per step. The first step in a chunk decodes all of it: 15 ms for 100,000 extents."""
 LIMITS: Final = (EXTENTS, EXTENTS, EXTENTS, sys.maxsize)
-"""What changes all the time is read in one step in the end."""
+"""The step sizes of successive attempts. A file that keeps changing is finally read in a single step."""
 _REST_S: Final = 0.001
-"""Between steps that may be so long, for requests of others that need several turns."""
+"""The pause between extent steps, which can be long. It lets requests that need several loop iterations finish."""
 
 
 class Steps:
@@ -38,7 +39,10 @@ class Steps:
     async def list_entries(
         self, directory: InodeId, after: bytes, limit: int | None = None
     ) -> AsyncIterator[list[Entry]]:
-        """Up to `limit` entries behind the name `after`, sorted. Raises NotFound where the directory is gone."""
+        """Yield sorted pages of up to `limit` entries in all, starting after the name `after`.
+
+        Raises NotFound if the directory is removed.
+        """
 
         def read(txn: ReadTxn) -> list[Entry]:
             records.get_directory(txn, directory)
@@ -63,13 +67,14 @@ class Steps:
         use: Callable[[ReadTxn, list[Extent]], T],
         limit: int,
         seen: Sighting | None = None,
-        goes_on: Callable[[T], bool] = lambda _: True,
+        wants_more: Callable[[T], bool] = lambda _: True,
     ) -> tuple[Attr, list[T]] | None:
-        """What `use` makes of the extents of a span of bytes, `limit` of them in a step; None where the file has
-        changed meanwhile. `limit`: each of LIMITS in turn, until there is an answer. `goes_on` is shown what each step
-        has made, and says whether another one is wanted.
+        """Read the extents in `span`, `limit` per step, and return the attributes and each step's result of `use`.
 
-        Raises NotFound, InvalidArgument for what is no regular file, Stale where it is not as it was `seen`.
+        Return None if the file changed between steps; the caller retries with the next of LIMITS. `wants_more`
+        gets each step's result and returns whether to continue.
+
+        Raises NotFound, InvalidArgument if the inode is not a regular file, and Stale if it does not match `seen`.
         """
 
         def read(txn: ReadTxn) -> tuple[Attr, T, int | None]:
@@ -88,7 +93,7 @@ class Steps:
             if version not in (None, attr.version):
                 return None
             made.append(one)
-            if not goes_on(one) or rest is None:
+            if not wants_more(one) or rest is None:
                 return attr, made
             version, at = attr.version, rest
             async with self._turn:

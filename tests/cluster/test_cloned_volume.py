@@ -58,7 +58,7 @@ def test_the_second_copy_is_refused_and_nothing_is_lost_with_either(make_cluster
     twice.start()
     cluster.wait_alive()
     clone.start()
-    assert_refused(clone, twice.url, "stop one of the two", "empty folder", "dfs forget")
+    assert_refused(clone, twice.url, "stop one of the two", "empty directory", "dfs forget")
     put(cluster, contents, 5)
     twice.kill()  # the wrong one's chance
     wait_until(lambda: node_of(cluster, twice.url)["state"] != "alive", "its end is seen")
@@ -106,7 +106,7 @@ def test_who_was_cut_off_while_its_volume_was_moved_ends(make_cluster: MakeClust
     wait_until(lambda: (moved.url, "alive") in states(cluster), "it is admitted")
     put(cluster, contents, 3)
     stuck.resume()
-    assert_refused(stuck, "started anew at " + moved.url)
+    assert_refused(stuck, "was restarted at " + moved.url)
     cluster.wait_alive(2)
     assert len(states(cluster)) == 2
     cluster.datanodes[0].kill()

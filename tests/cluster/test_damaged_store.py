@@ -83,7 +83,7 @@ def test_damaged_while_it_was_down(make_cluster: MakeCluster, harm: Harm) -> Non
     require_everything(cluster, FILES)
     assert [path.name for path in aside(cluster)] != []
     assert (aside(cluster)[0] / "data.mdb").read_bytes() == damaged
-    assert "set aside in damaged-" in metadata(cluster).damage
+    assert "moved to damaged-" in metadata(cluster).damage
     after = copies(cluster)
     lost = [path.name for path, data in before.items() if after.get(path) != data]
     assert [name for name in lost if name.startswith("checkpoint")] == []
@@ -107,7 +107,7 @@ def test_without_a_copy_it_waits_and_says_so(make_cluster: MakeCluster) -> None:
         cluster.namenode.start()
         wait_until(lambda: cluster.alive() == 0, "the namenode answers")
         found = metadata(cluster)
-        assert (found.state, "set aside" in found.damage) == ("waiting", True)
+        assert (found.state, "moved to" in found.damage) == ("waiting", True)
         answer = call(cluster.url, "GET", "/healthz")
         assert (answer.status, answer.error) == (503, "EUNAVAILABLE")
         cluster.namenode.kill()

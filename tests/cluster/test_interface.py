@@ -74,7 +74,7 @@ def test_parameters_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> Non
     op = f"&op={endpoint.op}" if endpoint.op else ""
     answer = call(cluster.url, endpoint.method, f"{endpoint.path.replace('{path}', '')}?unheard={op}")
     assert answer.status == 400
-    known = set(answer.json()["message"].partition("known here: ")[2].split(", "))
+    known = set(answer.json()["message"].partition("allowed: ")[2].split(", "))
     assert known == {*endpoint.parameters, *(["op"] if endpoint.op else [])}
 
 

@@ -145,7 +145,7 @@ def test_fsck_names_each_file_and_block(lost: tuple[Cluster, dict[str, Lost]]) -
     result = command(cluster, "fsck")
     assert result.returncode == 1
     for path, _, block in files.values():
-        line = f"lost: {path}: block {block}: no datanode has a good copy; damaged ones are kept in their quarantine"
+        line = f"lost: {path}: block {block}: no datanode has a good replica; damaged ones are kept in quarantine"
         assert line in result.stdout.decode().splitlines()
 
 

@@ -169,7 +169,7 @@ def test_the_last_copy_of_something_is_not_given_up_unasked(make_cluster: MakeCl
     while not all(block_files(server) for server in cluster.datanodes):
         call(cluster.url, "PUT", f"/fs/{time.monotonic_ns()}", b"alone")
     server = cluster.datanodes[0]
-    assert "no copy on another datanode" in node(cluster, "revoke", id_of(server), status=1)
+    assert "no replica on another reachable datanode" in node(cluster, "revoke", id_of(server), status=1)
     assert cluster.alive() == 2
     assert "revoked" in node(cluster, "revoke", "--force", id_of(server))
     cluster.wait_alive(1)
@@ -301,4 +301,4 @@ def test_datanodes_that_get_a_secret_follow_no_namenode_without_it_any_more(make
     for one in (namenode, server):
         one.start()
     wait_until(lambda: "lacks the secret" in server.log.read_text(), "it refuses")
-    assert "is given a key" not in namenode.log.read_text().rpartition("datanode joined")[2]
+    assert "key issued" not in namenode.log.read_text().rpartition("datanode joined")[2]

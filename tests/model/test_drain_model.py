@@ -98,7 +98,7 @@ async def run(random: Random, replication: int, *, is_indexed: bool) -> int:
 
 @pytest.fixture(autouse=True)
 def one_block_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(looking, "_LOOK_S", 0)
+    monkeypatch.setattr(looking, "_SCAN_S", 0)
     monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
 
 

@@ -274,7 +274,7 @@ async def with_misplaced_blocks(count: int) -> Cluster:
 def test_misplaced_blocks_do_not_delay_the_search_for_missing_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run() -> None:
         cluster = await with_misplaced_blocks(40)
-        monkeypatch.setattr(looking, "_LOOK_S", 0)
+        monkeypatch.setattr(looking, "_SCAN_S", 0)
         monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
         cluster.repair.changed()
         await cluster.pass_on(1)
@@ -366,7 +366,7 @@ def test_a_drained_datanode_is_needed_whose_successor_goes_during_a_round(
             await cluster.pass_on(0.1)
         assert cluster.repair.held_back(drained) == 1
 
-    monkeypatch.setattr(looking, "_LOOK_S", 0)
+    monkeypatch.setattr(looking, "_SCAN_S", 0)
     monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
     asyncio.run(run())
 
@@ -420,7 +420,7 @@ def test_a_drained_datanode_is_needed_where_one_of_two_copies_comes_during_a_rou
         await look(cluster, 40)
         assert cluster.repair.held_back(drained) == 1
 
-    monkeypatch.setattr(looking, "_LOOK_S", 0)
+    monkeypatch.setattr(looking, "_SCAN_S", 0)
     monkeypatch.setattr(looking, "_STEP_BLOCKS", 1)
     asyncio.run(run())
 

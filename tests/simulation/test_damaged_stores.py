@@ -70,7 +70,7 @@ async def damage_again_and_again(scene: Scene, *, is_stopped: bool) -> None:
         await require_open(scene, files)
         assert damaged in [(path / "data.mdb").read_bytes() for path in aside(scene)], name
         assert len(aside(scene)) == number
-        assert "set aside in damaged-" in (await scene.status()).metadata.damage
+        assert "moved to damaged-" in (await scene.status()).metadata.damage
         assert checkpoints(scene).items() >= copies.items()
         files[f"/after/{name.replace(' ', '-')}"] = b"after"
         await scene.write(f"/after/{name.replace(' ', '-')}", b"after")

@@ -1,1 +1,1 @@
-"""What clients may do: tokens, who has which, and how far each reaches."""
+"""Client authentication and authorization: tokens, their rights and scopes, and rate limits."""

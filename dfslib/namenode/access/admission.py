@@ -30,12 +30,12 @@ from dfslib.wire import routes
 from dfslib.wire.api import Who, asked_of_namenode
 
 _WHO: Final = web.RequestKey("who", Principal)
-_RUNNING_IT: Final = (Who.ADMIN, Who.KEEPER)
+_ADMINISTRATIVE: Final = (Who.ADMIN, Who.KEEPER)
 _READING: Final = frozenset({"GET", "HEAD"})
 
 
 class Authenticator:
-    """Finds out who sent a request. `setup`: None in a namenode that does not lead."""
+    """Identifies the sender of a request. `setup` is None in a namenode that is not the leader."""
 
     def __init__(self, policy: Policy, clients: Clients, cluster: Cluster, setup: SetupCode | None) -> None:
         self._policy = policy
@@ -51,7 +51,7 @@ class Authenticator:
         clients, cluster = self.clients, self._cluster
         if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
             request[_WHO] = THE_CLUSTER if clients.has_root(shown_token(request)) else ANYBODY
-            if (what in _RUNNING_IT or self._policy.needs_token) and not who_asks(request).is_trusted:
+            if (what in _ADMINISTRATIVE or self._policy.needs_token) and not who_asks(request).is_trusted:
                 self.require_open(request)
             return
         request[_WHO] = who = self._identify(request)
@@ -64,7 +64,7 @@ class Authenticator:
                 "the namenode has not opened its metadata: this needs an admin token, the cluster's key, or the setup "
                 "code from its log (`dfs node approve ID --code CODE`, or as a bearer token)"
             )
-        if not who.token:  # one that is shown was looked at just now
+        if not who.token:  # a token, if there is one, was validated just above
             clients.check(who)
         if what is Who.ADMIN and who.rights is not Rights.ADMIN:
             raise AccessDenied("this needs an admin token")
@@ -124,9 +124,11 @@ def admission(
     before_change: Callable[[], Awaitable[None]],
     free: Callable[[web.Request], Awaitable[None]],
 ) -> Middleware:
-    """The middleware that lets a handler answer none but those whom its address is for; who that is, is in `who_asks`.
-    They wait for `free` first: it returns when mounts have told all that they have done to what a request is about.
-    Who may change something waits for `before_change`, too."""
+    """Return the middleware that authenticates, authorizes and rate-limits requests. `who_asks` gives the sender.
+
+    Changes and mount sessions first wait for `before_change`. Every client request then waits for `free`, which returns
+    once mounts have flushed their changes to the paths that it uses.
+    """
 
     @web.middleware
     async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -136,20 +138,20 @@ def admission(
             if path is not None and who not in (Who.OPEN, Who.NODE, Who.PASS):
                 try:
                     authenticator.admit(request, who, path)
-                finally:  # who is not let in has asked, too
+                finally:  # rejected requests count towards the limit too
                     if (wait_s := limits.ask(payer_of(request))) > 0:
                         await asyncio.sleep(wait_s)
                 if cluster.state is State.OPEN and (_is_change(request, path) or path == routes.SESSION):
                     await before_change()
             await free(request)
             response = await handler(request)
-        except (NoToken, AccessDenied):  # told with all others (transfer/refusals.py)
+        except (NoToken, AccessDenied):  # logged with all other refusals (transfer/refusals.py)
             raise
-        except BaseException as error:  # some of it may have been done
-            if who in _RUNNING_IT:
-                tell("administration", request, name_of(request), failed=str(error) or "the client has gone")
+        except BaseException as error:  # the command may have been partly carried out
+            if who in _ADMINISTRATIVE:
+                tell("administration", request, name_of(request), failed=str(error) or "the client disconnected")
             raise
-        if who in _RUNNING_IT:
+        if who in _ADMINISTRATIVE:
             tell("administration", request, name_of(request), status=response.status)
         return response
 
@@ -162,20 +164,20 @@ def not_open(state: State) -> Unavailable:
 
 
 def ask_again(clients: Clients, request: web.Request) -> Principal:
-    """Who is answered for longer than he may have the right to. Raises NoToken."""
+    """Authenticate a long-running request again, since its token may have expired or been revoked. Raises NoToken."""
     who = clients.who(shown_token(request))
     clients.check(who)
     return who
 
 
 def name_of(request: web.Request) -> str:
-    """For the audit."""
+    """Return the sender's name for the audit log."""
     who, shown = who_asks(request), read_token(shown_token(request))
     return "key" if who.is_trusted else shown.id if shown is not None else NOBODY_KNOWN
 
 
 def who_asks(request: web.Request) -> Principal:
-    """As he has shown to `admission`."""
+    """Return the sender as identified by the `admission` middleware, or the anonymous principal."""
     who: Principal = request.get(_WHO, ANYBODY)
     return who
 
@@ -186,13 +188,15 @@ def client_of(request: web.Request) -> Principal | None:
 
 
 def payer_of(request: web.Request) -> str:
-    """Whose limits it counts for (limits.py). Who runs the cluster has none."""
+    """Return the key under which a request is rate-limited (limits.py). It is empty for admins, who have no limits."""
     who = who_asks(request)
     return "" if _is_admin(who) else who.token or payer_at(request.remote or "")
 
 
 def _is_admin(who: Principal) -> bool:
-    """Whether it has proved that. An anonymous client of an open cluster has all rights, but has proved nothing."""
+    """Return whether `who` has proved to be an admin. An anonymous client of an open cluster has all rights, but has
+    proved nothing.
+    """
     return who.is_trusted or (bool(who.token) and who.rights is Rights.ADMIN)
 
 
@@ -201,7 +205,7 @@ def _is_change(request: web.Request, path: str) -> bool:
 
 
 def shown_token(request: web.Request) -> str:
-    """As a header, as a password, or in a browser's cookie; empty where there is none."""
+    """Return the request's token from a bearer header, a basic password or a cookie, or "" if it has none."""
     headers: Mapping[str, str] = request.headers
     kind, _, value = headers.get("Authorization", "").partition(" ")
     if kind.lower() == "bearer":
@@ -209,11 +213,11 @@ def shown_token(request: web.Request) -> str:
     if not kind and "Cookie" not in headers:
         return ""
     password = _password(value) if kind.lower() == "basic" else ""
-    return password if is_token(password) else token_in_cookie(request) or password  # it may be a proxy's
+    return password if is_token(password) else token_in_cookie(request) or password  # the password may be for a proxy
 
 
 def _password(basic: str) -> str:
-    """RFC 7617."""
+    """Return the password from HTTP basic credentials (RFC 7617), or "" if they are malformed."""
     try:
         return b64decode(basic, validate=True).decode("ascii", "replace").partition(":")[2]
     except (binascii.Error, ValueError):

@@ -40,9 +40,9 @@ LEADERLESS: Final = "leaderless"
 _TTL_MAX: Final = 100 * 366 * 86400
 _NAME_MAX: Final = 100
 _TOKENS_MAX: Final = 10_000
-_SHOWN_S: Final = 7 * 86400
-"""For so long one that has expired is listed."""
-_SHOWN_MAX: Final = 1000
+_KEEP_EXPIRED_S: Final = 7 * 86400
+"""How long an expired token stays in the list."""
+_LOGIN_BODY_MAX: Final = 1000
 _GROUPS_MAX: Final = 64
 _GROUPS: Final = re.compile(rf"|\d{{1,10}}(,\d{{1,10}}){{0,{_GROUPS_MAX - 1}}}", re.ASCII)
 
@@ -76,7 +76,7 @@ class TokenRoutes:
 
     async def list(self, request: web.Request) -> web.Response:
         Params(request.rel_url.raw_query_string, allowed("GET", routes.TOKENS))
-        return self._left()
+        return self._answer_list()
 
     async def create(self, request: web.Request) -> web.Response:
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.TOKENS))
@@ -86,10 +86,10 @@ class TokenRoutes:
             _name((params.raw("name") or b"").decode("utf-8", "replace")),
         )
         if rights is Rights.ADMIN and path:
-            raise InvalidArgument("an admin token is for everything, and has no path")
+            raise InvalidArgument("an admin token cannot be limited to a path")
         user = _user(params)
         if rights is Rights.ADMIN and user is not None:
-            raise InvalidArgument("who may do everything acts as root")
+            raise InvalidArgument("an admin token always acts as root and cannot have a uid")
         return await self._issue(rights, name, path, user, params.number("ttl", 1, _TTL_MAX))
 
     async def _issue(
@@ -105,13 +105,13 @@ class TokenRoutes:
         now_ns = self._wall_ns()
         created_s = now_ns // 10**9
 
-        def enter(txn: Txn) -> tuple[str, TokenRecord]:
-            """It may run again, and gives another one then."""
+        def insert(txn: Txn) -> tuple[str, TokenRecord]:
+            """Create and store a token. If the transaction is retried, this creates a different one."""
             if for_setup_code and had_admin(txn):  # a concurrent login was first
                 raise NoToken(USED)
             known = list(scan_tokens(txn))
             for old in known:
-                if old.expires_s is not None and old.expires_s < created_s - _SHOWN_S:
+                if old.expires_s is not None and old.expires_s < created_s - _KEEP_EXPIRED_S:
                     delete_token(txn, old.id)
             if len(known) >= _TOKENS_MAX:
                 raise InvalidArgument(f"there are {_TOKENS_MAX} tokens: revoke some first")
@@ -127,17 +127,17 @@ class TokenRoutes:
             put_token(txn, record)
             return text, record
 
-        text, record = await self._engine.transact(enter)
-        log.info(event("token made", token=record.id, rights=rights, path=_text(path)))
+        text, record = await self._engine.transact(insert)
+        log.info(event("token created", token=record.id, rights=rights, path=_text(path)))
         body = NewTokenBody(token=text, **msgspec.structs.asdict(_body(record)))
         return answer_json(body, 201, {"Cache-Control": "no-store"})
 
     async def revoke(self, request: web.Request) -> web.Response:
-        """Raises NotFound where there is none."""
+        """Revoke the token with the given `id`, or all tokens for `path`. Raises NotFound if none matches."""
         params = Params(request.rel_url.raw_query_string, allowed("DELETE", routes.TOKENS))
         wanted, path = params.raw("id"), params.raw("path")
         if bool(wanted) == bool(path):
-            raise InvalidArgument("give `id`, or `path`")
+            raise InvalidArgument("give either `id` or `path`")
         names = _path(params) if path else None
 
         def remove(txn: Txn) -> list[str]:
@@ -155,15 +155,18 @@ class TokenRoutes:
             raise NotFound("there is no such token", (wanted or path or b"").decode("utf-8", "replace"))
         for token_id in gone:
             log.info(event("token revoked", token=token_id))
-        return self._left()
+        return self._answer_list()
 
     async def current_login(self, request: web.Request) -> web.Response:
         return answer_login(request, self._clients, self._cluster.state)
 
     async def login(self, request: web.Request) -> web.Response:
-        """Raises NoToken, and LimitReached after too many wrong setup codes, and Unavailable."""
+        """Exchange the setup code for an admin token, or store a token in a cookie.
+
+        Raises NoToken, Unavailable, and LimitReached after too many wrong setup codes.
+        """
         page_path(request)  # a bad parameter must not use up the setup code
-        body = (await whole_body(request, _SHOWN_MAX)).strip()
+        body = (await whole_body(request, _LOGIN_BODY_MAX)).strip()
         state, is_code = self._cluster.state, body.startswith(b"{")  # any Content-Type: `curl -d` calls it a form
         if state is not State.OPEN and (is_code or not self._can_check(body)):
             raise not_open(state)
@@ -182,7 +185,7 @@ class TokenRoutes:
         is_readable = self._cluster.state is State.WAITING
         return is_readable and self._clients.record_of(shown.decode("ascii", "replace")) is not None
 
-    def _left(self) -> web.Response:
+    def _answer_list(self) -> web.Response:
         def read(txn: ReadTxn) -> list[TokenBody]:
             return [_body(token) for token in scan_tokens(txn)]
 
@@ -190,7 +193,7 @@ class TokenRoutes:
 
 
 def _is_for(token: TokenRecord, path: tuple[bytes, ...]) -> bool:
-    """Whether a token goes with all for a directory: one that runs the cluster is named."""
+    """Return whether revoking by `path` includes this token. Admin tokens can only be revoked by id."""
     return token.path == path and token.rights is not Rights.ADMIN
 
 
@@ -214,12 +217,12 @@ def _describe(shown: str, clients: Clients, namenode: str) -> LoginBody:
 
 
 def _require_directory(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
-    """It is made where it is missing. Raises NotADirectory, InvalidArgument."""
+    """Create the directory if it is missing, and refuse symbolic links. Raises NotADirectory, InvalidArgument."""
     make_directories(txn, path, now_ns)
     for depth in range(1, len(path) + 1):
         attr = resolve(txn, TreePath(path[:depth]), follow=False).attr
-        if attr is None or not attr.is_dir:  # others could have it lead elsewhere
-            raise NotADirectory("a token is for a directory itself, and not for a link to it", _text(path[:depth]))
+        if attr is None or not attr.is_dir:  # another client could point a link elsewhere
+            raise NotADirectory("a token's path must be a directory and contain no symbolic link", _text(path[:depth]))
 
 
 def _path(params: Params) -> tuple[bytes, ...]:
@@ -228,7 +231,7 @@ def _path(params: Params) -> tuple[bytes, ...]:
         raise InvalidArgument("parameter 'path' must be an absolute path")
     names, _ = split_path(encode_path(path))
     if b".." in names:
-        raise InvalidArgument("parameter 'path' must be without '..'")
+        raise InvalidArgument("parameter 'path' must not contain '..'")
     return tuple(names)
 
 
@@ -241,24 +244,24 @@ def _rights(params: Params) -> Rights:
 
 
 def _user(params: Params) -> User | None:
-    """As whom its owner acts; None for root."""
+    """Return the user that the new token acts as, or None for root."""
     uid, gid = params.number("uid", 0, ID_MAX), params.number("gid", 0, ID_MAX)
     listed = (params.raw("groups") or b"").decode("ascii", "replace")
     if uid is None:
         if gid is not None or listed:
-            raise InvalidArgument("parameters 'gid' and 'groups' are for who has a 'uid'")
+            raise InvalidArgument("parameters 'gid' and 'groups' require 'uid'")
         return None
     if not _GROUPS.fullmatch(listed):
-        raise InvalidArgument(f"parameter 'groups' has up to {_GROUPS_MAX} numbers, with commas between them")
+        raise InvalidArgument(f"parameter 'groups' must be at most {_GROUPS_MAX} comma-separated numbers")
     groups = tuple(int(one) for one in listed.split(",") if one)
     if max(groups, default=0) > ID_MAX:
-        raise InvalidArgument(f"a gid is at most {ID_MAX}")
+        raise InvalidArgument(f"a gid must be at most {ID_MAX}")
     return User(uid, uid if gid is None else gid, groups) if uid else None
 
 
 def _name(text: str) -> str:
     if len(text) > _NAME_MAX or not text.isprintable():
-        raise InvalidArgument(f"parameter 'name' has up to {_NAME_MAX} printable characters")
+        raise InvalidArgument(f"parameter 'name' must be at most {_NAME_MAX} printable characters")
     return text
 
 

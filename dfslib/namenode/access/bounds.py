@@ -1,7 +1,7 @@
-"""A principal that is bound to a directory: what he names has to lie there, whichever way the name leads.
+"""Confines a path-scoped token to its directory, wherever symbolic links or `..` lead.
 
-Names are looked up as an operation looks them up itself, in the same transaction, and each step is checked: above the
-directory there is for him what leads there, and nothing else, so that he cannot tell what others have.
+Paths are resolved just as the operation resolves them, in the same transaction, and every step is checked. In the
+ancestors of its directory, the token sees only the names that lead there, so it cannot learn what else exists.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ from dfslib.namenode.operations.places import ByNumber, ByPath, Named, followed
 from dfslib.namenode.operations.queries import FindWritable, GetAttr
 from dfslib.namenode.operations.targets import AskedPath
 
-_OF_ANY: Final = (GetAttr, FindWritable)
-"""Tell no more than attributes, also of the directories above."""
+_ALLOWED_ON_ANCESTORS: Final = (GetAttr, FindWritable)
+"""These queries reveal only attributes, so they are allowed on the ancestors of the scope too."""
 
 
 class Bounds:
-    """A ReadTxn that raises AccessDenied where a name is looked up outside of `path`."""
+    """A ReadTxn that raises AccessDenied if a name is looked up outside the scope, which is the directory `path`."""
 
     def __init__(self, txn: ReadTxn, path: Sequence[bytes]) -> None:
         self._txn = txn
         self._above: dict[InodeId, bytes] = {}
-        """Directories on the way, each with the name that leads on."""
+        """The ancestors of the scope, each with the name of its child that leads there."""
         self._top: InodeId | None = ROOT
-        """The directory; None where it is not there."""
+        """The scope's directory, or None if it does not exist."""
         self._inside: set[InodeId] = set()
-        """Of directories that were looked at, those that lie within."""
+        """A cache of directories known to be in scope."""
         self.last: InodeId | None = None
-        """Where a name was looked up last."""
+        """The directory of the latest lookup."""
         for name in path:
             self._above[self._top] = name
             dentry = records.get_dentry(txn, self._top, name)
@@ -56,41 +56,43 @@ class Bounds:
         if key[:1] == keys.DENTRIES:
             self.last = keys.parent_of(key)
             if not self.has_name(self.last, keys.name_of(key)):
-                raise AccessDenied("this is outside of what the token is for")
+                raise AccessDenied("this path is outside the token's directory")
         return self._txn.get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return self._txn.scan(start, end)
 
     def has(self, directory: InodeId) -> bool:
-        """Whether it is the directory, or lies below it."""
-        way: list[InodeId] = []
+        """Return whether `directory` is the scope or lies below it."""
+        visited: list[InodeId] = []
         here = directory
         while here not in self._inside:
             if here in self._above or here == ROOT:
                 return False
-            way.append(here)
+            visited.append(here)
             here = records.get_directory(self._txn, here).parent
-        self._inside.update(way)
+        self._inside.update(visited)
         return True
 
     def has_name(self, parent: InodeId, name: bytes) -> bool:
-        """Whether the name lies within, or leads there."""
+        """Return whether a directory entry is in scope or leads to the scope."""
         return self._above.get(parent) == name or self.has(parent)
 
     def is_above(self, directory: InodeId) -> bool:
-        """Whether it is on the way to the directory."""
+        """Return whether `directory` is an ancestor of the scope."""
         return directory in self._above
 
     def has_attr(self, location: Location) -> bool:
-        """Whether what is there lies within, by the name that led to it."""
+        """Return whether a location is in scope. A file is judged by the directory in which it was found."""
         attr = location.attr
         return self.has(attr.ino if attr is not None and attr.is_dir else location.parent)
 
 
 def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence[bytes]) -> None:
-    """Raises AccessDenied where something that `what` is about lies outside of the directory `path`. What is not found
-    by paths does, for all that is known here."""
+    """Raise AccessDenied if an operation or query touches anything outside the directory `path`.
+
+    An inode that is addressed by number and not by path counts as outside.
+    """
     fields = {field: getattr(what, field) for field in what.__struct_fields__}
     places = {
         field: value if isinstance(value, ByPath) else ByPath(value, followed)
@@ -98,7 +100,7 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
         if isinstance(value, ByPath | AskedPath)
     }
     if not places or any(isinstance(value, ByNumber | Named) for value in fields.values()):
-        raise AccessDenied("a token for a directory is for paths")
+        raise AccessDenied("a token that is limited to a directory must address files by path")
     for field, place in places.items():
         with place.naming():
             _require_place(Bounds(txn, path), what, place, is_changed=field != "inode")
@@ -112,26 +114,28 @@ def _require_place(bounds: Bounds, what: Operation | Query[object], place: ByPat
     except Exported as elsewhere:
         is_within = bounds.has(InodeId(elsewhere.export))
     except NotFound:
-        # The operation says so itself, unless it makes the directories that are missing.
+        # The operation reports this itself, unless it creates the missing directories.
         if isinstance(what, Query):
             return
         is_within = bounds.last is not None and bounds.has(bounds.last) and b".." not in place.target.path.names
     except DfsError:
-        return  # the operation is going to fail with it
+        return  # the operation will fail with the same error
     else:
         if isinstance(what, Create | MakeDirectories) and location.attr is not None:
-            return  # it is left as it is
+            return  # it exists and is not changed
         is_within = bounds.has_attr(location)
         if isinstance(what, Operation) and is_changed:
             is_within = is_within and bounds.has(location.parent)
-        if isinstance(what, _OF_ANY) and (location.attr is None or location.attr.is_dir):
-            return  # a directory above, or nothing
+        if isinstance(what, _ALLOWED_ON_ANCESTORS) and (location.attr is None or location.attr.is_dir):
+            return  # an ancestor of the scope, or nothing at all
     if not is_within:
-        raise AccessDenied("this is outside of what the token is for")
+        raise AccessDenied("this path is outside the token's directory")
 
 
 def leading_on(txn: ReadTxn, path: Sequence[bytes], directory: InodeId) -> list[Entry] | None:
-    """What a principal who is bound to `path` sees in a directory above it; None where it is not above: all."""
+    """Return the entries that a token scoped to `path` may see in an ancestor of its scope, or None if `directory` is
+    not an ancestor and needs no filter.
+    """
     here = records.get_directory(txn, ROOT)
     for name in path:
         dentry = records.get_dentry(txn, here.ino, name)

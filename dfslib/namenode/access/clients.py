@@ -32,11 +32,11 @@ log = logging.getLogger("dfs.access")
 T = TypeVar("T")
 
 HOW: Final = "run `dfs login HOST`; over plain HTTP, send `Authorization: Bearer TOKEN`"
-_READS_ONLY: Final = "the token is for reading"
+_READ_ONLY: Final = "the token is read-only"
 
 
 class Clients:
-    """The gate of the door (operations/service.py), and what HTTP asks before it."""
+    """Checks client tokens, for the HTTP middleware and as the `Gate` of operations/service.py."""
 
     def __init__(
         self,
@@ -47,9 +47,11 @@ class Clients:
         demanded: bool | None,
         has_secret: bool = False,
     ) -> None:
-        """`demanded`: whether a token is; None: once one was made. `has_secret`: the root is an operator's."""
+        """`demanded`: whether clients need a token; None means once the first token exists. `has_secret`: the root key
+        is the cluster secret.
+        """
         self.are_closed: Final = demanded or has_secret
-        """Whether it is known without any metadata that strangers are to be kept out."""
+        """Whether the settings alone, without the metadata, show that unknown clients must be refused."""
         self._engine = engine
         self._root = root
         self._wall_ns = wall_ns
@@ -60,7 +62,7 @@ class Clients:
         return self._engine.read(self._are_asked)
 
     def opened(self) -> None:
-        """The metadata is served from here on."""
+        """Log it if clients need no token. Called when the metadata is opened."""
         if not self.are_asked():
             reason = "it listens on loopback and no token exists" if self._demanded is None else "DFS_AUTH=open"
             log.info(event("clients need no token", reason=reason))
@@ -69,14 +71,16 @@ class Clients:
         return are_demanded(txn) if self._demanded is None else self._demanded
 
     def who(self, shown: str) -> Principal:
-        """Who shows this; empty where he shows nothing. Where none is asked for, a token that is not good does no
-        harm: many send what a proxy wants. Raises NoToken."""
+        """Return the principal for the token `shown`, which may be empty. Raises NoToken.
+
+        If the cluster needs no tokens, an invalid one is ignored: many clients send credentials meant for a proxy.
+        """
         if not shown:
             return ANYBODY
         return THE_CLUSTER if self.has_root(shown) else self._engine.read(lambda txn: self._find(txn, shown))
 
     def has_root(self, shown: str) -> bool:
-        """Whether it shows the cluster's root key."""
+        """Return whether `shown` proves possession of the cluster's root key."""
         return is_of_operator(self._root, shown, self._wall_ns() / 1e9)
 
     def record_of(self, shown: str) -> TokenRecord | None:
@@ -88,7 +92,7 @@ class Clients:
         return self._engine.read(are_demanded)
 
     def had_admin(self) -> bool:
-        """Whether somebody was ever given an admin token."""
+        """Whether an admin token was ever created."""
         return self._engine.read(had_admin)
 
     def _find(self, txn: ReadTxn, shown: str) -> Principal:
@@ -103,12 +107,12 @@ class Clients:
         return token.expires_s is not None and self._wall_ns() >= token.expires_s * 10**9
 
     def require_good(self, txn: ReadTxn, who: Principal) -> None:
-        """Raises NoToken where he needs a token, or his is not good any more."""
+        """Raise NoToken if `who` lacks a required token, or has one that is revoked or expired."""
         if who.is_trusted:
             return
         if not who.token:
             if self._are_asked(txn):
-                raise NoToken(f"this cluster asks for a token; {HOW}")
+                raise NoToken(f"this cluster requires a token; {HOW}")
             return
         known = find_token(txn, who.token)
         if known is None:
@@ -117,11 +121,11 @@ class Clients:
             raise NoToken(f"this token has expired; {HOW}")
 
     def check(self, who: Principal) -> None:
-        """As `require_good`, now."""
+        """Run `require_good` on the current metadata."""
         self._engine.read(lambda txn: self.require_good(txn, who))
 
     def is_good(self, who: Principal) -> bool:
-        """As `check` finds it."""
+        """Return whether `who` passes `check`."""
         try:
             self.check(who)
         except NoToken:
@@ -129,24 +133,24 @@ class Clients:
         return True
 
     def heard_by(self, who: Principal, names: Sequence[Name], asked: Container[Name]) -> Sequence[Name]:
-        """Those of the names that others have changed of which he may be told, who has `asked` for some."""
+        """Filter changed names down to those that `who` may be notified of. `asked` are the names it has looked up."""
         return self._engine.read(lambda txn: may_hear_of(txn, who, names, asked)) if who.is_bound else names
 
     def authorise(self, txn: ReadTxn, what: Operation | Query[object], context: Context) -> None:
-        """Raises NoToken, AccessDenied."""
+        """Check that the client may run an operation or query. Raises NoToken, AccessDenied."""
         who = context.who
         self.require_good(txn, who)
         if not who.may_write and isinstance(what, Operation | FindWritable) and not isinstance(what, NoteAccess):
-            raise AccessDenied(_READS_ONLY)
+            raise AccessDenied(_READ_ONLY)
         if context.learned is not None and who.is_bound:
             require_learned(txn, what, who, context.learned)
         elif who.path:
             require_within(txn, what, who.path)
-        if who.user is not None and isinstance(what, CopyRange | Copy):  # bytes would be read on their way
+        if who.user is not None and isinstance(what, CopyRange | Copy):  # a copy reads its source
             require(who.user, _source(ReadView(txn, who.user, by_number=False), what), READ)
 
     def run(self, txn: Txn, operation: Operation, context: Context, now_ns: int) -> Done:
-        """See Gate."""
+        """Run an operation with the client's permissions."""
         user = context.who.user
         if user is None:
             done = operation.run(txn, now_ns)
@@ -154,10 +158,11 @@ class Clients:
                 raise NotPermitted("only an admin token can clear the immutable flag")
             return done
         done = operation.run(WriteView(txn, user, by_number=context.learned is not None), now_ns)
-        return done if done.attr is None else done._replace(attr=records.find_attr(txn, done.attr.ino))  # it is his
+        # the view may have changed its owner
+        return done if done.attr is None else done._replace(attr=records.find_attr(txn, done.attr.ino))
 
     def read(self, txn: ReadTxn, query: Query[T], context: Context) -> T:
-        """See Gate."""
+        """Run a query with the client's permissions."""
         user = context.who.user
         return query.read(txn if user is None else ReadView(txn, user, by_number=context.learned is not None))
 
@@ -179,6 +184,6 @@ def _source(txn: ReadTxn, what: CopyRange | Copy) -> Attr:
 
 
 def require_writing(who: Principal) -> None:
-    """Before anything is received from him. Raises AccessDenied."""
+    """Raise AccessDenied for a read-only token. Called before a request's body is received."""
     if not who.may_write:
-        raise AccessDenied(_READS_ONLY)
+        raise AccessDenied(_READ_ONLY)

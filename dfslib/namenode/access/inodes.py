@@ -1,6 +1,6 @@
-"""A mount that is bound to a directory: what it names by numbers has to lie there, too.
+"""Confines a mount with a scoped token, which addresses inodes by number, to its directory.
 
-What does not is not there for it, so that it looks the name up again, as where somebody has removed it.
+An inode out of scope is reported as missing. The mount then looks its name up again, as if it had been removed.
 """
 
 from __future__ import annotations
@@ -34,40 +34,45 @@ _OF_ONE: Final = (OpenFile, ReadDirectory, ReadLayout)
 
 
 def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principal, learned: Learned) -> None:
-    """Raises NotFound where `what` is about an inode that the session has not come to by names that are for `who`,
-    AccessDenied where it is about a name that is not."""
+    """Check a mount's operation or query against the scope and user of its token.
+
+    Raises NotFound for an inode that the session has not reached through permitted names, and AccessDenied for a name
+    outside the scope.
+    """
     bounds = Bounds(txn, who.path)
     names = [value for field in what.__struct_fields__ if isinstance(value := getattr(what, field), Named)]
     for place in names:
         if not learned.is_open(place.parent) and not reaches(txn, who.user, place.parent):
             raise NotFound
         if isinstance(what, GetAttr):
-            place.entry(bounds)  # above the directory there is what leads on
+            place.entry(bounds)  # in an ancestor, only the name that leads to the scope is visible
         elif not bounds.has(place.parent):
-            raise AccessDenied("this is outside of what the token is for")
+            raise AccessDenied("this path is outside the token's directory")
     numbers = list(_numbers(what))
     if not names and not numbers and not isinstance(what, NoteAccess):
-        raise AccessDenied("a token for a directory is not for this")
+        raise AccessDenied("a token that is limited to a directory cannot run this operation")
     for ino in numbers:
         _require(txn, bounds, who.user, what, ino, learned)
 
 
 def may_hear_of(txn: ReadTxn, who: Principal, names: Sequence[Name], asked: Container[Name]) -> list[Name]:
-    """Those of the names that others have changed of which he may be told: in a directory that he may search and not
-    list, those for which he has `asked`."""
+    """Filter changed names down to those that `who` may be notified of.
+
+    In a directory that it may search but not list, these are only the names that it has looked up (`asked`).
+    """
     bounds = Bounds(txn, who.path)
-    heard: list[Name] = []
+    visible: list[Name] = []
     for parent, name in names:
-        with suppress(NotFound, NotADirectory):  # the directory is gone: he hears of its own name
+        with suppress(NotFound, NotADirectory):  # the directory is gone, which is notified under its own name
             if not bounds.has_name(parent, name) or not can_search(txn, who.user, parent):
                 continue
             if (parent, name) in asked or may(who.user, records.get_directory(txn, parent), READ):
-                heard.append((parent, name))
-    return heard
+                visible.append((parent, name))
+    return visible
 
 
 def _numbers(what: Operation | Query[object]) -> Iterator[InodeId]:
-    """The inodes that it names so."""
+    """Yield the inodes that an operation or query addresses by number."""
     if isinstance(what, _OF_ONE):
         yield what.ino
     elif isinstance(what, ReadDeferred):
@@ -99,6 +104,6 @@ def _require(
         if isinstance(what, ListXattrs):
             raise NoAttribute
         if not isinstance(what, GetAttr | ReadDirectory):
-            raise AccessDenied("this is outside of what the token is for")
+            raise AccessDenied("this path is outside the token's directory")
     elif not reaches(txn, user, ino):
         raise NotFound

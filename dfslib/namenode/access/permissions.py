@@ -1,4 +1,4 @@
-"""What modes allow to a user in the tree: path_resolution(7)."""
+"""Permission checks for a user along a path, as in path_resolution(7)."""
 
 from __future__ import annotations
 
@@ -11,18 +11,21 @@ __all__ = ["LIST", "READ", "SEARCH", "WRITE", "can_search", "may", "may_go_on_re
 
 
 def may_go_on_reading(user: User | None, attr: Attr) -> bool:
-    """Whether he may have a file's bytes who names it by its number, as over NFS: its owner may have opened it before
-    the mode was another one, and who may run a program has to have it."""
+    """Return whether a user may read a file that is addressed by inode number.
+
+    As in NFS, the owner always may, having perhaps opened it before a chmod. So may a user with execute permission,
+    because running a program means reading it.
+    """
     return may(user, attr, READ) or may(user, attr, EXECUTE) or (user is not None and user.uid == attr.uid)
 
 
 def reaches(txn: ReadTxn, user: User | None, directory: InodeId) -> bool:
-    """Whether he may search all directories above it."""
+    """Return whether a user may search every ancestor of `directory`."""
     return user is None or directory == ROOT or can_search(txn, user, records.get_directory(txn, directory).parent)
 
 
 def can_search(txn: ReadTxn, user: User | None, directory: InodeId) -> bool:
-    """Whether he may search it, and all above it."""
+    """Return whether a user may search `directory` and all of its ancestors."""
     while user is not None:
         attr = records.get_directory(txn, directory)
         if not may(user, attr, SEARCH):

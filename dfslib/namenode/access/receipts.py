@@ -1,9 +1,10 @@
-"""Receipts for files that a mount has open by right. One that is bound to a directory shows them where its session is
-lost: the file may have no name any more, or lie elsewhere by now, and stays open all the same.
+"""Reclaim tokens ("receipts"), with which a mount proves that it had opened a file or held a lock.
 
-They expire, so that one that gets into other hands is of no use for long. Mounts get others in time.
+A mount with a scoped token presents them after losing its session. The file may have been unlinked or moved out of
+scope by then, and must stay open anyway. These tokens expire, which limits the use of a stolen one, and mounts renew
+them in time.
 
-A receipt for a lock says what was granted and when. After a restart, the later grant wins between conflicting claims.
+A lock's token says what was granted and when. After a restart, the later grant wins between conflicting claims.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dfslib.security.keys import Root, RootKey, mac
 from dfslib.wire.session import LOCK_END, SetLock
 
 LASTS_S: Final = 7 * 86400
-"""A mount goes on with its files when the namenode was away for less, by some days."""
+"""A token's lifetime. A mount keeps its open files through a namenode outage that is a few days shorter than this."""
 _GRANT: Final = struct.Struct(">Q?QQ")
 _MAC_BYTES: Final = 16
 
@@ -37,11 +38,13 @@ class Receipts:
         self._root = root
 
     def receipt(self, ino: InodeId, who: Principal, now_s: float) -> str:
-        """For who has the same bounds as he who opened it. `now_s`: since the epoch."""
+        """Return a reclaim token for an open file, valid for any client with the same scope and user as `who`. `now_s`
+        is Unix time.
+        """
         return _receipt(self._root.first, ino, who, f"{int(now_s) + LASTS_S:x}")
 
     def is_receipt(self, text: str, ino: InodeId, who: Principal, now_s: float) -> bool:
-        """As long as the root from which it comes is accepted."""
+        """Return whether `text` is an unexpired reclaim token for this file and client, from an accepted root key."""
         end = text.partition(".")[0]
         is_ours = any(
             hmac.compare_digest(text.encode(), _receipt(key, ino, who, end).encode()) for key in self._root.keys
@@ -65,5 +68,5 @@ def _lock_receipt(key: RootKey, request: SetLock, grant: bytes) -> bytes:
 
 
 def _receipt(key: RootKey, ino: InodeId, who: Principal, end: str) -> str:
-    """`end`: the second in which it expires."""
+    """Build a reclaim token. `end` is its expiry in Unix seconds, in hexadecimal."""
     return f"{end}.{mac(key.of_open_files(), str(ino), who.bounds, end).hex()}"

@@ -1,6 +1,6 @@
-"""The metadata as a user may use it: whatever an operation does, each key that it reads or writes is one that he may.
+"""Transaction wrappers that enforce a user's POSIX permissions on every key that an operation reads or writes.
 
-So nothing has to be said of any single operation, and none can be forgotten. Errors are those of the system calls.
+Operations therefore need no checks of their own, and none can be forgotten. Errors match those of the system calls.
 """
 
 from __future__ import annotations
@@ -19,12 +19,15 @@ from dfslib.namenode.namespace import keys, records
 _SETGID: Final = 0o2000
 _STICKY: Final = 0o1000
 _TREE_MAX: Final = 10_000
-"""Names that are looked at before a tree is removed in one step."""
+"""The most entries whose permissions are checked for one recursive removal."""
 
 
 class ReadView:
-    """A ReadTxn that raises AccessDenied. `by_number`: a mount asks, whose kernel has checked modes when a file was
-    opened: its owner goes on with it whatever its mode is now, as over NFS."""
+    """A ReadTxn that raises AccessDenied for keys that the user may not read.
+
+    `by_number` is for mounts, whose kernel checked the mode when the file was opened. As in NFS, the owner then keeps
+    access whatever the current mode is.
+    """
 
     def __init__(self, txn: ReadTxn, user: User, *, by_number: bool) -> None:
         self._read = txn
@@ -54,7 +57,7 @@ class ReadView:
         return self._read.scan(start, end)
 
     def _readable_xattrs(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """xattr(7). Names come with their values here, so that he who may not have these is not told of them."""
+        """Scan the xattrs that the user may read (xattr(7)). A scan includes the values, so the others are hidden."""
         ino = InodeId(keys.owner(start))
         hidden = (b"trusted.",) if may(self._user, records.get_attr(self._read, ino), READ) else (b"trusted.", b"user.")
         at = len(keys.xattrs(ino))
@@ -64,7 +67,7 @@ class ReadView:
         require(self._user, records.get_attr(self._read, ino), wanted)
 
     def _require_content(self, ino: InodeId) -> None:
-        """To read where a file's bytes are. Who only writes has to know, too."""
+        """Require the right to read a file's extents. Writers need them too."""
         attr = records.get_attr(self._read, ino)
         may_read = may_go_on_reading(self._user, attr) if self._by_number else may(self._user, attr, READ)
         if not (may_read or self._may_write(attr)):
@@ -78,18 +81,21 @@ class ReadView:
 
 
 class WriteView(ReadView):
-    """A Txn that raises AccessDenied, and NotPermitted where no mode would help. What is made belongs to the user."""
+    """A Txn that enforces the user's permissions and makes the user the owner of new inodes.
+
+    It raises AccessDenied if a mode forbids a change, and NotPermitted if only the owner or root may make it.
+    """
 
     def __init__(self, txn: Txn, user: User, *, by_number: bool) -> None:
         super().__init__(txn, user, by_number=by_number)
         self._txn = txn
         self._parent: InodeId | None = None
-        """Where a name was looked up last: what is made next is made there."""
+        """The directory of the latest lookup, which is the parent of the next inode created."""
         self._made: set[InodeId] = set()
         self._written: set[InodeId] = set()
-        """Whose content, or names, were changed: their times follow."""
+        """Inodes whose content or entries have changed, so that their times may be updated."""
         self._renamed: set[InodeId] = set()
-        """Those that have got or lost a name."""
+        """Inodes that have gained or lost a name."""
 
     def get(self, key: bytes) -> bytes | None:
         if key[:1] == keys.DENTRIES:
@@ -97,7 +103,7 @@ class WriteView(ReadView):
         return super().get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Nothing that an operation scans is told."""
+        """Scan without checks: the results of an operation's scans never reach the client."""
         return self._txn.scan(start, end)
 
     def _require_content(self, ino: InodeId) -> None:
@@ -152,16 +158,16 @@ class WriteView(ReadView):
         directory = records.get_directory(self._txn, parent)
         require(self._user, directory, WRITE | SEARCH)
         if (dentry := records.get_dentry(self._txn, parent, name)) is not None:
-            self._require_unstuck(directory, dentry.ino)
+            self._check_sticky(directory, dentry.ino)
             self._renamed.add(dentry.ino)
         self._written.add(parent)
 
-    def _require_unstuck(self, directory: Attr, ino: InodeId) -> None:
-        """In a directory with the sticky bit one removes what is one's own."""
+    def _check_sticky(self, directory: Attr, ino: InodeId) -> None:
+        """In a sticky directory, allow only the owner of the directory or of the file to remove it."""
         if directory.mode & _STICKY and not self._owns(directory):
             attr = records.find_attr(self._txn, ino)
             if attr is not None and not self._owns(attr):
-                raise NotPermitted("only who owns it removes it from here")
+                raise NotPermitted("only the owner can remove or rename a file in a sticky directory")
 
     def _change_content(self, ino: InodeId) -> None:
         if ino not in self._made and not self._may_write(records.get_attr(self._txn, ino)):
@@ -175,29 +181,29 @@ class WriteView(ReadView):
             if not self._may_write(attr):
                 raise AccessDenied
             if attr.is_dir and attr.mode & _STICKY and not self._owns(attr):
-                raise NotPermitted("only who owns this directory sets its attributes")
+                raise NotPermitted("only the owner can change the extended attributes of a sticky directory")
         elif not (name.startswith(b"system.") and self._owns(attr)):
-            raise NotPermitted("this attribute is root's")
+            raise NotPermitted("only root can change this extended attribute")
         self._written.add(ino)
 
     def _require_removable(self, ino: InodeId) -> None:
-        """All below a directory, which goes in one step."""
+        """Require permission to remove everything below a directory that is removed in one step."""
         waiting, seen = [ino], 0
         while waiting:
             directory = records.get_directory(self._txn, waiting.pop())
             for _, dentry in records.scan_dentries(self._txn, directory.ino):
                 seen += 1
                 if seen > _TREE_MAX:
-                    raise AccessDenied(f"more than {_TREE_MAX} names are not removed in one step: remove some first")
+                    raise AccessDenied(f"cannot remove more than {_TREE_MAX} entries at once: remove some first")
                 require(self._user, directory, READ | WRITE | SEARCH)
-                self._require_unstuck(directory, dentry.ino)
+                self._check_sticky(directory, dentry.ino)
                 if records.named_attr(self._txn, dentry.ino).is_dir:
                     waiting.append(dentry.ino)
 
-    # ---------------------------------------------------------------------------------------------- attributes
+    # Attributes
 
     def _checked_inode(self, key: bytes, value: bytes) -> bytes:
-        """As it is to be stored."""
+        """Check a write to an inode, and return the value to store, with its owner and set-id bits adjusted."""
         ino, new = keys.inode_of(key), records.decode_attr(value)
         old = records.find_attr(self._txn, ino)
         if old is None:
@@ -217,7 +223,7 @@ class WriteView(ReadView):
         return records.encode(new)
 
     def _own(self, new: Attr) -> Attr:
-        """His, and of his group, where the directory does not say of which."""
+        """Give a new inode the user's uid, and the user's gid unless the directory is setgid."""
         assert self._parent is not None
         inherits = records.get_directory(self._txn, self._parent).mode & _SETGID
         return replace(new, uid=self._user.uid, gid=new.gid if inherits else self._user.gid)
@@ -225,12 +231,12 @@ class WriteView(ReadView):
     def _require_change(self, old: Attr, new: Attr) -> None:
         ino, owns = old.ino, self._owns(old)
         if new.uid != old.uid or (new.gid != old.gid and not (owns and new.gid in self._user.all_groups)):
-            raise NotPermitted("only root gives files away")
+            raise NotPermitted("only root can change a file's owner, or set a group that the owner is not in")
         is_as_by_write = new.mode == old.unprivileged_mode and self._may_write(old)
         if new.mode != old.mode and not (owns or is_as_by_write):
-            raise NotPermitted("only who owns it changes its mode")
+            raise NotPermitted("only the owner can change a file's mode")
         if new.immutable != old.immutable:
-            raise NotPermitted("only root makes files immutable")
+            raise NotPermitted("only root can set or clear the immutable flag")
         if new.parent != old.parent:  # its `..`
             require(self._user, old, WRITE)
         is_content = (new.size, new.version, new.allocated) != (old.size, old.version, old.allocated)
@@ -240,8 +246,8 @@ class WriteView(ReadView):
             self._written.add(ino)
         keeps_times = (new.ctime_ns, new.mtime_ns) == (old.ctime_ns, old.mtime_ns)
         follows = ino in self._written or ino in self._renamed or new.nlink != old.nlink or keeps_times
-        if not follows and not owns:  # it was asked for, even if it changes nothing but the ctime
+        if not follows and not owns:  # an explicit request, even if it changes only the ctime
             if new.mtime_ns != new.ctime_ns:
-                raise NotPermitted("only who owns it sets its times")
+                raise NotPermitted("only the owner can set a file's times")
             if not self._may_write(old):
                 raise AccessDenied

@@ -1,1 +1,1 @@
-"""Blocks as the namenode knows them: where new ones go, which are in use, which are garbage."""
+"""The namenode's block layer: placing and writing new blocks, compaction, and garbage collection."""

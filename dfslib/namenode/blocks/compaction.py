@@ -1,5 +1,6 @@
-"""Rewrites blocks of which less than half is used, and the ends of files that lie in many small pieces (tails.py): the
-bytes move together into a new block."""
+"""Compaction: moves live bytes into a new block, from blocks that are less than half used and from the fragmented ends
+of files (tails.py).
+"""
 
 from __future__ import annotations
 
@@ -24,15 +25,15 @@ from dfslib.transfer.peer_session import PeerSession
 log = logging.getLogger("dfs.compaction")
 
 _BATCH_BYTES: Final = BLOCK_SIZE // 2
-"""Live bytes in one new block; a sparse block has fewer. Also what a round holds in memory."""
+"""The most live bytes in a new block, and thus in memory per round. Any sparse block has fewer."""
 _GAP_BYTES: Final = 64 << 10
-"""Between two pieces of a block: to read so many in vain costs less than another request."""
+"""The largest gap between two pieces that is read and discarded, which costs less than a second request."""
 _PASSES: Final = 8
-"""Over one file in a round: it may have more pieces than fit into a block."""
+"""The most passes over one file per round. It may have more pieces than fit in one block."""
 
 
 class _Batch(NamedTuple):
-    """Pieces to be rewritten into one block, and who holds the blocks that they lie in."""
+    """Pieces to rewrite into one block, and the datanodes that hold their current blocks."""
 
     pieces: list[UsedPiece]
     nodes: dict[BlockId, tuple[NodeId, ...]]
@@ -48,25 +49,27 @@ class Compaction:
         mover: Mover,
         urls: Callable[[Sequence[NodeId]], list[str]],
     ) -> None:
-        """`urls` gives those of the datanodes that can be asked."""
+        """`urls` returns the URLs of the readable datanodes among those given."""
         self._session = session
         self._engine = engine
         self._writer = writer
         self._mover = mover
         self._urls = urls
-        self._turn = asyncio.Lock()
-        """Tails that move leave their blocks sparse, whose other pieces are tails that are about to move."""
+        self._lock = asyncio.Lock()
+        """Serializes both kinds of compaction. Moving a tail leaves sparse blocks whose other pieces are about to move
+        too.
+        """
         self._tails = Tails()
         engine.watch(self._tails.note)
 
     async def run_once(self) -> None:
         """Rewrite as many sparse blocks as fit into a new one."""
-        async with self._turn:
+        async with self._lock:
             await self._rewrite(await asyncio.to_thread(self._engine.read, self._choose_sparse))
 
     async def merge_tails(self) -> None:
-        """Rewrite the ends of the files that were written to since the last call, where that is worth it."""
-        async with self._turn:
+        """Merge the fragmented ends of the files written since the last call, if that is worthwhile."""
+        async with self._lock:
             chunks = self._tails.take()
             for _ in range(_PASSES):
                 moved: set[bytes] = set()
@@ -79,11 +82,11 @@ class Compaction:
                 chunks = sorted(moved)
 
     def _choose_sparse(self, txn: ReadTxn) -> _Batch:
-        """Sparse blocks that are to have the same number of copies, as many as fit."""
+        """Choose as many sparse blocks with the same replication factor as fit in one batch."""
         chosen: list[UsedPiece] = []
         nodes: dict[BlockId, tuple[NodeId, ...]] = {}
         copies: int | None = None
-        room = _BATCH_BYTES
+        space = _BATCH_BYTES
         for number, _ in records.scan_state(txn, keys.SPARSE):
             block = BlockId(number)
             record = records.find_block(txn, block)
@@ -93,26 +96,27 @@ class Compaction:
             wanted = wanted_copies(txn, block, self._writer.copies(REPLICATION_DEFAULT))
             copies = wanted if copies is None else copies
             live = sum(piece.size for piece in pieces)
-            if wanted != copies or live > room or len(chosen) + len(pieces) > PIECES_MAX:
+            if wanted != copies or live > space or len(chosen) + len(pieces) > PIECES_MAX:
                 if not chosen:
                     copies = None
                     continue
                 break
             chosen += pieces
             nodes[block] = record.nodes
-            room -= live
+            space -= live
         return _Batch(chosen, nodes, copies or 0)
 
     def _choose_tails(self, chunks: list[bytes], txn: ReadTxn) -> _Batch:
-        """Those of the last chunks that are to have the same number of copies, as many as fit. Takes them out of the
-        list, one at least."""
+        """Pop chunks from the end of `chunks`, at least one, while their tails have the same replication factor and fit
+        in one batch.
+        """
         chosen: list[UsedPiece] = []
-        copies, room = 0, _BATCH_BYTES
+        copies, space = 0, _BATCH_BYTES
         while chunks:
             if pieces := tail_of(txn, chunks[-1]):
                 wanted = self._writer.copies(records.get_attr(txn, pieces[0].ino).replication)
-                room -= sum(piece.size for piece in pieces)
-                if chosen and (wanted != copies or room < 0 or len(chosen) + len(pieces) > PIECES_MAX):
+                space -= sum(piece.size for piece in pieces)
+                if chosen and (wanted != copies or space < 0 or len(chosen) + len(pieces) > PIECES_MAX):
                     break
                 chosen += pieces
                 copies = wanted
@@ -120,20 +124,20 @@ class Compaction:
         return _Batch(chosen, {piece.block: records.used_block(txn, piece.block).nodes for piece in chosen}, copies)
 
     async def _rewrite(self, batch: _Batch) -> bool:
-        """Whether there was something, and it is done."""
+        """Move a batch into a new block. Return False if it was empty or the move failed."""
         if not batch.pieces:
             return False
         try:
             ref = await self._mover.move(batch.pieces, await self._read(batch), batch.copies)
         except DfsError as error:
-            log.warning(event("compaction put off", error=error))
+            log.warning(event("compaction postponed", error=error))
             return False
         log.info(event("blocks compacted", old=len(batch.nodes), new=f"{ref.block:x}", bytes=ref.size))
         return True
 
     async def _read(self, batch: _Batch) -> bytes:
         found: dict[UsedPiece, bytearray] = {}
-        for near in _near_one_another(batch.pieces):
+        for near in _adjacent_groups(batch.pieces):
             block, start, end = near[0].block, near[0].start, max(piece.end for piece in near)
             data = bytearray()
             async for chunk in read_block(self._session, self._urls(batch.nodes[block]), block, start, end):
@@ -142,8 +146,8 @@ class Compaction:
         return b"".join(found[piece] for piece in batch.pieces)
 
 
-def _near_one_another(pieces: Sequence[UsedPiece]) -> Iterator[list[UsedPiece]]:
-    """The pieces in groups that one request each reads, in the order of their block."""
+def _adjacent_groups(pieces: Sequence[UsedPiece]) -> Iterator[list[UsedPiece]]:
+    """Sort the pieces by block and offset, and group those that one request can read."""
     near: list[UsedPiece] = []
     for piece in sorted(pieces):
         if near and (piece.block != near[-1].block or piece.start - near[-1].end > _GAP_BYTES):

@@ -1,5 +1,7 @@
-"""Has datanodes prove that they have a new block, before what it is a copy of is given up: bytes that are moved to it
-leave older blocks, or the metadata, for good."""
+"""Makes datanodes prove that they hold a new block before data is moved to it.
+
+A move is final: it releases the older blocks, or deletes the bytes from the metadata.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ from dfslib.wire.reads import BlockRange
 log = logging.getLogger("dfs.blocks")
 
 Ask = Callable[[str, bytes, Sequence[BlockRange]], Awaitable[list[str] | None]]
-"""As transfer.proofs.ask_for_proofs, with a session."""
+"""transfer.proofs.ask_for_proofs, bound to a session."""
 
 
 class Confirming:
@@ -33,8 +35,9 @@ class Confirming:
         *,
         on_doubt: Callable[[NodeId], None],
     ) -> None:
-        """`required`: copies that a write with so many needs. `on_doubt` is told of datanodes whose proof
-        fails."""
+        """`required` maps a replication factor to the replicas that a write needs. `on_doubt` is called for each
+        datanode whose proof fails.
+        """
         self._ask = ask
         self._url = url
         self._required = required
@@ -42,21 +45,23 @@ class Confirming:
         self._on_doubt = on_doubt
 
     async def confirm(self, ref: BlockRef, data: bytes, copies: int) -> BlockRef:
-        """The block, with those datanodes that have it. Raises NotEnoughDatanodes."""
+        """Return `ref` with only the datanodes that prove they hold `data`. Raises NotEnoughDatanodes if too few do."""
         nonce = self._chance.randbytes(NONCE_BYTES)
         length = min(len(data), RANGE_BYTES)
         start = self._chance.randrange(len(data) - length + 1)
         wanted = proof_of(nonce, memoryview(data)[start : start + length])
         some = BlockRange(ref.block, start, start + length)
         proofs = await asyncio.gather(*(self._proof(node, nonce, some) for node in ref.nodes))
-        shown = tuple(node for node, proof in zip(ref.nodes, proofs, strict=True) if proof == wanted)
+        proved = tuple(node for node, proof in zip(ref.nodes, proofs, strict=True) if proof == wanted)
         for node in ref.nodes:
-            if node not in shown:
-                log.warning(event("datanode does not prove a new block", node=node, block=format_block(ref.block)))
+            if node not in proved:
+                log.warning(event("datanode failed to prove a new block", node=node, block=format_block(ref.block)))
                 self._on_doubt(node)
-        if len(shown) < (required := self._required(copies)):
-            raise NotEnoughDatanodes(f"{len(shown)} datanodes have shown that they have the block, it needs {required}")
-        return replace(ref, nodes=shown)
+        if len(proved) < (required := self._required(copies)):
+            raise NotEnoughDatanodes(
+                f"only {len(proved)} datanodes proved that they hold the block; it needs {required}"
+            )
+        return replace(ref, nodes=proved)
 
     async def _proof(self, node: NodeId, nonce: bytes, some: BlockRange) -> str:
         url = self._url(node)

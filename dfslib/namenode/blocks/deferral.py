@@ -1,9 +1,8 @@
-"""Small writes: their bytes go into the metadata with the write's own transaction, and a moment later, many of them
-together, to datanodes.
+"""Deferred writes: a small write's bytes are stored in the metadata, and moved to datanodes in a batch shortly after.
 
-The write then waits for one fsync here, and not for three datanodes and then for that fsync; datanodes keep a few
-large blocks of small files, in the order of their inodes, and not a file for each. Until then the bytes share the
-fate of the metadata that names them: the next copy of it on the datanodes has them, too.
+The write then waits for one local fsync, not for three datanodes and then that fsync. Datanodes keep a few large blocks
+of small files in inode order, not one file for each. Until they are moved, the bytes are as safe as the metadata: the
+next metadata archive on the datanodes includes them.
 """
 
 from __future__ import annotations
@@ -30,20 +29,20 @@ from dfslib.wire.routes import MAX_ORIGIN_BYTES, ORIGIN_OVERHEAD
 log = logging.getLogger("dfs.deferral")
 
 DEFERRED_MAX: Final = 64 << 10
-"""Bytes of one write. More is brought to the datanodes at once: for that it is the bytes that take the time."""
+"""The largest write that is deferred. For larger ones the transfer dominates, so they go straight to datanodes."""
 TOTAL_MAX: Final = 64 << 20
-"""Bytes in the metadata at a time: datanodes that are away or slow do not fill the namenode's disk."""
+"""The most deferred bytes at a time, so that slow or absent datanodes cannot fill the namenode's disk."""
 _BATCH_PIECES: Final = 256
-"""In one transaction: some 10 ms of the writer's time."""
+"""Pieces moved per transaction: about 10 ms of the writer's time."""
 _BATCH_BYTES: Final = 8 << 20
 _PATHS_MAX: Final = 20_000
-"""Known at a time; who sends more small files than that within a second has some of them found by number only."""
+"""The most paths remembered. Beyond that, some files appear in a block's origins by inode number only."""
 _ROUNDS_MAX: Final = 8
-"""For one file: a second round is needed where copies of other files come into it during the first."""
+"""The most rounds to flush one file. Another round is needed if deferred data is copied into it meanwhile."""
 
 
 class _Batch(NamedTuple):
-    """What goes into one new block."""
+    """The contents of one new block."""
 
     pieces: list[UsedPiece]
     data: bytes
@@ -51,7 +50,7 @@ class _Batch(NamedTuple):
 
 
 class _Plan(NamedTuple):
-    """`unused`: blocks that were overwritten or removed before they got anywhere."""
+    """The batches to move. `unused` are deferred blocks that were overwritten or removed before they could be moved."""
 
     batches: list[_Batch]
     unused: list[BlockId]
@@ -59,8 +58,7 @@ class _Plan(NamedTuple):
 
 
 class _Counted(NamedTuple):
-    """`size_bytes` were deferred when everything was seen that had been settled of `settled` bytes in all, and moved of
-    `moved`."""
+    """A count of the deferred bytes, with the totals of settled and of moved bytes when the count started."""
 
     size_bytes: int
     settled: int
@@ -68,9 +66,10 @@ class _Counted(NamedTuple):
 
 
 class Admission:
-    """A write that is to be deferred: a context, inside which its transaction is asked for and waited for.
+    """Permission to defer one write. Submit and await the write's transaction inside this context.
 
-    `may_stay`: whether the file that it comes to may have these bytes deferred, asked in the transaction."""
+    `may_stay` is called in the transaction with the target file, and returns whether the bytes may be deferred.
+    """
 
     def __init__(self, settle: Callable[[], None], may_stay: Callable[[Attr], bool]) -> None:
         self._settle = settle
@@ -93,35 +92,38 @@ class Deferral:
         *,
         keeps_without_datanodes: bool = False,
     ) -> None:
-        """`keeps_without_datanodes`: while there is none at all, files of up to DEFERRED_MAX bytes stay in the
-        metadata. That is for metadata that is on several machines by itself."""
+        """With `keeps_without_datanodes`, files of up to DEFERRED_MAX bytes stay in the metadata while the cluster has
+        no datanodes. Use it only if the metadata itself is replicated.
+        """
         self._engine = engine
         self._writer = writer
         self._mover = mover
         self._keeps_without_datanodes = keeps_without_datanodes
         self.new_id = new_id
         self._open = 0
-        """Bytes that were admitted, and whose transactions may be still to be asked for."""
+        """Bytes admitted whose transactions may not have been submitted yet."""
         self._settled = 0
-        """Bytes of all transactions that were asked for, whatever became of them. Only ever grows."""
+        """Total bytes of all submitted transactions, whatever their outcome. Never decreases."""
         self._moved = 0
-        """Bytes that datanodes have taken, and that are deferred no more. Only ever grows."""
+        """Total bytes moved to datanodes. Never decreases."""
         self._in_transit = 0
         """Bytes of the block that is being written."""
         self._counted: _Counted | None = None
-        """The last count; none yet, where an earlier process may have left some."""
+        """The latest count. It is None at first, because an earlier process may have left deferred bytes."""
         self._refused: Counter[InodeId] = Counter()
         self._paths: dict[InodeId, bytes] = {}
-        """Of files with deferred bytes, for who finds blocks that no metadata knows. The writer's thread adds to it."""
+        """The paths of files with deferred bytes, recorded in blocks for /lost+found. The writer thread adds to it."""
         self._moving = asyncio.Lock()
-        self._waits = False
-        """For datanodes that take it; said once."""
+        self._is_stalled = False
+        """Whether the last move failed. The warning is logged only once."""
 
     def admit(self, ino: InodeId, size: int, copies: int | None, path: bytes = b"") -> Admission | None:
-        """Whether a write of `size` bytes is to be deferred now: then the admission is to be entered, and its
-        transaction asked for, in the same step. Raises NotEnoughDatanodes or NoSpace where it could not be brought to
-        datanodes: then it is refused, as one that is not deferred would be. `copies` is None for who has just asked
-        whether there is room. `path`: of the file, where that is known."""
+        """Return an Admission if a write of `size` bytes should be deferred now, or else None.
+
+        The caller must enter it and submit the transaction with no await in between. Raises NotEnoughDatanodes or
+        NoSpace if datanodes could not take the bytes, just as for a direct write. Pass None for `copies` if free space
+        was just checked. `path` is the file's path, if it is known.
+        """
         if not 0 < size <= DEFERRED_MAX or ino in self._refused or self._bytes + size > TOTAL_MAX:
             return None
         if copies is not None:
@@ -130,14 +132,16 @@ class Deferral:
         return Admission(partial(self._settle, size), partial(self._take, ino, path, self.is_alone))
 
     def owe(self, size: int) -> Admission:
-        """For bytes of which a mount's programs know that they are written. They are taken whatever there is already;
-        `has_room` keeps mounts from going on with that."""
+        """Admit bytes unconditionally, because a mount has already acknowledged them to its programs.
+
+        `has_room` is what stops mounts from acknowledging more.
+        """
         self._open += size
         return Admission(partial(self._settle, size), lambda attr: True)
 
     @property
     def has_room(self) -> bool:
-        """Whether mounts may tell of bytes after they have written them."""
+        """Whether mounts may acknowledge writes before they flush them to the namenode."""
         if self.is_alone or self._bytes > TOTAL_MAX // 2:
             return False
         try:
@@ -147,23 +151,26 @@ class Deferral:
         return True
 
     def check_space(self, copies: int, size: int = 0) -> None:
-        """Raise NotEnoughDatanodes or NoSpace if small writes, of so many bytes in all, have no chance now."""
+        """Raise NotEnoughDatanodes or NoSpace if small writes totalling `size` bytes cannot succeed now."""
         if not self.is_alone:
             self._writer.check_space(copies, size)
 
     @property
     def is_alone(self) -> bool:
-        """There is no datanode, and small files are kept all the same."""
+        """Whether the cluster has no datanodes and keeps small files in the metadata instead."""
         return self._keeps_without_datanodes and not self._writer.has_datanodes
 
     @property
     def size_alone(self) -> int | None:
-        """Bytes that are kept because there is no datanode; None where that is not so."""
+        """The bytes kept in the metadata because there are no datanodes, or None if not `is_alone`."""
         return self._bytes if self.is_alone else None
 
     def _take(self, ino: InodeId, path: bytes, is_alone: bool, attr: Attr) -> bool:
-        """See Admission.may_stay. Whoever is in `none_of` waits for what was admitted for his file, but not for what
-        has come to it by a path since."""
+        """Implement `Admission.may_stay`, and remember the file's path.
+
+        `none_of` waits for writes admitted for its inode, but not for those whose path has resolved to that inode
+        since. Such writes must not be deferred.
+        """
         if (attr.ino != ino and attr.ino in self._refused) or (is_alone and attr.size > DEFERRED_MAX):
             return False
         if path:
@@ -177,25 +184,25 @@ class Deferral:
         self._settled += size
 
     async def run_once(self) -> None:
-        """Bring all that is deferred to datanodes, as far as they take it."""
+        """Move all deferred bytes to datanodes, as far as they accept them."""
         if self._counted is None:
             await self._count()
         if not self._bytes or self.is_alone:
             return
         async with self._moving:
             try:
-                self._writer.check_space(REPLICATION_ALL)  # all that is deferred is not read in vain every second
-                await self._carry_out(await asyncio.to_thread(self._engine.read, self._plan))
-                self._waits = False
+                self._writer.check_space(REPLICATION_ALL)  # avoids reading all deferred bytes every second for nothing
+                await self._execute(await asyncio.to_thread(self._engine.read, self._plan))
+                self._is_stalled = False
             except DfsError as error:
-                if not self._waits:
-                    log.warning(event("deferred writes wait", error=error))
-                self._waits = True
+                if not self._is_stalled:
+                    log.warning(event("cannot move deferred writes to datanodes", error=error))
+                self._is_stalled = True
         await self._count()
 
     @property
     def size_bytes(self) -> int:
-        """A bound on the bytes that datanodes are still to take."""
+        """An upper bound on the bytes still to be moved to datanodes."""
         return self._bytes
 
     @property
@@ -205,56 +212,60 @@ class Deferral:
 
     @contextlib.asynccontextmanager
     async def none_of(self, ino: InodeId) -> AsyncIterator[None]:
-        """Inside, until it first waits, nothing of a file is deferred: for readers that know of datanodes only.
+        """Move a file's deferred bytes to datanodes, for readers that can only use those.
 
-        Raises what keeps the datanodes from taking it, Unavailable where more and more of it comes to be deferred.
+        None of its bytes are deferred inside the context, up to the first await. Raises NotEnoughDatanodes or NoSpace
+        if the move fails, and Unavailable if the file keeps gaining deferred bytes.
         """
         self._refused[ino] += 1
         try:
             if self._bytes:
-                await self._count()  # behind every write that was admitted before
-                await self._bring_away(ino)
+                await self._count()  # runs after every write admitted so far
+                await self._flush_file(ino)
             yield
         finally:
             self._refused[ino] -= 1
             if not self._refused[ino]:
                 del self._refused[ino]
 
-    async def _bring_away(self, ino: InodeId) -> None:
-        """Return when nothing of a file is deferred. It looks again after each round: meanwhile the file may have
-        been made to share what others have deferred."""
+    async def _flush_file(self, ino: InodeId) -> None:
+        """Move a file's deferred bytes until none are left. During a round, a copy may make it share more of them."""
         for _ in range(_ROUNDS_MAX):
             if not self._engine.read(lambda txn: _deferred_of(txn, ino)):
                 return
             async with self._moving:
-                await self._carry_out(self._engine.read(lambda txn: self._plan(txn, ino)))
-        raise Unavailable("the file is written faster than datanodes take it: ask again")
+                await self._execute(self._engine.read(lambda txn: self._plan(txn, ino)))
+        raise Unavailable("the file is being written faster than datanodes can store it: retry")
 
     @property
     def _bytes(self) -> int:
-        """In the metadata, or admitted to it: never too few, and 0 only where there are none."""
+        """An upper bound on the bytes that are deferred or admitted. It is 0 only if there are none."""
         if self._counted is None:
             return max(1, self._open + self._settled)
         return self._counted.size_bytes + self._settled - self._counted.settled + self._open
 
     @property
     def _unsent_bytes(self) -> int:
-        """Those of `_bytes` that no datanode has been sent, rather too few: a write is refused by them. A heartbeat may
-        tell of the others at once, and then they are missing from the free space already."""
+        """A lower bound on the deferred bytes not sent to datanodes yet, used to refuse writes for lack of space.
+
+        Bytes already sent are left out, because a heartbeat may have deducted them from the free space.
+        """
         moved = self._moved - (0 if self._counted is None else self._counted.moved)
         return max(0, self._bytes - moved - self._in_transit)
 
     async def _count(self) -> None:
-        """Transactions run in the order in which they are asked for: this one sees what was settled before it, and
-        whatever comes meanwhile is added to what it finds. So no count, however many are under way, takes away what
-        it has not seen."""
+        """Recount the deferred bytes.
+
+        Transactions run in submission order, so the count sees everything settled before it, and later writes are added
+        to its result. Concurrent counts therefore never lose bytes that they have not seen.
+        """
         settled, moved = self._settled, self._moved
         found = _Counted(await self._engine.transact(_count_bytes), settled, moved)
         if self._counted is None or found.settled >= self._counted.settled:
             self._counted = found
 
-    async def _carry_out(self, plan: _Plan) -> None:
-        """Raises NotEnoughDatanodes or NoSpace; what was not moved stays where it is."""
+    async def _execute(self, plan: _Plan) -> None:
+        """Move the planned batches. Raises NotEnoughDatanodes or NoSpace; the remaining bytes then stay deferred."""
         if plan.unused:
             await self._engine.transact(lambda txn: _drop(txn, plan.unused))
         for batch in plan.batches:
@@ -269,8 +280,9 @@ class Deferral:
             log.debug(event("deferred writes moved", pieces=len(batch.pieces), block=format_block(ref.block)))
 
     def _plan(self, txn: ReadTxn, ino: InodeId | None = None) -> _Plan:
-        """All that is deferred, or what one file uses of it, in the order of the files' bytes: so they become few
-        extents."""
+        """Plan the move of all deferred bytes, or of one file's. They are sorted by file and offset, so that they merge
+        into few extents.
+        """
         deferred = dict(scan_deferred(txn)) if ino is None else _deferred_of(txn, ino)
         pieces = pieces_of(txn, deferred)
         by_copies: dict[int, list[UsedPiece]] = {}

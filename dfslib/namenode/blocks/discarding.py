@@ -1,4 +1,4 @@
-"""Deleting the blocks of writes that were given up."""
+"""Deletes the blocks of abandoned writes."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ class Discarding:
         self._in_flight = in_flight
 
     async def discard(self, blocks: Iterable[BlockId], nodes: Iterable[NodeId]) -> None:
-        """Delete blocks whose write was given up, unless a transaction entered them after all.
+        """Delete the blocks of an abandoned write, unless its transaction committed after all.
 
-        The question is itself a transaction, queued behind the one whose outcome nobody saw. Until it is answered the
-        blocks are in flight: no report that comes meanwhile may have one deleted that is about to be entered.
+        The check is itself a transaction, queued after the one whose outcome is unknown. The blocks stay in flight
+        until it returns, so that a concurrent block report cannot delete one that is about to be committed.
         """
         asked = list(blocks)
         unused: list[BlockId] = []
@@ -34,9 +34,9 @@ class Discarding:
             unused = await self._engine.transact(
                 lambda txn: [block for block in asked if records.find_block(txn, block) is None]
             )
-        except Unavailable as error:  # as when another namenode has taken over
-            log.info(event("blocks are not discarded", count=len(asked), reason=error))
-        finally:  # where it is not answered, the datanodes' next reports tell
+        except Unavailable as error:  # for example, another namenode has become the leader
+            log.info(event("cannot discard blocks", count=len(asked), reason=error))
+        finally:  # if the check failed, the next block reports will find them
             for block in asked:
                 self._in_flight.settled(block, used=block not in unused)
         self._orders.delete(unused, nodes)

@@ -1,7 +1,7 @@
-"""The collector: frees trees that were cut off, and deletes blocks that no file uses any more.
+"""The garbage collector: frees removed directory trees, and deletes blocks that no file uses.
 
-A block's entry goes in a transaction first, its files on the datanodes after that: a crash in between
-leaves files that the next report of their datanode shows to be unknown.
+A block's record is deleted first and its replicas afterwards. A crash in between leaves replicas that the next block
+report shows to be unknown.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.garbage")
 
 _BATCH: Final = 1000
-"""Inodes or blocks in one transaction: some milliseconds of the writer's time."""
+"""Inodes or blocks per transaction: a few milliseconds of the writer's time."""
 
 
 class Garbage(NamedTuple):
@@ -46,9 +46,10 @@ class GarbageCollector:
         is_held: Callable[[], bool] = lambda: False,
         assess: Callable[[], Reclaimable] = Reclaimable,
     ) -> None:
-        """`delay_s`: how long an unused block is kept, for readers that were sent to it. `is_open`: the files that
-        programs have open, which are kept even without a name. `is_held`: no block is to be deleted now.
-        `assess` says which blocks are kept longer than the delay, and which may go before it."""
+        """`delay_s` is how long an unused block is kept for readers that were redirected to it. Files in `is_open` are
+        kept even after they are unlinked. No block is deleted while `is_held` returns True. `assess` says which blocks
+        are kept longer than the delay, and which may go earlier.
+        """
         self._engine = engine
         self._orders = orders
         self._in_flight = in_flight
@@ -61,7 +62,7 @@ class GarbageCollector:
         """The monotonic time and the commit at which this process first saw that a block is garbage."""
 
     async def run_once(self) -> int:
-        """Collect all that can be; how many blocks were given up."""
+        """Collect all garbage that is due, and return the number of blocks deleted."""
         reclaimable = self._assess()
         while await self._engine.transact(lambda txn: reap(txn, _BATCH, self._clocks.wall_ns())):
             pass
@@ -72,7 +73,7 @@ class GarbageCollector:
             pass
         if self._is_held():
             return 0
-        ripe = await asyncio.to_thread(self._engine.read, partial(self._look, reclaimable))
+        ripe = await asyncio.to_thread(self._engine.read, partial(self._find_deletable, reclaimable))
         total = 0
         for start in range(0, len(ripe), _BATCH):
             batch = ripe[start : start + _BATCH]
@@ -85,11 +86,14 @@ class GarbageCollector:
         return total
 
     async def _free_orphans(self) -> int:
-        """Only those whose removal is durable: until then a mount sees the name, and may open the file."""
+        """Free a batch of unlinked files that are closed, and return their number.
+
+        The unlink must be durable first: until then a mount still sees the name and may open the file.
+        """
         seen = set(self._engine.read(lambda txn: closed_orphans(txn, _BATCH, self._is_open)))
         return await self._engine.transact(lambda txn: free_orphans(txn, _BATCH, self._is_open, seen)) if seen else 0
 
-    def _look(self, reclaimable: Reclaimable, txn: ReadTxn) -> list[BlockId]:
+    def _find_deletable(self, reclaimable: Reclaimable, txn: ReadTxn) -> list[BlockId]:
         """Return the garbage blocks that may be deleted now."""
         now = now_s, _ = self._clocks.monotonic_s(), txn.number
         blocks = (BlockId(number) for number, _ in records.scan_state(txn, keys.GARBAGE))
@@ -103,7 +107,7 @@ class GarbageCollector:
         ]
 
     def _collect(self, blocks: Sequence[BlockId], txn: Txn) -> list[Garbage]:
-        """Take those of the blocks that are garbage still out of the metadata."""
+        """Delete the records of those of `blocks` that are still garbage, and return them."""
         collected: list[Garbage] = []
         for block in blocks:
             record = records.find_block(txn, block)

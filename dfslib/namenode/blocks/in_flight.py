@@ -1,7 +1,7 @@
-"""Blocks that are being written and not yet in the metadata: no report and no collector may touch them.
+"""Tracks blocks that are being written and are not in the metadata yet. Block reports and the collector skip them.
 
-What one await cannot split: a block is held before its first byte is sent, and is in flight until the outcome of the
-transaction that enters it is known. Where nobody saw it, that is when a later transaction has looked.
+A block is held before its first byte is sent, and stays in flight until the outcome of the transaction that commits it
+is known. If no caller saw that outcome, a later transaction has to check.
 """
 
 from __future__ import annotations
@@ -12,41 +12,42 @@ from typing import Final
 
 from dfslib.model import BlockId
 
-_LATELY_S: Final = 75.0
-"""Longer than a datanode waits for the answer to a page of its report: it may have made the page before it got them."""
+_REMEMBER_S: Final = 75.0
+"""How long a block's commit time is remembered. This exceeds a datanode's timeout for a report page, which it may have
+built before it received the block.
+"""
 
 
 class InFlight:
-    """Counts the writers of each block; small files share one. `monotonic`: seconds."""
+    """Counts the writers of each block; small files share a block. `monotonic` returns seconds."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
         self._writers: Counter[BlockId] = Counter()
         self._unsure: set[BlockId] = set()
         self._landed: dict[BlockId, float] = {}
-        """When blocks were entered, the oldest first."""
+        """The commit times of recent blocks, oldest first."""
 
     def __contains__(self, block: object) -> bool:
         return block in self._writers or block in self._unsure
 
     def landed_since(self, block: BlockId, since_s: float) -> bool:
-        """Whether the block was in flight at that time or later, and has been entered since. Of times longer than
-        _LATELY_S ago this is not known any more."""
+        """Return whether the block was committed at or after `since_s`. Old commits are forgotten."""
         landed_s = self._landed.get(block)
         return landed_s is not None and landed_s >= since_s
 
     def is_held(self, block: BlockId) -> bool:
-        """Whether somebody still writes it."""
+        """Return whether any writer still holds the block."""
         return block in self._writers
 
     def hold(self, block: BlockId) -> None:
         self._writers[block] += 1
 
     def release(self, block: BlockId, *, used: bool) -> bool:
-        """One writer is done; `used`: its transaction was committed.
+        """Release one writer's hold. `used` says that its transaction was committed.
 
-        True when this was the last writer and one of them did not use the block, or does not know: then it stays in
-        flight until whoever has looked whether it is garbage says that it is `settled`.
+        Return True if this was the last writer and some writer did not use the block, or does not know. The block then
+        stays in flight until the caller has checked the metadata and called `settled`.
         """
         if not used:
             self._unsure.add(block)
@@ -60,7 +61,7 @@ class InFlight:
         return False
 
     def settled(self, block: BlockId, *, used: bool) -> None:
-        """Somebody has looked."""
+        """End a block's flight after a check of the metadata. `used` says whether it was found there."""
         self._unsure.discard(block)
         if used:
             self._note_landed(block)
@@ -69,5 +70,5 @@ class InFlight:
         now_s = self._monotonic()
         self._landed.pop(block, None)
         self._landed[block] = now_s
-        while now_s - self._landed[oldest := next(iter(self._landed))] > _LATELY_S:
+        while now_s - self._landed[oldest := next(iter(self._landed))] > _REMEMBER_S:
             del self._landed[oldest]

@@ -1,8 +1,8 @@
-"""Moves bytes that are in use into a new block, and points their files at it.
+"""Moves live bytes into a new block, and points their files at it.
 
-Readers notice nothing: the bytes are the same, what they lay in is left in the transaction that points the files at
-the new block. What was overwritten while its bytes were being copied stays as it is. So does a file that asks for more
-copies than the new block has: it shares bytes with another one, or has just changed its mind, and is moved next time.
+Readers notice nothing: the bytes are the same, and one transaction switches the extents and releases the old blocks.
+Ranges overwritten during the copy are left alone. So is a file that wants more replicas than the new block has, because
+it shares bytes with another file or its replication has just changed. It is moved next time.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from dfslib.namenode.metadata.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.namenode.namespace import extents, records
 
 MOVING: Final = object()
-"""Who makes these transactions, for those who watch them: no file has other bytes afterwards."""
+"""Marks a move's transaction for watchers of the engine: it changes no file's content."""
 PIECES_MAX: Final = 1000
-"""Pieces in one new block: what its origins' header has room for."""
+"""The most pieces in a new block, limited by the size of the header that lists its origins."""
 
 
 class UsedPiece(NamedTuple):
-    """Bytes of an old block that are in use, and for whom."""
+    """A live byte range of an old block, and the file and offset that use it."""
 
     block: BlockId
     start: int
@@ -40,7 +40,7 @@ class UsedPiece(NamedTuple):
 
 
 class _Moved(NamedTuple):
-    """Where bytes [start, end) of an old block lie in the new one."""
+    """The offset `to` in the new block of bytes [start, end) of an old block."""
 
     start: int
     end: int
@@ -51,7 +51,7 @@ _start = attrgetter("start")
 
 
 class Writer(Protocol):
-    """Writes blocks that are in memory, as BlockWriter does."""
+    """The part of BlockWriter that writes blocks from memory."""
 
     @property
     def has_datanodes(self) -> bool: ...
@@ -66,7 +66,7 @@ class Writer(Protocol):
 
 
 Confirm = Callable[[BlockRef, bytes, int], Awaitable[BlockRef]]
-"""The block, with those datanodes that are sure to have these bytes. Raises NotEnoughDatanodes."""
+"""Returns the block with only the datanodes that proved they hold its bytes. Raises NotEnoughDatanodes."""
 
 
 async def _as_written(ref: BlockRef, data: bytes, copies: int) -> BlockRef:
@@ -86,9 +86,10 @@ class Mover:
         copies: int,
         paths: Mapping[InodeId, bytes] = MappingProxyType({}),
     ) -> BlockRef:
-        """Write `data`, the bytes of the pieces one behind the other, as a new block in so many copies, and point
-        the files there. `paths`: of the files, as far as they are known. Raises NotEnoughDatanodes or NoSpace; then
-        nothing has changed."""
+        """Write `data`, the concatenated pieces, as a new block with `copies` replicas, and point the files at it.
+
+        `paths` has the files' paths, if they are known. Raises NotEnoughDatanodes or NoSpace without changing anything.
+        """
         ref = await self._writer.write(data, _origins(pieces, paths), copies)
         used = False
         try:
@@ -106,7 +107,7 @@ class Mover:
 
 
 def pieces_of(txn: ReadTxn, blocks: Iterable[BlockId]) -> dict[BlockId, list[UsedPiece]]:
-    """The parts of blocks that extents use, each byte once, however many files share it; in order."""
+    """Return the live ranges of each block in order. Ranges that files share are merged, so each byte occurs once."""
     wanted: dict[BlockId, list[UsedPiece]] = {block: [] for block in blocks}
     for ino, index in _chunks(txn, wanted):
         for extent in records.get_chunk(txn, ino, index):
@@ -132,32 +133,38 @@ def _chunks(txn: ReadTxn, blocks: Iterable[BlockId]) -> list[tuple[InodeId, int]
 
 
 def _origins(pieces: Sequence[UsedPiece], paths: Mapping[InodeId, bytes]) -> list[Origin]:
-    """For whom the bytes of the new block are, in which the pieces lie one behind the other."""
-    return [Origin(paths.get(piece.ino, b""), piece.ino, piece.offset, piece.size, at) for piece, at in _laid(pieces)]
+    """Return the origins of a new block that consists of the concatenated pieces."""
+    return [
+        Origin(paths.get(piece.ino, b""), piece.ino, piece.offset, piece.size, at)
+        for piece, at in _with_offsets(pieces)
+    ]
 
 
 def _ranges(pieces: Sequence[UsedPiece]) -> dict[BlockId, list[_Moved]]:
     ranges: dict[BlockId, list[_Moved]] = {}
-    for piece, at in _laid(pieces):
+    for piece, at in _with_offsets(pieces):
         ranges.setdefault(piece.block, []).append(_Moved(piece.start, piece.end, at))
     return {block: sorted(moved) for block, moved in ranges.items()}
 
 
-def _laid(pieces: Sequence[UsedPiece]) -> Iterator[tuple[UsedPiece, int]]:
-    """The pieces, each with where it begins when they lie one behind the other."""
+def _with_offsets(pieces: Sequence[UsedPiece]) -> Iterator[tuple[UsedPiece, int]]:
+    """Pair each piece with its offset in the concatenation of all pieces."""
     return zip(pieces, accumulate((piece.size for piece in pieces), initial=0), strict=False)
 
 
 def _repoint(
     txn: Txn, ref: BlockRef, ranges: Mapping[BlockId, Sequence[_Moved]], suffices: Callable[[int], bool]
 ) -> None:
-    """`suffices`: whether the new block is enough for a file of this replication. Where all of it was overwritten
-    meanwhile, it is garbage as it was entered, and is collected. A deferred block that was overwritten meanwhile is
-    left to the next round of deferral.py."""
+    """Add the new block, and point the extents that are still within `ranges` at it.
+
+    `suffices` returns whether the block has enough replicas for a file's replication. If all ranges were overwritten
+    meanwhile, the new block is garbage from the start and is collected. A deferred block that was overwritten meanwhile
+    is left to the next round of deferral.py.
+    """
     extents.add_block(txn, ref)
 
     def changes() -> Iterator[extents.ChunkChange]:
-        """One at a time: each chunk may have thousands of extents."""
+        """Yield the changes lazily, because each chunk may have thousands of extents."""
         for ino, index in _chunks(txn, ranges):
             if suffices(records.get_attr(txn, ino).replication):
                 old = records.get_chunk(txn, ino, index)
@@ -169,8 +176,7 @@ def _repoint(
 
 
 def _moved(extent: Extent, ranges: Sequence[_Moved], new: BlockId) -> Extent:
-    """The extent on the new block, if all of it is in the last of the `ranges`, which are in order, that begins no
-    later."""
+    """Return the extent pointed at the new block if one of the sorted `ranges` contains it, or else unchanged."""
     start = extent.block_offset
     index = bisect_right(ranges, start, key=_start) - 1
     if index >= 0 and start + extent.length <= (copied := ranges[index]).end:

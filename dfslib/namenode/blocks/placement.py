@@ -1,8 +1,8 @@
-"""Which datanodes get a new block. Pure: the same question has the same answer.
+"""Chooses the datanodes for a new block. Pure and deterministic.
 
-Weighted rendezvous hashing (Schindelhauer and Schomaker, 2005): each datanode draws a number from its id
-and the block's, scaled by its free space; the highest win. No table, and a datanode that comes or goes
-moves only its own share.
+It uses weighted rendezvous hashing (Schindelhauer and Schomaker, 2005): each datanode's score is a hash of its id and
+the block's, scaled by its free space, and the highest scores win. No table is needed, and a datanode that joins or
+leaves affects only its own share.
 """
 
 from __future__ import annotations
@@ -24,11 +24,12 @@ class Candidate(NamedTuple):
 
 
 def place(candidates: Sequence[Candidate], block: BlockId, copies: int, near: Collection[NodeId] = ()) -> list[NodeId]:
-    """The datanodes for `copies` copies (REPLICATION_ALL: all of them), best first; fewer if there are
-    fewer. No two are in one failure domain while another domain has none.
+    """Return up to `copies` datanodes for a block (all for REPLICATION_ALL), best first.
 
-    The best of `near`, the writer's host, comes first: that copy crosses no network. Not one with less than half of the
-    mean free space, or one writer would fill it while the others have room."""
+    No failure domain gets two replicas while another has none. The best datanode in `near`, those on the writer's host,
+    comes first, because that replica crosses no network. It must have at least half of the mean free space, or one
+    writer would fill it while the others stay empty.
+    """
     ranked = sorted(candidates, key=lambda candidate: _score(candidate, block), reverse=True)
     free = sum(candidate.free for candidate in candidates)
     for index, candidate in enumerate(ranked if near else ()):

@@ -1,4 +1,4 @@
-"""What a datanode has against the metadata: its report, both in the order of block ids, and what it may delete."""
+"""Reconciles a datanode's block report with the metadata, and decides which blocks it may delete."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from dfslib.namenode.namespace import holders, keys, records
 
 
 class Page(NamedTuple):
-    """The blocks behind `after`, up to the last one of these or to the `last` of all. `made_after_s`: the datanode made
-    the page later than this, on the monotonic clock."""
+    """One page of a block report, sorted by block id.
+
+    It covers the ids after `after`, up to its final block, or all remaining ids if `last` is set. The datanode built it
+    after the monotonic time `made_after_s`.
+    """
 
     after: int
     blocks: Sequence[int]
@@ -24,11 +27,10 @@ class Page(NamedTuple):
 
 
 def reconcile(txn: Txn, node: NodeId, page: Page, in_flight: InFlight, *, is_indexed: bool = False) -> list[int]:
-    """Make the metadata say of the blocks of a page what `node` reports of them.
+    """Update the replica locations of `node` to match one page of its report. Return the unknown blocks to delete.
 
-    Returns the blocks that nothing knows of: the datanode is to delete them. Blocks in flight are left
-    alone either way; one that was so when the page may have been made is not missed in it. `is_indexed`: the index of
-    what datanodes hold is complete, and tells what `node` is to have; else all blocks are looked at.
+    Blocks in flight are left alone. A block that may have been in flight when the page was built does not count as
+    missing. `is_indexed` says that the per-datanode block index is complete; otherwise all blocks are scanned.
     """
     end = BlockId(keys.MAX_ID if page.last else page.blocks[-1])
     held = {BlockId(block) for block in page.blocks}
@@ -53,6 +55,9 @@ def _noted(txn: ReadTxn, node: NodeId, after: int, last: BlockId) -> Iterator[Bl
 
 
 def deletable(txn: ReadTxn, node: NodeId, blocks: Iterable[BlockId]) -> list[BlockId]:
-    """Those of the blocks that nobody counts on `node` to have. To be asked in the step in which it is told to delete
-    them: since the order was given, it may have been entered as a holder again."""
+    """Return those of `blocks` for which the metadata does not list `node` as a holder.
+
+    Call it just before sending the order, with no await in between: the datanode may have become a holder again since
+    the order was queued.
+    """
     return [block for block in blocks if not holders.is_holder(txn, node, block)]

@@ -1,7 +1,7 @@
-"""Finds the ends of files that have come in many small pieces, as those of logs do, for compaction to make one of each.
+"""Finds the ends of files that were appended in many small pieces, such as logs, so that compaction can merge them.
 
-Each piece is an extent, and mostly a block. All extents of a chunk are written anew with each append, so without this a
-line a second would cost megabytes of metadata a second after a day.
+Each piece is an extent, and usually a block. Every append rewrites all extents of its chunk, so without merging, one
+line per second would cost megabytes of metadata writes per second after a day.
 """
 
 from __future__ import annotations
@@ -17,23 +17,25 @@ from dfslib.namenode.namespace import keys, records
 
 _PIECES_MIN: Final = 16
 _BACKLOG_MIN: Final = 256
-"""Elsewhere than at the end. Slow downloads may break off at these, and a database's pages are to move rarely."""
+"""The fewest pieces merged anywhere but at the file's end. Such merges can break slow downloads, and a database's pages
+should rarely move.
+"""
 _SKIPPED_MAX: Final = 32
-"""Extents that were merged before, and have a backlog before them."""
+"""The most merged extents that are skipped to reach a backlog of small ones before them."""
 _GROWTH: Final = 4
-"""A byte is moved only into an extent that is so many times as long as its own: a handful of times in all."""
+"""A byte moves only into an extent this many times as long as its current one, so it moves only a few times in all."""
 _EXTENT_BYTES: Final = 5
-"""No extent has fewer in a chunk's record."""
+"""The smallest encoded size of an extent in a chunk's record."""
 
 
 class Tails:
-    """Keeps nothing durable: a file that is written to again is looked at again."""
+    """Collects recently written chunks with many extents. Kept in memory only: the next write finds a file again."""
 
     def __init__(self) -> None:
         self._written: set[bytes] = set()
 
     def note(self, transactions: Sequence[tuple[object, Writes]]) -> None:
-        """A `Watch` of the engine, called in any thread."""
+        """Record the large chunks that `transactions` wrote. The engine calls this `Watch` from any thread."""
         for by, writes in transactions:
             if by is not MOVING:
                 for key, value in writes.items():
@@ -41,12 +43,12 @@ class Tails:
                         self._written.add(key)
 
     def take(self) -> list[bytes]:
-        """The keys of the chunks with many extents that were written since the last call, in order."""
+        """Return the sorted keys of the chunks with many extents that were written since the last call."""
         return sorted(self._written.pop() for _ in range(len(self._written)))
 
 
 def tail_of(txn: ReadTxn, chunk_key: bytes) -> list[UsedPiece]:
-    """The last pieces of a file's last chunk that are worth being made one, in the file's order; or none."""
+    """Return the pieces worth merging in a file's last chunk, in file order. The list is empty for any other chunk."""
     ino, index = InodeId(keys.owner(chunk_key)), keys.chunk_index(chunk_key)
     attr = records.find_attr(txn, ino)
     if attr is None or not attr.nlink or index != keys.chunk_of(attr.size - 1):
@@ -63,8 +65,10 @@ def tail_of(txn: ReadTxn, chunk_key: bytes) -> list[UsedPiece]:
 
 
 def _runs(txn: ReadTxn, extents: Sequence[Extent]) -> Iterator[list[Extent]]:
-    """Short extents that follow one another in the file, and that datanodes have. All from the end backwards: the
-    first run is the one at the end, but for what is deferred, and may be empty."""
+    """Yield runs of contiguous short extents that are stored on datanodes, going backwards from the file's end.
+
+    Deferred extents at the end are skipped. The first run ends where they start, and may be empty.
+    """
     run: list[Extent] = []
     for extent in dropwhile(lambda one: records.used_block(txn, one.block).deferred, reversed(extents)):
         may_move = extent.length < SHORT_EXTENT_BYTES and records.used_block(txn, extent.block).nodes
@@ -77,7 +81,7 @@ def _runs(txn: ReadTxn, extents: Sequence[Extent]) -> Iterator[list[Extent]]:
 
 
 def _worth_moving(lengths: Sequence[int], least: int) -> slice:
-    """Which of these, `least` of them or more: as many as can be, from as early as can be."""
+    """Return the earliest slice of at least `least` extents that is worth merging, made as long as possible."""
     for first in range(min(_SKIPPED_MAX, len(lengths))):
         worth = total = longest = 0
         for count, length in enumerate(lengths[first : first + PIECES_MAX], 1):

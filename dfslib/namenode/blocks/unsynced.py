@@ -1,12 +1,11 @@
-"""Which datanodes hold blocks in memory only, and of which files: what an fsync of a file has to wait for.
+"""Tracks the blocks that datanodes hold only in memory, so that an fsync of a file knows what to wait for.
 
-A mount's close leaves its blocks in the datanodes' memory; they are told to sync a few seconds later, or at once
-when somebody asks for it. What a datanode held before it joined is not known, so it is told to sync then.
+A mount's close leaves its blocks in the datanodes' page cache. The datanodes are synced periodically, or at once for an
+fsync. A datanode is also synced when it joins, because its earlier state is unknown.
 
-What counts is each block: an fsync has succeeded when each one of the file is on as many disks as a write needs, of
-datanodes that have it still, as the metadata says. It waits for no more than that. A datanode that hangs, in whole or
-in its disk, or whose disk fails (it may lose a block that it had in memory, and tells so before it says again that it
-has synced), is made up for: the block is copied to another one.
+An fsync succeeds as soon as every block of the file is on as many disks as a write needs, counting only the holders
+that the metadata still lists. If a datanode or its disk hangs or fails, the block is copied to another one. A datanode
+that loses an unsynced block reports the loss before it confirms another sync.
 """
 
 from __future__ import annotations
@@ -31,33 +30,36 @@ from dfslib.transfer.proofs import has_block
 
 log = logging.getLogger("dfs.unsynced")
 
-_LOOKED_AT: Final = 200
-"""Blocks in one step of the event loop: a millisecond."""
+_STEP_BLOCKS: Final = 200
+"""Blocks checked per event loop step: about a millisecond."""
 _COUNTED_MAX: Final = 100_000
-"""Files; one that is forgotten is looked at once more."""
-_LOOK_EVERY_S: Final = 1.0
-"""While an fsync waits: whether a datanode went or came is told by nobody."""
-_MAKE_UP_AFTER_S: Final = 3.0
-"""Most disks have synced by then; a copy costs less than a wait for the others."""
-_MADE_UP_MAX: Final = 1000
-"""Blocks at a time."""
+"""The most files remembered as checked. A forgotten one is simply checked again."""
+_POLL_S: Final = 1.0
+"""How often a waiting fsync rechecks, since nothing notifies it when a datanode joins or leaves."""
+_COPY_AFTER_S: Final = 3.0
+"""Most disks have synced by then. After that, copying a block costs less than waiting."""
+_COPIED_MAX: Final = 1000
+"""The most blocks that one fsync has copied at a time."""
 _ROUND_S: Final = 10.0
-"""Datanodes that take longer to sync do not keep the others from being asked again."""
-_PATIENCE_S: Final = 60.0
-"""Time for a datanode to be started again, or for its blocks to be copied elsewhere."""
+"""The longest wait per round, so that a slow datanode does not delay the next sync of the others."""
+_AWAY_TIMEOUT_S: Final = 60.0
+"""Time for a datanode to restart, or for its blocks to be copied elsewhere."""
 _SYNC_MAX_S: Final = 100.0
-"""For disks that are busy. Less than a mount waits, so that it is told the reason."""
+"""The longest wait for busy disks. It is below a mount's timeout, so that the mount gets the real error."""
 
 
-class _Datanode:
-    """One datanode's debts. `before_join`: blocks that nobody counted. `begun`: how many syncs of it were; `done`: the
-    number of the last one that succeeded; `failure`: why the last one did not."""
+class _SyncState:
+    """What one datanode still has to sync.
+
+    `before_join`: it may have unsynced blocks of unknown files. `begun` counts the syncs started, `done` is the number
+    of the last successful one, and `failure` is the error if the latest one failed.
+    """
 
     def __init__(self) -> None:
         self.inodes: set[InodeId] = set()
         self.before_join = True
         self.doubted: set[BlockId] = set()
-        """Blocks that the metadata says it has, and that it may have lost before they were entered."""
+        """Blocks that the metadata lists for it, but that it may have lost before they were committed."""
         self.syncing: frozenset[InodeId] = frozenset()
         self.syncing_all = False
         self.run: asyncio.Task[None] | None = None
@@ -65,27 +67,29 @@ class _Datanode:
         self.done = 0
         self.failure: DfsError | None = None
 
-    def owes(self, ino: InodeId) -> bool:
+    def is_dirty(self, ino: InodeId) -> bool:
         return self.before_join or ino in self.inodes
 
     @property
-    def may_owe_anything(self) -> bool:
+    def has_unknown_blocks(self) -> bool:
         return self.before_join or (self.run is not None and self.syncing_all)
 
-    def is_paying(self, ino: InodeId) -> bool:
+    def is_syncing(self, ino: InodeId) -> bool:
         return self.run is not None and (self.syncing_all or ino in self.syncing)
 
     def due(self, ino: InodeId) -> int:
-        """The number of the first sync that has in it what was written of the file up to now; 0 where all is on disk.
-        What is written later is another one's to wait for: else the wait might never end."""
-        return self.begun + 1 if self.owes(ino) else self.begun if self.is_paying(ino) else 0
+        """Return the number of the first sync that covers the file's writes so far, or 0 if they are all on disk.
 
-    def has_paid(self, due: int) -> bool:
-        return self.done >= due and (due == 0 or not self.may_owe_anything)
+        Later writes are excluded, or an fsync might wait forever.
+        """
+        return self.begun + 1 if self.is_dirty(ino) else self.begun if self.is_syncing(ino) else 0
+
+    def has_synced(self, due: int) -> bool:
+        return self.done >= due and (due == 0 or not self.has_unknown_blocks)
 
 
 class _Short(NamedTuple):
-    """Blocks that are on too few disks, and on how many they have to be. `lost`: one that no datanode has."""
+    """The blocks on too few disks, each with the number that it needs. `lost` is a block that no datanode has."""
 
     blocks: dict[BlockId, int]
     lost: BlockId | None
@@ -102,11 +106,12 @@ class Unsynced:
         required: Callable[[], int],
         make_up: Callable[[Mapping[BlockId, int], Collection[NodeId]], None],
         lacks: Callable[[NodeId, BlockId], Awaitable[None]],
-        patience_s: float = _PATIENCE_S,
+        away_timeout_s: float = _AWAY_TIMEOUT_S,
     ) -> None:
-        """`required`: copies that a write needs where its file has as many. `make_up` is called with blocks that need
-        so many copies, and the datanodes whose copies do not count for now. `lacks` enters that a datanode has no
-        copy. `patience_s`: how long an fsync waits for datanodes that are away."""
+        """`required` returns the replicas that a write needs at most. `make_up` is called with blocks and their
+        required replicas, and with the datanodes whose replicas do not count for now. `lacks` records that a datanode
+        has no replica of a block. `away_timeout_s` is how long an fsync waits for absent datanodes.
+        """
         self._session = session
         self._engine = engine
         self._registry = registry
@@ -115,121 +120,126 @@ class Unsynced:
         self._required = required
         self._make_up = make_up
         self._lacks = lacks
-        self._patience_s = patience_s
-        self._nodes: dict[NodeId, _Datanode] = {}
+        self._away_timeout_s = away_timeout_s
+        self._nodes: dict[NodeId, _SyncState] = {}
         self._blocks: dict[InodeId, dict[BlockId, int]] = {}
-        """Blocks of files that are not known to be on enough disks, and how many that are."""
+        """For each file, the blocks not known to be on enough disks, with the number that each needs."""
         self._counted: set[InodeId] = set()
-        """Files of which all that was written before this process began has been looked at. That all datanodes have
-        synced since says nothing of it: they may have lost their power first."""
+        """Files whose blocks from before this process started have been checked. That every datanode has synced since
+        proves nothing: they may have lost power first.
+        """
 
     def joined(self, node: NodeId) -> None:
-        """What it holds from before is not known."""
-        self._nodes.setdefault(node, _Datanode()).before_join = True
+        """Schedule a full sync of a datanode that has joined, since its unsynced blocks are unknown."""
+        self._nodes.setdefault(node, _SyncState()).before_join = True
 
     def doubt(self, node: NodeId, block: BlockId) -> None:
-        """A datanode may have lost a block while it was in flight, of which no report tells. To be called before anyone
-        is told of the commit: the copy counts once the datanode has shown it."""
-        with suppress(DfsError):  # as while a leader's lease is out: then it is looked up before the datanode is asked
+        """Stop counting a replica until its datanode confirms that it has it.
+
+        The datanode may have lost the block in flight, which no report would show. Call this before the commit is
+        acknowledged.
+        """
+        with suppress(DfsError):  # e.g. the leader lease has lapsed; `_settle` then does the lookup
             if not self._engine.read(lambda txn: holders.is_holder(txn, node, block)):
                 return
-        self.joined(node)  # so that each fsync has it asked
+        self.joined(node)  # makes every fsync contact it
         self._nodes[node].doubted.add(block)
 
     def note(self, ino: InodeId, blocks: Collection[BlockRef]) -> None:
-        """Blocks of a file are committed that their datanodes have in memory. To be called before anyone is told of
-        the commit."""
+        """Record committed blocks of a file that are not synced yet. Call this before the commit is acknowledged."""
         required = self._required()
         for ref in blocks:
             self._blocks.setdefault(ino, {})[ref.block] = min(required, len(ref.nodes))
             for node in ref.nodes:
-                self._nodes.setdefault(node, _Datanode()).inodes.add(ino)
+                self._nodes.setdefault(node, _SyncState()).inodes.add(ino)
 
     def noted(self, ino: InodeId) -> Collection[BlockId]:
-        """Those of a file that are not known to be on enough disks."""
+        """Return a file's blocks that are not known to be on enough disks."""
         return self._blocks.get(ino, {}).keys()
 
     def shared(self, source: InodeId, target: InodeId) -> None:
-        """A file gets ranges of another one, whose blocks may be in memory only. To be called as `note`."""
+        """Record that `target` now shares blocks of `source`, which may be unsynced. Call this before the commit is
+        acknowledged.
+        """
         if blocks := self._blocks.get(source):
             self._blocks.setdefault(target, {}).update(blocks)
-        for debts in self._nodes.values():
-            if source in debts.inodes or debts.is_paying(source):
-                debts.inodes.add(target)
+        for state in self._nodes.values():
+            if source in state.inodes or state.is_syncing(source):
+                state.inodes.add(target)
 
     async def sync(self, ino: InodeId) -> None:
-        """Return when each committed block of a file is on as many disks as a write needs, of datanodes that have it.
+        """Wait until every committed block of a file is on as many disks as a write needs.
 
-        What was written before this process began has to be on one: with how many it was acknowledged is not known.
-        Raises InputOutput where a block is lost, and after a time Unavailable or what the datanodes answered.
+        A block written before this process started needs only one disk, because its acknowledged replica count is
+        unknown. Raises InputOutput if a block is lost, and after a timeout Unavailable or a datanode's error.
         """
         blocks = dict(self._blocks.get(ino, {}))
-        dues = {node: debts.due(ino) for node, debts in self._nodes.items()}
+        dues = {node: state.due(ino) for node, state in self._nodes.items()}
         uncounted = ino not in self._counted
         if uncounted:
             found = await asyncio.to_thread(self._engine.read, lambda txn: _blocks_of(txn, ino))
             blocks = dict.fromkeys(found, 1) | blocks
         began_s = self._monotonic()
         while True:
-            # One that has come since may have lost its power before.
-            dues |= {node: debts.due(ino) for node, debts in self._nodes.items() if node not in dues}
+            # A datanode that has joined meanwhile may have lost power before.
+            dues |= {node: state.due(ino) for node, state in self._nodes.items() if node not in dues}
             runs = self._collect(dues)
-            unpaid = {node for node, due in dues.items() if not self._nodes[node].has_paid(due)}
-            short = await self._look_at(ino, blocks, unpaid)
+            pending = {node for node, due in dues.items() if not self._nodes[node].has_synced(due)}
+            short = await self._check_blocks(ino, blocks, pending)
             if short is None:
                 break
-            if short.lost is not None and not unpaid:
+            if short.lost is not None and not pending:
                 raise InputOutput(f"block {format_block(short.lost)} was lost before it was on disk")
             waited_s = self._monotonic() - began_s
-            if waited_s >= (_SYNC_MAX_S if runs else self._patience_s):
-                raise self._reason(unpaid)
-            if not runs or waited_s >= _MAKE_UP_AFTER_S:
-                self._make_up(short.blocks, unpaid)
+            if waited_s >= (_SYNC_MAX_S if runs else self._away_timeout_s):
+                raise self._reason(pending)
+            if not runs or waited_s >= _COPY_AFTER_S:
+                self._make_up(short.blocks, pending)
             if runs:
-                await asyncio.wait(runs, timeout=_LOOK_EVERY_S, return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait(runs, timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
             else:
-                await asyncio.sleep(_LOOK_EVERY_S)
+                await asyncio.sleep(_POLL_S)
         if uncounted:
             self._note_counted(ino)
 
     def _collect(self, dues: Mapping[NodeId, int]) -> list[asyncio.Task[None]]:
-        """The syncs that are waited for. Each datanode is asked once; one that fails is asked again by `run_once`."""
+        """Start the syncs that are due, and return those to wait for. `run_once` retries the ones that fail."""
         runs = []
         for node in self._registry.readable(self._monotonic()):
-            debts, due = self._nodes.get(node.id), dues.get(node.id, 0)
-            if debts is not None and not debts.has_paid(due):
-                if debts.run is None and debts.begun < due:
-                    self._start(node.id, debts)
-                if debts.run is not None:
-                    runs.append(debts.run)
+            state, due = self._nodes.get(node.id), dues.get(node.id, 0)
+            if state is not None and not state.has_synced(due):
+                if state.run is None and state.begun < due:
+                    self._start(node.id, state)
+                if state.run is not None:
+                    runs.append(state.run)
         return runs
 
-    def _reason(self, unpaid: Collection[NodeId]) -> DfsError:
-        """Why a file is not on enough disks."""
-        for node in unpaid:
+    def _reason(self, pending: Collection[NodeId]) -> DfsError:
+        """Return the error for an fsync that has timed out."""
+        for node in pending:
             if (failure := self._nodes[node].failure) is not None:
                 return failure
-        return Unavailable("too few of the datanodes that hold the file's last blocks are there")
+        return Unavailable("cannot sync the file: too few of the datanodes that hold its latest blocks are reachable")
 
     async def run_once(self) -> None:
-        """Have all datanodes that are there sync what they have in memory. Those that take long go on by themselves."""
+        """Sync every reachable datanode that has unsynced blocks. Slow syncs continue in the background."""
         readable = {node.id for node in self._registry.readable(self._monotonic())}
         for node_id in readable:
-            debts = self._nodes.setdefault(node_id, _Datanode())
-            if debts.run is None and (debts.before_join or debts.inodes):
-                self._start(node_id, debts)
-        for node_id, debts in self._nodes.items():
-            if debts.run is not None and node_id not in readable:
-                debts.run.cancel()  # it may be back before its answer would have been given up
-        if runs := [debts.run for debts in self._nodes.values() if debts.run is not None]:
+            state = self._nodes.setdefault(node_id, _SyncState())
+            if state.run is None and (state.before_join or state.inodes):
+                self._start(node_id, state)
+        for node_id, state in self._nodes.items():
+            if state.run is not None and node_id not in readable:
+                state.run.cancel()  # it may be back before the request would time out
+        if runs := [state.run for state in self._nodes.values() if state.run is not None]:
             await asyncio.wait(runs, timeout=_ROUND_S)
         for ino in list(self._blocks):
-            if not any(debts.owes(ino) or debts.is_paying(ino) for debts in self._nodes.values()):
-                await self._look_at(ino, dict(self._blocks.get(ino, {})), ())
+            if not any(state.is_dirty(ino) or state.is_syncing(ino) for state in self._nodes.values()):
+                await self._check_blocks(ino, dict(self._blocks.get(ino, {})), ())
 
     async def close(self) -> None:
-        """End what runs."""
-        runs = [debts.run for debts in self._nodes.values() if debts.run is not None]
+        """Cancel the running syncs and wait for them to end."""
+        runs = [state.run for state in self._nodes.values() if state.run is not None]
         for run in runs:
             run.cancel()
         await asyncio.gather(*runs, return_exceptions=True)
@@ -239,18 +249,22 @@ class Unsynced:
             self._counted.clear()
         self._counted.add(ino)
 
-    async def _look_at(self, ino: InodeId, blocks: Mapping[BlockId, int], unpaid: Collection[NodeId]) -> _Short | None:
-        """Forget those of the blocks that are on enough disks, or that nobody needs; the others, if there are any.
-        The datanodes that are not `unpaid` have synced all that they have of the file, if they have come at all."""
-        paid = self._nodes.keys() - unpaid
+    async def _check_blocks(
+        self, ino: InodeId, blocks: Mapping[BlockId, int], pending: Collection[NodeId]
+    ) -> _Short | None:
+        """Return those of `blocks` that are on too few disks, or None. Stop tracking those that are safe or unused.
+
+        Every datanode that has joined and is not in `pending` has synced its blocks of the file.
+        """
+        synced = self._nodes.keys() - pending
         found = _Short({}, None)
         for some in _batches(sorted(blocks)):
-            sure = {node for node in paid if self._nodes[node].doubted.isdisjoint(some)}
+            sure = {node for node in synced if self._nodes[node].doubted.isdisjoint(some)}
             left = self._engine.read(partial(_short_of, {one: blocks[one] for one in some}, sure))
-            if len(found.blocks) < _MADE_UP_MAX:
+            if len(found.blocks) < _COPIED_MAX:
                 found = _Short(found.blocks | left.blocks, found.lost or left.lost)
             if (noted := self._blocks.get(ino)) is not None:
-                # One whose commit is on its way is not in the metadata yet.
+                # A block whose commit is pending is not in the metadata yet.
                 for one in some:
                     if one not in left.blocks and one not in self._in_flight:
                         noted.pop(one, None)
@@ -259,26 +273,26 @@ class Unsynced:
             await asyncio.sleep(0)
         return found if found.blocks else None
 
-    def _start(self, node: NodeId, debts: _Datanode) -> None:
-        debts.syncing, debts.inodes = frozenset(debts.inodes), set()
-        debts.syncing_all, debts.before_join = debts.before_join, False
-        debts.begun += 1
-        debts.run = asyncio.create_task(self._run(node, debts), name=f"sync-{node}")
+    def _start(self, node: NodeId, state: _SyncState) -> None:
+        state.syncing, state.inodes = frozenset(state.inodes), set()
+        state.syncing_all, state.before_join = state.before_join, False
+        state.begun += 1
+        state.run = asyncio.create_task(self._run(node, state), name=f"sync-{node}")
 
-    async def _run(self, node: NodeId, debts: _Datanode) -> None:
+    async def _run(self, node: NodeId, state: _SyncState) -> None:
         done = False
         try:
-            await self._request(node, debts.doubted)
+            await self._request(node, state.doubted)
             done = True
-            debts.done, debts.failure = debts.begun, None
+            state.done, state.failure = state.begun, None
         except DfsError as error:
-            debts.failure = error
-            log.warning(event("datanode did not sync", node=node, error=error, action="asked again"))
+            state.failure = error
+            log.warning(event("datanode did not sync", node=node, error=error, action="retrying"))
         finally:
             if not done:
-                debts.inodes |= debts.syncing
-                debts.before_join |= debts.syncing_all
-            debts.run, debts.syncing, debts.syncing_all = None, frozenset(), False
+                state.inodes |= state.syncing
+                state.before_join |= state.syncing_all
+            state.run, state.syncing, state.syncing_all = None, frozenset(), False
 
     async def _request(self, node: NodeId, doubted: set[BlockId]) -> None:
         datanode = self._registry.get(node)
@@ -290,32 +304,32 @@ class Unsynced:
             doubted.discard(block)
 
     async def _settle(self, node: NodeId, url: str, block: BlockId) -> None:
-        """Have the metadata say whether a datanode has a block. Raises DfsError."""
+        """Check whether a datanode has a block, and update the metadata if it does not. Raises DfsError."""
         record = self._engine.read(lambda txn: records.find_block(txn, block))
         if record is None or node not in record.nodes:
             return
         is_there = await has_block(self._session, url, block, record.size, record.crc32c)
         if is_there is None:
-            raise Unavailable(f"datanode {node} does not tell whether it has block {format_block(block)}")
+            raise Unavailable(f"cannot check whether datanode {node} has block {format_block(block)}")
         if not is_there:
             await self._lacks(node, block)
 
 
 def _batches(blocks: list[BlockId]) -> Iterator[list[BlockId]]:
     rest = iter(blocks)
-    while some := list(islice(rest, _LOOKED_AT)):
+    while some := list(islice(rest, _STEP_BLOCKS)):
         yield some
 
 
-def _short_of(blocks: Mapping[BlockId, int], paid: Collection[NodeId], txn: ReadTxn) -> _Short:
-    """Those that a file has, and that are on fewer disks than they have to be."""
+def _short_of(blocks: Mapping[BlockId, int], synced: Collection[NodeId], txn: ReadTxn) -> _Short:
+    """Return the blocks in use that have fewer replicas on the `synced` datanodes than they need."""
     short: dict[BlockId, int] = {}
     lost: BlockId | None = None
     for block, copies in blocks.items():
         record = records.find_block(txn, block)
         if record is None or record.live == 0 or record.deferred:
             continue
-        if sum(node in paid for node in record.nodes) < copies:
+        if sum(node in synced for node in record.nodes) < copies:
             short[block] = copies
             lost = lost if record.nodes else block
     return _Short(short, lost)

@@ -1,1 +1,1 @@
-"""What the HTTP interface does with files: receive their bytes, redirect to them, change the tree."""
+"""The HTTP file API: uploads, redirects to datanodes for downloads, listings, and changes to the tree."""

@@ -1,4 +1,4 @@
-"""`/fs`: its routes, and what is read there. Files themselves are read at datanodes, to which clients are sent."""
+"""The routes of `/fs`, and its read handlers. File downloads are redirected to datanodes."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ _LIMIT_MAX: Final = 10_000
 _JSON: Final = "application/json"
 
 _REPRESENTATION: Final = allowed("GET", routes.FS) - {"follow"}
-"""Parameters with which GET answers with something else than the file."""
+"""The parameters that make GET return something other than the file's content."""
 
 
 class FileRoutes:
@@ -102,7 +102,7 @@ class FileRoutes:
         ]
 
     async def head(self, request: web.Request) -> web.StreamResponse:
-        """What a GET leads to, without the redirect."""
+        """Return the headers that a GET would finally get, without the redirect."""
         target, query = split_url(request)
         params = Params(query, allowed("GET", routes.FS)) if query else None
         if params and not _REPRESENTATION.isdisjoint(params.values):
@@ -134,7 +134,7 @@ class FileRoutes:
         return await self._redirect(request, target, attr, elsewhere, params)
 
     async def browse(self, request: web.Request) -> web.StreamResponse:
-        """`/browse/PATH/`: a directory as plain HTML, whoever asks, and a file as `/fs/PATH` has it."""
+        """Handle `/browse/PATH`: list a directory as plain HTML for any client, and serve a file as `/fs/PATH` does."""
         target, query = split_url(request)
         params = Params(query, frozenset())
         attr, elsewhere = await self._looking.find(request, target)
@@ -149,7 +149,7 @@ class FileRoutes:
     async def _browse_directory(
         self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None
     ) -> web.StreamResponse:
-        if not request.rel_url.raw_path.endswith("/"):  # what is linked there is relative to it
+        if not request.rel_url.raw_path.endswith("/"):  # the listing's links are relative
             return web.Response(status=308, headers={"Location": f"{request.rel_url.raw_path.rpartition('/')[2]}/"})
         with naming(target.text):
             return await answer_listing(request, target.path.names, self._pages(request, attr, elsewhere))
@@ -158,14 +158,14 @@ class FileRoutes:
         self, request: web.Request, target: AskedPath, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         if params.raw("archive") != b"tar":
-            raise InvalidArgument("there are archives with archive=tar", target.text)
+            raise InvalidArgument("the only supported archive format is archive=tar", target.text)
         if elsewhere is not None:
             location = self._exported.archive(elsewhere, who_asks(request))
             return answer_json(_located(request, location), 307, {"Location": _relative(request, location)})
         return self._redirect_to_any(request, self._trust.tree(target.raw, who_asks(request).bounds))
 
     async def batch(self, request: web.Request) -> web.Response:
-        """A datanode reads what is asked for."""
+        """Redirect a request to read many files to a datanode."""
         return self._redirect_to_any(request, self._trust.batch(who_asks(request).bounds))
 
     def _redirect_to_any(self, request: web.Request, address: str) -> web.Response:
@@ -214,7 +214,7 @@ class FileRoutes:
         self, request: web.Request, target: AskedPath, attr: Attr, elsewhere: Elsewhere | None, params: Params
     ) -> web.Response:
         if params.raw("op") != b"xattrs":
-            raise InvalidArgument("GET knows op=xattrs", target.text)
+            raise InvalidArgument("GET supports only op=xattrs", target.text)
         with naming(target.text):
             parse_conditions(request.headers).require_unchanged(selected(attr))
         with naming(target.text):
@@ -233,7 +233,7 @@ class FileRoutes:
         after: bytes = b"",
         limit: int | None = None,
     ) -> AsyncIterator[list[Entry]]:
-        """What a directory has for who asks."""
+        """Return pages of the directory entries that the client may see."""
         if elsewhere is None:
             return self._entries.of(attr, who_asks(request), after, limit)
         return self._exported.entries(elsewhere, who_asks(request), after, limit)
@@ -256,16 +256,16 @@ def _client(request: web.Request) -> str:
 
 
 def _name(target: AskedPath) -> bytes:
-    """What a file is saved and shown as: the name in the URL, also of a symbolic link."""
+    """Return the file name for a download: the last name in the URL, even if that is a symbolic link."""
     return target.path.names[-1] if target.path.names else b"file"
 
 
 def _not_modified(request: web.Request, target: AskedPath, attr: Attr) -> web.Response | None:
-    """304 where the client has this content already. Raises ConditionFailed."""
+    """Return a 304 response if the client has the current content, or else None. Raises ConditionFailed."""
     conditions = parse_conditions(request.headers)
     if conditions == NO_CONDITIONS:
         return None
-    # A listing changes with what is listed, of which the directory's own time tells nothing.
+    # A listing changes with its entries' attributes, which the directory's own mtime does not reflect.
     now = selected(attr) if attr.type is FileType.FILE else Selected("", None)
     with naming(target.text):
         if not conditions.is_known(now):
@@ -275,12 +275,12 @@ def _not_modified(request: web.Request, target: AskedPath, attr: Attr) -> web.Re
 
 
 def _located(request: web.Request, location: str) -> LocationBody:
-    """A path alone is the namenode's own, by the name that the client has for it."""
+    """Return `location` as an absolute URL. A bare path is on the namenode, under the client's name for it."""
     return LocationBody(f"{request.scheme}://{request.host}{location}" if location.startswith("/") else location)
 
 
 def _relative(request: web.Request, location: str) -> str:
-    """For `Location`. A proxy may have the namenode under another scheme, and below a path."""
+    """Make a path on the namenode relative, for a `Location` header. A proxy may change the scheme and add a prefix."""
     if not location.startswith("/"):
         return location
     return "../" * (request.rel_url.raw_path.count("/") - 1) + location[1:]

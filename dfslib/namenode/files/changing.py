@@ -1,4 +1,4 @@
-"""PUT, DELETE and POST of `/fs`: each becomes an operation (operations/)."""
+"""The PUT, DELETE and POST handlers of `/fs`. Each translates its request into an operation (operations/)."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ class Changing:
         context = _context(request, target, identified)
         found = self._service.unless_done(context, lambda: self._writable(request, place, bool(parents)))
         if isinstance(found, Remembered):
-            return await self._again(request, target, identified, found)
+            return await self._answer_retry(request, target, identified, found)
         copies = self._writer.copies(found.replication if replication is None else replication)
         origin = Origin(target.raw, found.present.ino if found.present else InodeId(0), 0, 0)
 
@@ -148,7 +148,7 @@ class Changing:
         return await post(request, target, Params(query, allowed("POST", routes.FS, name) | {"op"}))
 
     def _writable(self, request: web.Request, place: ByPath, parents: bool) -> Writable:
-        """What a PUT is going to find; raises what it is bound to fail with."""
+        """Look up the target of a PUT, and raise the errors that are certain before its body is received."""
         with place.naming():
             found = self._looking.look(request, FindWritable(place, parents))
             if (attr := found.present) is None:
@@ -158,8 +158,8 @@ class Changing:
                 require_mutable(attr)
             return found
 
-    def _changed(self, request: web.Request, target: AskedPath) -> Attr:
-        """What is there. Raises NotFound, ConditionFailed."""
+    def _stat_checked(self, request: web.Request, target: AskedPath) -> Attr:
+        """Return the target's attributes after checking the preconditions. Raises NotFound, ConditionFailed."""
         attr = self._looking.stat(request, target)
         with naming(target.text):
             parse_conditions(request.headers).require(selected(attr))
@@ -170,14 +170,16 @@ class Changing:
         with naming(target.text):
             return (await self._service.run(operation, context)).done
 
-    async def _again(
+    async def _answer_retry(
         self, request: web.Request, target: AskedPath, identified: IdentifiedRequest | None, before: Remembered
     ) -> web.Response:
-        """The answer to a repetition whose body is not needed: it is read for being the same. Raises
-        RequestIdReused."""
-        assert identified is not None, "only what had an id is remembered"
-        with suppress(NotFound, IsADirectory, NotADirectory, InvalidArgument):  # it has changed since
-            self._looking.look(request, FindWritable(ByPath(target, file_or_new)))  # the id may be another's
+        """Answer a retried request with its stored result. The body is read only to verify that it is the same.
+
+        Raises RequestIdReused.
+        """
+        assert identified is not None, "only requests with an id are remembered"
+        with suppress(NotFound, IsADirectory, NotADirectory, InvalidArgument):  # the target has changed since
+            self._looking.look(request, FindWritable(ByPath(target, file_or_new)))  # the id may be another client's
         with naming(target.text):
             identified.check_head(before.asked, request.content_length)
             if before.asked is not None:
@@ -209,7 +211,7 @@ class Changing:
             return answer_change(await self._run(request, target, params, operation), to.raw)
         except Exported:
             attr, elsewhere = await self._looking.find(request, target)
-            if elsewhere is None:  # it is the other one that lies in an export
+            if elsewhere is None:  # the destination is in an export, not the source
                 raise
         context = _context(request, target, _identified(request, target, params))
         done = await self._fetcher.copy(elsewhere, attr, place, parents, context, payer_of(request))
@@ -235,7 +237,7 @@ class Changing:
         context = _context(request, target, identified)
 
         def check() -> Attr:
-            attr = self._changed(request, target)
+            attr = self._stat_checked(request, target)
             if attr.type is not FileType.FILE:
                 raise not_a_file(attr, target.text)
             require_mutable(attr)
@@ -243,7 +245,7 @@ class Changing:
 
         attr = self._service.unless_done(context, check)
         if isinstance(attr, Remembered):
-            return await self._again(request, target, identified, attr)
+            return await self._answer_retry(request, target, identified, attr)
         origin = Origin(target.raw, attr.ino, attr.size, 0)
         copies = self._writer.copies(attr.replication)
 
@@ -266,7 +268,7 @@ class Changing:
     async def _setxattr(self, request: web.Request, target: AskedPath, params: Params) -> web.StreamResponse:
         identified = _identified(request, target, params)
         context = _context(request, target, identified)
-        self._service.unless_done(context, lambda: self._changed(request, target))
+        self._service.unless_done(context, lambda: self._stat_checked(request, target))
         value = bytearray()
         async for chunk in self._body(request, identified):
             value += chunk
@@ -360,7 +362,7 @@ def _byte_count(params: Params, name: str, target: AskedPath) -> int:
 
 
 def _identified(request: web.Request, target: AskedPath, params: Params) -> IdentifiedRequest | None:
-    """The request, where it has an id. Raises InvalidArgument."""
+    """Return the request's id and digest, or None if it has no id. Raises InvalidArgument."""
     request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
     if request_id is None:
         return None

@@ -1,4 +1,4 @@
-"""The conditions of a request (RFC 9110, 13), in the transaction that does what it asks for."""
+"""Evaluates a request's preconditions (RFC 9110, section 13) in the transaction that carries it out."""
 
 from __future__ import annotations
 
@@ -17,17 +17,18 @@ from dfslib.wire.conditions import Conditions, Selected
 
 
 def selected(attr: Attr) -> Selected:
-    """What the conditions of a request are about."""
+    """Return the entity tag and modification time that preconditions are compared with."""
     return Selected(format_etag(attr) if attr.type is FileType.FILE else "", attr.mtime_ns)
 
 
 def holding(
     target: AskedPath, conditions: Conditions, who: Principal
 ) -> Callable[[ReadTxn], AbstractContextManager[None]]:
-    """For Context.holding. They hold for what `who` may see.
+    """Return the precondition check for `Context.holding`. It sees only what `who` may see.
 
-    The operation goes first: what cannot be done at all is answered as without conditions (13.2.1). Then
-    ConditionFailed is raised unless they held before it."""
+    The operation runs first, so that its own errors take precedence (section 13.2.1). Then ConditionFailed is raised
+    unless the conditions held before the operation.
+    """
 
     @contextmanager
     def enter(txn: ReadTxn) -> Iterator[None]:
@@ -40,10 +41,10 @@ def holding(
 
 
 def _selected_at(txn: ReadTxn, target: AskedPath) -> Selected | None:
-    """What a GET of the target would find, through symbolic links; None where that is nothing."""
+    """Return the validators of the target, following symbolic links, or None if it does not exist."""
     try:
         return selected(find(txn, target.path))
-    except AccessDenied:  # he is not to learn what is there
+    except AccessDenied:  # the client must not learn what is there
         raise
     except DfsError:
         return None

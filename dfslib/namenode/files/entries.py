@@ -1,4 +1,4 @@
-"""What a directory has for who asks."""
+"""Lists the entries of a directory that a client may see."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ class Entries:
     def of(
         self, directory: Attr, who: Principal, after: bytes = b"", limit: int | None = None
     ) -> AsyncIterator[list[Entry]]:
-        """As Steps.list_entries has them. `who` has been found to be allowed to come to the directory. Raises
-        AccessDenied where he may not read it."""
+        """Return pages of the entries that `who` may see, like Steps.list_entries.
+
+        The caller has checked that `who` may reach the directory. Raises AccessDenied if it may not list it.
+        """
         require(who.user, directory, LIST)
         found = self.leading_on(directory.ino, who)
         if found is None:
@@ -29,7 +31,9 @@ class Entries:
         return _once([entry for entry in found if entry.name > after])
 
     def leading_on(self, directory: InodeId, who: Principal) -> list[Entry] | None:
-        """What he sees in a directory above the one to which he is bound; None where it is not above: all."""
+        """Return the entries that a path-scoped token may see in an ancestor of its scope, or None if no filter
+        applies.
+        """
         return self._engine.read(lambda txn: leading_on(txn, who.path, directory)) if who.path else None
 
 

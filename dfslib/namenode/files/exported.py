@@ -1,4 +1,4 @@
-"""Changes of what other machines export: requests as they come for the tree, done where the files are."""
+"""Forwards `/fs` changes of paths inside an export to its exporter."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ from dfslib.wire.conditions import NO_CONDITIONS, parse_conditions
 from dfslib.wire.paths import encode_name, parse_query
 
 BODY_TAKEN: Final = web.RequestKey("body taken", bool)
-"""Set once the body is read for the tree: nothing is left of it for an exporter."""
+"""Set once reading the body has begun, after which it cannot be forwarded to an exporter."""
 _CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
 _XATTR_MAX: Final = 32 << 10
-"""It goes into a URL."""
+"""Small, because the value is sent in a URL."""
 
 Body = Callable[[web.Request], AsyncIterator[bytes]]
 Change = Callable[[web.Request, Elsewhere, Params], Awaitable[Done]]
@@ -44,7 +44,7 @@ Change = Callable[[web.Request, Elsewhere, Params], Awaitable[Done]]
 
 class ExportedChanges:
     def __init__(self, exported: ExportedFiles, service: Service, body: Body, now_ns: Callable[[], int]) -> None:
-        """`body`: of a request, piece by piece."""
+        """`body` returns a request's body as a stream."""
         self._exported = exported
         self._service = service
         self._body = body
@@ -63,7 +63,7 @@ class ExportedChanges:
         }
 
     def or_elsewhere(self, handler: Handler) -> Handler:
-        """The handler of a change in the tree, where that is in the tree."""
+        """Wrap a change handler so that the request is forwarded if its path turns out to be in an export."""
 
         async def change(request: web.Request) -> web.StreamResponse:
             try:
@@ -71,17 +71,19 @@ class ExportedChanges:
             except Exported:
                 target, query = split_url(request)
                 place = self._find(request, target)
-                if place is None:  # it is another path that leads there
+                if place is None:  # the export was hit by another path of the request
                     raise
                 if BODY_TAKEN in request:
-                    raise Unavailable("an export has taken this place meanwhile: ask again", target.text) from None
+                    raise Unavailable(
+                        "the path became part of an export during the upload: retry", target.text
+                    ) from None
                 with naming(target.text):
                     return await self._change(request, target, place, query)
 
         return change
 
     def _find(self, request: web.Request, target: AskedPath) -> Elsewhere | None:
-        """The place of a name in an export; None of what lies in the tree."""
+        """Return the location of a path in an export, or None if it is in the tree."""
         try:
             with suppress(NotFound):
                 self._service.look(GetAttr(ByPath(target, name_itself)), Context(who=who_asks(request)))
@@ -99,27 +101,27 @@ class ExportedChanges:
         if request.method == "PUT":
             params = Params(query, allowed("PUT", routes.FS))
             return answer_change(await self._put(request, place, params), target.raw)
-        if request.method == "DELETE" or name != "append":  # the exporter checks those of a body, and once only
+        if request.method == "DELETE" or name != "append":  # an append's conditions are checked once, by the exporter
             await self._require_conditions(request, place)
         if request.method == "DELETE":
             params = Params(query, allowed("DELETE", routes.FS))
             what = wire.Removal.TREE if params.flag("recursive") else wire.Removal.EITHER
-            return answer_change(await self._ask(request, place, wire.Remove(place.path, what)), b"")
+            return answer_change(await self._forward(request, place, wire.Remove(place.path, what)), b"")
         post = self._posts.get(name)
-        if post is None:  # of two files, which lie on different disks
-            raise Exported("what another machine exports is copied by reading and writing it")
+        if post is None:  # an operation on two files that are on different disks
+            raise Exported("this operation is not supported inside an export: read and write the file instead")
         params = Params(query, allowed("POST", routes.FS, name) | {"op"})
         path = to_of(params).raw if name in ("rename", "link") else target.raw
         return answer_change(await post(request, place, params), path)
 
     async def _require_directory(self, request: web.Request, place: Elsewhere, *, follow: bool = False) -> None:
-        """Of a path that ends in a slash. Raises NotADirectory."""
-        with suppress(NotFound):  # the exporter tells that, unless it has done this very request
+        """Raise NotADirectory unless the path, which ends in a slash, is a directory or does not exist."""
+        with suppress(NotFound):  # the exporter reports that, unless this is a retry of a completed request
             if not (await self._exported.attr(place, who_asks(request), follow=follow)).is_dir:
                 raise NotADirectory
 
     async def _require_conditions(self, request: web.Request, place: Elsewhere) -> None:
-        """Raises ConditionFailed."""
+        """Raise ConditionFailed unless the request's preconditions hold for the exported file."""
         conditions = parse_conditions(request.headers)
         if conditions != NO_CONDITIONS:
             now = None
@@ -127,21 +129,23 @@ class ExportedChanges:
                 now = selected(await self._exported.attr(place, who_asks(request), follow=True))
             conditions.require(now)
 
-    async def _ask(self, request: web.Request, place: Elsewhere, asked: wire.Change, *, created: bool = False) -> Done:
-        name = _name_of(request)
-        if name and isinstance(asked, wire.SetXattr):  # the one of these that has a body
+    async def _forward(
+        self, request: web.Request, place: Elsewhere, asked: wire.Change, *, created: bool = False
+    ) -> Done:
+        name = _retry_key(request)
+        if name and isinstance(asked, wire.SetXattr):  # the only one of these changes that has a body
             name += f" {crc32c(asked.value or b'')}"
         return Done(await self._exported.change(place, asked, who_asks(request), name), created)
 
     async def _put(self, request: web.Request, place: Elsewhere, params: Params, *, append: bool = False) -> Done:
-        """The body goes to the exporter as it comes."""
+        """Stream the request's body to the exporter."""
         change = change_of(params)
         if params.flag("parents"):
             await self._make_directories(request, place._replace(names=place.names[:-1]))
         values = {"mode": change.mode, "uid": change.uid, "gid": change.gid, "mtime_ns": change.mtime_ns}
         query = [f"{name}={value}" for name, value in values.items() if value is not None]
         query += ["append=true"] if append else []
-        if name := _name_of(request):
+        if name := _retry_key(request):
             query.append(f"{routes.REQUEST}={encode_name(name.encode())}")
         headers = {name: request.headers[name] for name in _CONDITIONS if name in request.headers}
         if request.content_length is not None:
@@ -150,17 +154,17 @@ class ExportedChanges:
             return await self._exported.put(place, who_asks(request), self._body(request), headers, "&".join(query))
 
     async def _append(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
-        await self._exported.attr(place, who_asks(request), follow=True)  # it has to be there
+        await self._exported.attr(place, who_asks(request), follow=True)  # the file must exist
         return await self._put(request, place, params, append=True)
 
     async def _mkdir(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         mode = params.mode("mode")
         asked = wire.Create(place.path, FileType.DIRECTORY, 0o755 if mode is None else mode)
         if not params.flag("parents"):
-            return await self._ask(request, place, asked, created=True)
+            return await self._forward(request, place, asked, created=True)
         await self._make_directories(request, place._replace(names=place.names[:-1]))
         try:
-            return await self._ask(request, place, asked, created=True)
+            return await self._forward(request, place, asked, created=True)
         except Exists:
             found = await self._exported.attr(place, who_asks(request), follow=True)
             if not found.is_dir:
@@ -176,33 +180,33 @@ class ExportedChanges:
                 )
 
     async def _other(self, request: web.Request, place: Elsewhere, params: Params) -> Elsewhere:
-        """Where `to` leads. Raises Exported where that is not in the same export."""
+        """Return the location of the parameter `to`. Raises Exported unless it is in the same export."""
         to = to_of(params)
         with naming(to.text):
             other = self._find(request, to)
         if other is None or other.export != place.export:
-            raise Exported("one of the two lies on the disk of another machine")
+            raise Exported("cannot rename or link across the boundary of an export")
         if to.path.must_be_dir:
             await self._require_directory(request, place)
         return other
 
     async def _rename(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         other = await self._other(request, place, params)
-        return await self._ask(request, place, wire.Rename(place.path, other.path, params.flag("noreplace")))
+        return await self._forward(request, place, wire.Rename(place.path, other.path, params.flag("noreplace")))
 
     async def _link(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         other = await self._other(request, place, params)
-        return await self._ask(request, place, wire.Link(place.path, other.path), created=True)
+        return await self._forward(request, place, wire.Link(place.path, other.path), created=True)
 
     async def _symlink(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         asked = wire.Create(place.path, FileType.SYMLINK, 0o777, target=params.required("to"))
-        return await self._ask(request, place, asked, created=True)
+        return await self._forward(request, place, asked, created=True)
 
     async def _truncate(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         size = params.number("size", 0, FILE_SIZE_MAX)
         if size is None:
             raise InvalidArgument("parameter 'size' is missing")
-        return await self._ask(request, place, wire.SetAttr(place.path, size=size))
+        return await self._forward(request, place, wire.SetAttr(place.path, size=size))
 
     async def _set_attributes(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         change = change_of(params)
@@ -215,16 +219,16 @@ class ExportedChanges:
             change.atime_ns,
             change.mtime_ns,
         )
-        return await self._ask(request, place, asked)
+        return await self._forward(request, place, asked)
 
     async def _set_xattr(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         value = await whole_body(request, _XATTR_MAX)
         name = params.required("name")
         asked = wire.SetXattr(place.path, name, value, params.flag("create"), params.flag("replace"))
-        return await self._ask(request, place, asked)
+        return await self._forward(request, place, asked)
 
     async def _remove_xattr(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
-        return await self._ask(request, place, wire.SetXattr(place.path, params.required("name"), None))
+        return await self._forward(request, place, wire.SetXattr(place.path, params.required("name"), None))
 
     async def _touch(self, request: web.Request, place: Elsewhere, params: Params) -> Done:
         who, now_ns = who_asks(request), self._now_ns()
@@ -232,12 +236,15 @@ class ExportedChanges:
             await self._exported.attr(place, who, follow=True)
         except NotFound:
             asked = wire.Create(place.path, FileType.FILE, 0o644, exclusive=False)
-            return await self._ask(request, place, asked, created=True)
-        return await self._ask(request, place, wire.SetAttr(place.path, atime_ns=now_ns, mtime_ns=now_ns))
+            return await self._forward(request, place, asked, created=True)
+        return await self._forward(request, place, wire.SetAttr(place.path, atime_ns=now_ns, mtime_ns=now_ns))
 
 
-def _name_of(request: web.Request) -> str:
-    """By which a repetition is known, and no other request under the same id; empty where the client gives none."""
+def _retry_key(request: web.Request) -> str:
+    """Return the key by which an exporter recognizes a retry, or "" if the request has no id.
+
+    It includes a digest of the request, so that another request with the same id does not match.
+    """
     request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
     if request_id is None:
         return ""

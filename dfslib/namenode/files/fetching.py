@@ -1,4 +1,4 @@
-"""Files of exports, brought into the cluster: a copy from another machine's disk."""
+"""Copies a file from an export into the cluster."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ class Fetcher:
     async def copy(
         self, source: Elsewhere, attr: Attr, target: ByPath, parents: Sequence[bytes], context: Context, payer: str
     ) -> Done:
-        """As operations.contents.Copy. `attr`: of the source; raises ConditionFailed where that has changed since.
-        `payer`: whose share of the exporter's lines it takes."""
+        """Copy an exported file to `target`, like operations.contents.Copy.
+
+        Raises ConditionFailed if the source no longer matches `attr`. The transfer counts against `payer`'s share of
+        the exporter's connections.
+        """
         if attr.type is not FileType.FILE:
             raise not_a_file(attr)
         asking = Context(who=context.who)

@@ -1,4 +1,4 @@
-"""Before a request over HTTP is answered, mounts give back the directories that it depends on, and keep all others."""
+"""Recalls the delegated directories that an HTTP request depends on before it is handled. Mounts keep all others."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from dfslib.namenode.sessions.delegations import Delegations
 from dfslib.wire import routes
 from dfslib.wire.paths import encode_path, parse_query
 
-_LOOKED_AT_MAX: Final = 2000
-"""Where each of so many directories lies is found out within some 20 ms."""
+_EXAMINED_MAX: Final = 2000
+"""Locating this many directories takes about 20 ms."""
 
 
-class _Noting:
-    """A ReadTxn that notes the inodes that are read."""
+class _RecordingTxn:
+    """A ReadTxn that records the inodes that are read."""
 
     def __init__(self, txn: ReadTxn) -> None:
         self._txn = txn
@@ -43,7 +43,7 @@ class _Noting:
 
 
 async def free_for(engine: MetadataEngine, delegations: Delegations, request: web.Request) -> None:
-    """`free_paths` for the paths of a request to /fs, /browse, /tree or /ranges."""
+    """Call `free_paths` for the paths of a request to /fs, /browse, /tree or /ranges."""
     if delegations and request.path.startswith((routes.FS, routes.BROWSE, routes.TREE, routes.RANGES)):
         is_deep = request.method not in ("GET", "HEAD") or "archive" in request.query
         is_deep = is_deep or request.path.startswith(routes.TREE)
@@ -53,14 +53,15 @@ async def free_for(engine: MetadataEngine, delegations: Delegations, request: we
 async def free_paths(
     engine: MetadataEngine, delegations: Delegations, paths: Iterable[TreePath], *, is_deep: bool = False
 ) -> None:
-    """Return when the metadata has all that mounts have done on these paths. `is_deep`: and anywhere below them.
+    """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
 
-    Raises Unavailable, with the mount's name, if that takes longer than HTTP_WAIT_S."""
+    Raises Unavailable, with the mount's name, if that takes longer than HTTP_WAIT_S.
+    """
     if not delegations:
         return
     paths, until_s = list(paths), delegations.http_deadline_s()
     paths += [_collapsed(path) for path in paths if b".." in path.names]
-    while held := engine.read(partial(_held, delegations, paths, is_deep)):  # a flush may lead a path elsewhere
+    while held := engine.read(partial(_held, delegations, paths, is_deep)):  # a flush may change how a path resolves
         await delegations.free(held, until_s=until_s)
 
 
@@ -75,7 +76,7 @@ def _paths(request: web.Request) -> list[TreePath]:
 
 
 def _collapsed(path: TreePath) -> TreePath:
-    """Where `..` leads out of a directory that the request is still to create."""
+    """Resolve `..` lexically, for paths through directories that the request has yet to create."""
     names: list[bytes] = []
     for name in path.names:
         if name == b"..":
@@ -86,34 +87,36 @@ def _collapsed(path: TreePath) -> TreePath:
 
 
 def _held(delegations: Delegations, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
-    """The directories of mounts that lie on the paths, or in a directory at their end; `is_deep`: anywhere below it."""
-    way = _Noting(txn)
+    """Return the delegated directories along the paths and directly below their ends, at any depth if `is_deep`."""
+    visited = _RecordingTxn(txn)
     for path in paths:
-        with suppress(DfsError):  # it fails by what is on the way
-            if (end := resolve(way, path).attr) is not None and end.is_dir and end.nlink > 2:  # it has directories
-                way.inodes.update(_below(txn, end.ino, delegations, is_deep))
-    return delegations.held_by_others(None, way.inodes)
+        with suppress(DfsError):  # the error depends only on the inodes visited so far
+            if (
+                (end := resolve(visited, path).attr) is not None and end.is_dir and end.nlink > 2
+            ):  # it has subdirectories
+                visited.inodes.update(_below(txn, end.ino, delegations, is_deep))
+    return delegations.held_by_others(None, visited.inodes)
 
 
 def _below(txn: ReadTxn, top: InodeId, delegations: Delegations, is_deep: bool) -> Sequence[InodeId]:
-    """As in `_held`; where finding out would take long, more."""
-    if not is_deep and len(entries := list(islice(records.scan_dentries(txn, top), _LOOKED_AT_MAX))) < _LOOKED_AT_MAX:
+    """Return the inodes below `top` that may be delegated. Return a superset if an exact answer would be slow."""
+    if not is_deep and len(entries := list(islice(records.scan_dentries(txn, top), _EXAMINED_MAX))) < _EXAMINED_MAX:
         return [dentry.ino for _, dentry in entries]
     directories = delegations.directories()
-    if len(directories) > _LOOKED_AT_MAX:
+    if len(directories) > _EXAMINED_MAX:
         return directories
     known = {ROOT: False} | {top: True}
     return [one for one in directories if _is_below(txn, one, known)]
 
 
 def _is_below(txn: ReadTxn, directory: InodeId, known: dict[InodeId, bool]) -> bool:
-    """What `known` says of the nearest directory above; it learns that of all on the way, which may be long."""
-    way = []
+    """Return the value in `known` of the directory's nearest ancestor, and cache it for every directory in between."""
+    visited = []
     while directory not in known:
-        way.append(directory)
-        if (attr := records.find_attr(txn, directory)) is None:  # it is being made, in another one that is held
+        visited.append(directory)
+        if (attr := records.find_attr(txn, directory)) is None:  # not flushed yet; its parent is delegated too
             known[directory] = False
         else:
             directory = attr.parent
-    known.update(dict.fromkeys(way, known[directory]))
+    known.update(dict.fromkeys(visited, known[directory]))
     return known[directory]

@@ -1,6 +1,6 @@
-"""Small files that are in the metadata as yet: the namenode itself gives who asks their bytes.
+"""Serves small files whose bytes are still in the metadata directly from the namenode.
 
-To send him to a datanode would mean to bring them there first, while he waits.
+A redirect would make the client wait until the bytes had been moved to a datanode.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from dfslib.wire.content_types import sent_headers
 from dfslib.wire.ranges import ByteRange
 
 _EXTENTS: Final = range(1, 65)
-"""So many has a file that is looked at in a turn of the event loop, which others wait for: some 0.1 ms."""
+"""The extent counts of files that are read on the event loop, which this blocks for about 0.1 ms."""
 _FOLLOWS_ONLY: Final = "dfs-client"
-"""The User-Agent of this package's clients that name no version: they take what is no redirect for a directory."""
+"""The User-Agent of old DFS clients, which mistake any response but a redirect for a directory."""
 
 
 class KeptFiles:
     def __init__(self, engine: MetadataEngine, deferral: Deferral, new_boundary: Callable[[], str]) -> None:
-        """`new_boundary`: gives what stands between several ranges, not to be foreseen."""
+        """`new_boundary` returns an unpredictable boundary for multipart range responses."""
         self._engine = engine
         self._deferral = deferral
         self._new_boundary = new_boundary
@@ -41,7 +41,7 @@ class KeptFiles:
     async def answer(
         self, request: web.Request, ino: InodeId, seen: Sighting, name: bytes, *, to_be_saved: bool
     ) -> web.Response | None:
-        """To GET and HEAD; None where the file is for datanodes to send. Raises ConditionFailed."""
+        """Answer a GET or HEAD, or return None if a datanode must serve the file. Raises ConditionFailed."""
         is_alone = self._deferral.is_alone
         if request.headers.get("User-Agent") == _FOLLOWS_ONLY or not (is_alone or self._deferral.has_any):
             return None
@@ -50,7 +50,7 @@ class KeptFiles:
         if found is None:
             return None
         attr, data = found
-        # Unlike a datanode's, this address is the same for all versions: whoever keeps the answer has to ask again.
+        # Unlike a datanode's URL, this one is the same for all versions, so caches must revalidate.
         headers = {**sent_headers(name, to_be_saved=to_be_saved), "Cache-Control": "private, no-cache"}
         answer = plan(request, selected(attr), len(data), headers, self._new_boundary)
         if isinstance(answer, web.Response):
@@ -60,11 +60,13 @@ class KeptFiles:
 
 
 def _find(txn: ReadTxn, ino: InodeId, seen: Sighting, extents: range) -> tuple[Attr, bytes] | None:
-    """A small file with its bytes; None where any of them are on datanodes, or it has more or fewer extents."""
+    """Return a small file's attributes and bytes, or None if any are on datanodes or its extent count is not in
+    `extents`.
+    """
     try:
         attr = seen.get_attr(txn, ino)
     except Stale:
-        return None  # a datanode says so: clients ask again after its refusal, and not after a namenode's
+        return None  # let a datanode refuse it: clients retry after its refusals, but not the namenode's
     if attr.type is not FileType.FILE or attr.size > DEFERRED_MAX:
         return None
     found, _ = content.read_some(txn, ino, 0, attr.size, extents.stop)

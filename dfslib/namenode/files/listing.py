@@ -1,4 +1,4 @@
-"""The entries of a directory as JSON, written while they are read."""
+"""Encodes directory listings as JSON, streaming them as they are read."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from dfslib.wire.messages import encode_part
 
 _JSON: Final = "application/json"
 _VARIES: Final = {"Vary": "Accept"}
-"""Browsers get HTML of the same address."""
+"""Browsers get HTML from the same URL."""
 
 
 async def answer_page(request: web.Request, pages: AsyncIterator[list[Entry]], limit: int) -> web.Response:
-    """Up to `limit` entries; `pages` have one more, where there is one."""
+    """Answer with up to `limit` entries. `pages` must yield one extra entry if there are more."""
     found: list[bytes] = []
     async for page in pages:
         found += map(_encode_entry, page)
@@ -29,10 +29,10 @@ async def answer_page(request: web.Request, pages: AsyncIterator[list[Entry]], l
 
 
 async def answer_entries(request: web.Request, pages: AsyncIterator[list[Entry]]) -> web.StreamResponse:
-    """All of them."""
+    """Stream all entries as one JSON document."""
     if request.method == "HEAD":
         return web.Response(content_type=_JSON, headers=_VARIES)
-    first: list[Entry] = await anext(pages, [])  # what fails here is still answered as an error
+    first: list[Entry] = await anext(pages, [])  # an error here can still become an error response
     response = compressed(request, web.StreamResponse(headers={"Content-Type": _JSON, **_VARIES}))
     await response.prepare(request)
     await response.write(b'{"entries":[' + b",".join(map(_encode_entry, first)))

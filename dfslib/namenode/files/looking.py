@@ -1,4 +1,4 @@
-"""What there is at a path, for who asks: in the metadata, or on the disk of another machine."""
+"""Looks up a path with a client's permissions, in the metadata or on an exporter."""
 
 from __future__ import annotations
 
@@ -29,25 +29,29 @@ class Looking:
     async def find(
         self, request: web.Request, target: AskedPath, *, follow: bool = True
     ) -> tuple[Attr, Elsewhere | None]:
-        """What is there, and its place where another machine exports it. Of an export's own directory the attributes
-        are ours, and the entries are not."""
+        """Return the attributes of a path, and its location if it is in an export.
+
+        The attributes of an export's top directory come from the metadata, and its entries from the exporter.
+        """
         try:
             attr = self.stat(request, target, follow=follow)
         except Exported as found:
             with naming(target.text):
                 place = self._exported.place(InodeId(found.export), found.rest)
-                if place is None:  # it is none any more
+                if place is None:  # the export was removed meanwhile
                     raise NotFound from None
                 return await self._exported.attr(place, who_asks(request), follow=follow), place
         place = self._exported.place(attr.ino) if attr.is_dir else None
         return attr, place if place is not None and self._may_list(request, target, attr) else None
 
     def _may_list(self, request: web.Request, target: AskedPath, export: Attr) -> bool:
-        """An exporter knows nothing of the tree's modes and of bounds. Whoever may not list the export gets the
-        tree's answer."""
+        """Return whether the client may list an export's top directory.
+
+        The exporter knows neither the tree's modes nor token scopes. A client that may not gets the tree's answer.
+        """
         try:
             self.look(request, FindUsable(ByPath(target, followed)))
-        except AccessDenied:  # it lies above his directory
+        except AccessDenied:  # the export is an ancestor of the token's scope
             return False
         return may(who_asks(request).user, export, LIST)
 

@@ -1,8 +1,8 @@
-"""Small bodies of several clients, packed into one block: one fan-out and one fsync a datanode for all.
+"""Packs small bodies from several clients into one block, so that they share one fan-out and one fsync per datanode.
 
-Nothing waits for company: a body that comes alone is written at once. Those that come while that is under
-way go together into the next pack, so that packs grow with the load. Two packs under way at once would be
-smaller ones: 16 clients then got 1,380 files/s in the place of 1,610.
+There is no batching delay: a lone body is written at once. Bodies that arrive meanwhile form the next pack, so packs
+grow with the load. Only one pack is written at a time. With two, packs were smaller, and 16 clients got 1,380 files/s
+instead of 1,610.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.wire.routes import MAX_ORIGIN_BYTES, ORIGIN_OVERHEAD
 
 SMALL_BYTES: Final = 128 << 10
-"""Largest body that is packed; above that a block of its own costs little."""
+"""The largest body that is packed. For larger ones, a separate block adds little cost."""
 _PACK_BYTES: Final = 4 << 20
-"""Largest pack: below 50 ms on a slow disk."""
+"""The largest pack: under 50 ms on a slow disk."""
 
 
 class Packed(NamedTuple):
-    """Where a body went: `ref.size` covers all of the pack."""
+    """The location of a body in a pack. `ref.size` is the size of the whole pack."""
 
     ref: BlockRef
     block_offset: int
@@ -35,14 +35,14 @@ class Packed(NamedTuple):
 
 @dataclass
 class HeldBodies:
-    """Where some bodies went. The caller sets `used` once they are committed to files."""
+    """The locations of several packed bodies. The caller sets `used` once they are committed to files."""
 
     places: list[Packed]
     used: bool = False
 
 
 class _Kind(NamedTuple):
-    """Bodies that may share a block."""
+    """The properties that bodies must have in common to share a block."""
 
     copies: int
     sync: bool
@@ -54,8 +54,8 @@ class _Waiting(NamedTuple):
     packed: asyncio.Future[Packed]
 
 
-def _for_one(error: BaseException) -> BaseException:
-    """What became of a pack, for one of its bodies: whoever it is raised to says in it which file was meant."""
+def _copy_error(error: BaseException) -> BaseException:
+    """Return a pack's error for one of its bodies. A DfsError is copied, because each caller adds its own path."""
     if isinstance(error, DfsError):
         return error.again()
     return error if isinstance(error, Exception) else asyncio.CancelledError()
@@ -69,10 +69,9 @@ class Packer:
         self._running: set[_Kind] = set()
 
     async def store(self, data: bytes, origin: Origin, copies: int, *, sync: bool = True) -> Packed:
-        """Write a small body, `sync` as in BlockWriter.write. The block is held in flight once for this caller,
-        who releases it.
+        """Write a small body, and hold its block in flight until the caller releases it.
 
-        Raises NotEnoughDatanodes or NoSpace.
+        For `sync`, see BlockWriter.write. Raises NotEnoughDatanodes or NoSpace.
         """
         (packed,) = self._enqueue([(data, origin)], _Kind(copies, sync))
         try:
@@ -146,7 +145,7 @@ class Packer:
         except BaseException as error:
             for body in bodies:
                 if not body.packed.done():
-                    body.packed.set_exception(_for_one(error))
+                    body.packed.set_exception(_copy_error(error))
             if isinstance(error, Exception):
                 return
             raise

@@ -1,4 +1,4 @@
-"""What requests about files have in common: paths and attributes in, attributes out."""
+"""Parsing of paths and attributes, and the response format, shared by the file routes."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from dfslib.wire.paths import encode_path
 
 
 def split_url(request: web.Request) -> tuple[AskedPath, str]:
-    """The path below `/fs` and the query, just as they were sent."""
+    """Return the path below the route's prefix, such as `/fs`, and the raw query string."""
     raw, _, query = request.raw_path.partition("?")
-    if not raw.startswith("/"):  # with scheme and host before it, as proxies may send it (RFC 9112, 3.2.2)
+    if not raw.startswith("/"):  # absolute form, which proxies may send (RFC 9112, 3.2.2)
         raw = "/" + raw.partition("://")[2].partition("/")[2]
     return parse_target(raw[1:].partition("/")[2]), query
 
@@ -43,7 +43,7 @@ def change_of(params: Params) -> AttrChange:
 
 
 def answer_change(done: Done, path: bytes, replicas: int | None = None) -> web.Response:
-    """What a change came to: 201 with the attributes of what is new, 200 with those of what was there, 204."""
+    """Return the response to a change: 201 with a new inode's attributes, 200 with an existing one's, or else 204."""
     if done.attr is None:
         return web.Response(status=204)
     body = attr_body(done.attr, path=path, replicas=replicas)

@@ -1,4 +1,4 @@
-"""From a body to blocks on the datanodes: small ones are packed, large ones streamed in constant memory."""
+"""Stores a request's body as blocks on datanodes. Small bodies are packed, large ones streamed in constant memory."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from dfslib.namenode.files.pack import SMALL_BYTES, Packer
 from dfslib.namenode.operations.contents import Deferred
 
 _FINISHING: Final = 2
-"""Blocks that are being fsynced while the next one arrives; bounds the memory of an upload."""
+"""The most blocks being fsynced while the next one arrives. This bounds an upload's memory."""
 
 
 @dataclass
 class ReceivedBody:
-    """Bytes that are durable on the datanodes, or `deferred`, and that no file has yet. Offsets count from 0.
+    """Bytes that are durable on datanodes, or `deferred`, but not part of a file yet. Offsets start at 0.
 
-    `used`: whoever makes them a file's says so, once that is committed. All others are given up.
+    The caller sets `used` once it has committed them to a file. Otherwise they are discarded.
     """
 
     size: int
@@ -42,11 +42,12 @@ class Receiver:
     async def receive(
         self, body: AsyncIterator[bytes], size: int | None, origin: Origin, copies: int, home: NodeId | None = None
     ) -> AsyncIterator[ReceivedBody]:
-        """Store a body (of `size` bytes, where that was announced); inside the context the caller commits it
-        to a file. What is not `used` at its end is given up, unless the transaction went through after all.
-        `home`: see BlockWriter.stream, if the body continues a file.
+        """Store a body, which the caller commits to a file inside the context. `size` is its announced length, if any.
 
-        Raises NotEnoughDatanodes, NoSpace, FileTooLarge, and what reading the body raises.
+        If it is not marked `used` on exit, it is discarded, unless its transaction committed after all. For a body that
+        continues a file, pass `home` (see BlockWriter.stream).
+
+        Raises NotEnoughDatanodes, NoSpace, FileTooLarge, and any error from reading the body.
         """
         if size is not None and size > FILE_SIZE_MAX:
             raise FileTooLarge
@@ -91,7 +92,7 @@ class Receiver:
 
 
 class _Upload:
-    """A long body, block after block; the last ones are fsynced while the next one arrives."""
+    """Splits a long body into blocks. Earlier blocks are fsynced while the next one arrives."""
 
     def __init__(
         self,
@@ -113,15 +114,15 @@ class _Upload:
         while chunk:
             if self._open is None:
                 self._open = self._next_block()
-            room = BLOCK_SIZE - self._open.size
-            part, chunk = (chunk, b"") if len(chunk) <= room else (chunk[:room], chunk[room:])
+            space = BLOCK_SIZE - self._open.size
+            part, chunk = (chunk, b"") if len(chunk) <= space else (chunk[:space], chunk[space:])
             await self._open.send(part)
             self._received += len(part)
             if self._open.size == BLOCK_SIZE:
                 await self._end_block()
 
     async def finish(self) -> ReceivedBody:
-        """All blocks durable, or NotEnoughDatanodes or NoSpace."""
+        """Wait until all blocks are durable. Raises NotEnoughDatanodes or NoSpace."""
         if self._open is not None:
             await self._end_block()
         while self._finishing:
@@ -129,7 +130,7 @@ class _Upload:
         return ReceivedBody(self._received, self._pieces, self._blocks)
 
     async def close(self, *, used: bool) -> None:
-        """Break off what still runs, release everything, even if this is cancelled as well."""
+        """Abort the unfinished blocks and release all blocks, even if this call is cancelled."""
         try:
             if self._open is not None:
                 await self._open.abort()
@@ -166,7 +167,7 @@ class _Upload:
 
 
 async def chain(head: bytes, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """`head`, and what follows it."""
+    """Yield `head` and then the rest of `body`."""
     yield head
     async for chunk in body:
         yield chunk

@@ -1,7 +1,8 @@
-"""Bodies become files' content: those of small files go into the metadata with their names, in one transaction, and a
-moment later to datanodes (blocks/deferral.py); all others go to datanodes first.
+"""Stores a request's body as a file's content.
 
-Small ones do so, too, where the metadata is on one disk alone, unless an operator has asked for that.
+A small body is committed with the metadata in one transaction, and moved to datanodes shortly after
+(blocks/deferral.py). Other bodies go to datanodes first. So do small ones if the metadata is on only one disk, unless
+the operator has accepted that risk.
 """
 
 from __future__ import annotations
@@ -21,12 +22,13 @@ from dfslib.namenode.operations.operation import Done, Operation
 from dfslib.namenode.operations.service import Service
 
 _DISKS: Final = 2
-"""That have what is in the metadata, where another machine has each commit before it is acknowledged. Who asks for more
-has the bytes on datanodes first."""
+"""The disks that hold a commit if it is replicated before it is acknowledged. A write that needs more replicas than
+this goes to datanodes first.
+"""
 
 
 class Stored(NamedTuple):
-    """`replicas`: on how many datanodes the bytes are; of small ones, on how many they are to be in a moment."""
+    """The result of a write. `replicas` is the number of datanodes that hold the bytes, or soon will if deferred."""
 
     done: Done
     replicas: int | None
@@ -41,7 +43,9 @@ class Storing:
         deferral: Deferral,
         is_log_enough: Callable[[], bool],
     ) -> None:
-        """`is_log_enough`: whether another machine has what is committed before that is acknowledged, or none is to."""
+        """`is_log_enough` returns whether commits reach a second machine before they are acknowledged, or the operator
+        has waived that.
+        """
         self._service = service
         self._writer = writer
         self._receiver = receiver
@@ -57,10 +61,10 @@ class Storing:
         context: Context,
         operation: Callable[[ReceivedBody], Operation],
     ) -> Stored:
-        """Run the operation that makes a body (of `size` bytes, where that was announced) a file's. `operation` may be
-        asked for twice.
+        """Store a body, and run the operation that commits it to a file. `size` is its announced length, if any.
 
-        Raises what Receiver.receive and Service.run do.
+        `operation` builds that operation, and may be called twice. Raises the errors of Receiver.receive and
+        Service.run.
         """
         await self._writer.until_back(copies)
         if (size is None or size <= DEFERRED_MAX) and self._may_defer(copies):
@@ -69,7 +73,8 @@ class Storing:
             while len(head) <= DEFERRED_MAX and (piece := await anext(body, b"")):
                 head += piece
             data = bytes(head)
-            if len(data) <= DEFERRED_MAX and self._may_defer(copies):  # a body may take its time
+            # checked again: receiving the body may have taken long
+            if len(data) <= DEFERRED_MAX and self._may_defer(copies):
                 done = await self._defer(data, origin, context, operation)
                 if done is not None:
                     return Stored(done, replicas if data else None)
@@ -86,7 +91,7 @@ class Storing:
         operation: Callable[[ReceivedBody], Operation],
         home: NodeId | None = None,
     ) -> Stored:
-        """As `store`, but nothing is deferred, and the caller has waited for `BlockWriter.until_back`."""
+        """Like `store`, but never defer. The caller must have awaited `BlockWriter.until_back`."""
         self._require_datanodes()
         async with self._receiver.receive(body, size, origin, copies, home) as content:
             outcome = await self._service.run(operation(content), context)
@@ -102,8 +107,8 @@ class Storing:
     def _require_datanodes(self) -> None:
         if self._deferral.is_alone:
             raise NotEnoughDatanodes(
-                f"there are no datanodes: files of up to {DEFERRED_MAX >> 10} KiB are kept without, "
-                f"{TOTAL_MAX >> 20} MiB in all"
+                f"there are no datanodes, so only files of up to {DEFERRED_MAX >> 10} KiB can be stored, "
+                f"{TOTAL_MAX >> 20} MiB in all: add a datanode"
             )
 
     def _may_defer(self, copies: int) -> bool:
@@ -112,7 +117,7 @@ class Storing:
     async def _defer(
         self, data: bytes, origin: Origin, context: Context, operation: Callable[[ReceivedBody], Operation]
     ) -> Done | None:
-        """None where the bytes have to go to datanodes first; then nothing was done."""
+        """Commit a small body with the metadata. Return None, having done nothing, if it must go to datanodes first."""
         if not data:
             return (await self._service.run(operation(ReceivedBody(0, [], [])), context)).done
         admission = self._deferral.admit(origin.ino, len(data), None, origin.path)
@@ -127,8 +132,8 @@ class Storing:
             except NotDeferred:
                 return None
         if done.attr is not None and not self._is_log_enough():
-            # The machine that was to have it went away meanwhile, and no other one took over.
-            with suppress(DfsError):  # then it is as with all that is committed now: `status` tells that it is alone
+            # The standby log's datanode went away meanwhile, and no other took over.
+            with suppress(DfsError):  # it is then on one disk like all current commits, which `status` reports
                 async with self._deferral.none_of(done.attr.ino):
                     pass
         return done

@@ -106,7 +106,7 @@ class TreeRoutes:
         async for piece in identity.passing(body) if identity else body:
             data += piece
             if len(data) > trees.BODY_BYTES_MAX:
-                raise InvalidArgument(f"a batch has at most {trees.BODY_BYTES_MAX} bytes")
+                raise InvalidArgument(f"a batch must be at most {trees.BODY_BYTES_MAX} bytes")
         try:
             changes = msgspec.msgpack.decode(data, type=trees.Batch).changes
         except UNDECODABLE as error:

@@ -1,4 +1,4 @@
-"""Where the bytes of files are: for datanodes, which serve them, and for `dfs check`."""
+"""The routes that return file layouts and block locations, for datanodes that serve files and for `dfs check`."""
 
 from __future__ import annotations
 
@@ -50,21 +50,21 @@ from dfslib.wire.paths import encode_path
 T = TypeVar("T")
 
 _BATCH_STEP: Final = 32
-"""Files of a batch in one step of the event loop: about a millisecond."""
+"""Files of a batch looked up per event loop step: about a millisecond."""
 _STEP_S: Final = 0.005
-"""A step ends early after this time: paths may be long or lead over many links, and a chunk may have many extents."""
+"""A step ends early after this time. Paths can be long or cross many links, and a chunk can have many extents."""
 _SHORT_EXTENTS: Final = 16
 _LONG_BYTES: Final = 1 << 20
-"""An answer gets no further long layout once it has so many bytes of them: some 30,000 extents, decoded in a turn."""
+"""A response takes no more long layouts beyond this size: about 30,000 extents, which are decoded in one step."""
 _LOCATED: Final = 200
-"""Blocks that are looked up in one step of the event loop."""
+"""Blocks looked up per event loop step."""
 _ENTRIES_MAX: Final = 10_000
 _VERSION_MAX: Final = (1 << 64) - 1
 _ALL: Final = range(FILE_SIZE_MAX)
 
 
 class _FoundPart(NamedTuple):
-    """Of a batch. `layout`: encoded, where it is not long and datanodes have all of its bytes; else empty."""
+    """One file of a batch. `layout` is already encoded if it is short and fully on datanodes, and otherwise empty."""
 
     ino: InodeId
     seen: Sighting
@@ -107,7 +107,9 @@ class WhereaboutsRoutes:
         ]
 
     def _for_datanodes(self, handler: Callable[[Said], Awaitable[web.Response]]) -> Handler:
-        """For those that have joined: who has only asked for a key is in no list, and cannot be revoked."""
+        """Restrict a handler to datanodes that have joined. A server with only a key is not listed and cannot be
+        revoked.
+        """
 
         async def checked(said: Said) -> web.Response:
             if self._registry.get(said.by.node) is None:
@@ -117,7 +119,7 @@ class WhereaboutsRoutes:
         return hear(self._trust, checked)
 
     async def entries(self, said: Said) -> web.Response:
-        """Of a directory, as much as who asks the datanode may see."""
+        """List the entries of a directory that the datanode's client may see."""
         params = Params(said.request.rel_url.raw_query_string, {"path", "after", "limit", "within"})
         who, target = _bound(params), parse_target(encode_path(params.required("path")))
         limit = params.number("limit", 1, _ENTRIES_MAX) or _ENTRIES_MAX
@@ -138,7 +140,7 @@ class WhereaboutsRoutes:
         return web.Response(body=await self._layout_of(_ino(said.request), seen), content_type="application/json")
 
     async def copies(self, request: web.Request) -> web.Response:
-        """For clients, who may read every file."""
+        """Return the locations of a file's blocks. Only for clients that may read every file."""
         _, parts = await self._read_stored(_ino(request), None, _ALL, _blocks_of)
         blocks = list(dict.fromkeys(chain.from_iterable(parts)))
         found: list[messages.CopiesOfBlock] = []
@@ -148,35 +150,37 @@ class WhereaboutsRoutes:
         return answer_json(messages.CopiesBody(self._trust.reading(), found))
 
     def _located(self, txn: ReadTxn, blocks: Sequence[BlockId]) -> list[messages.CopiesOfBlock]:
-        there = {node.id: node.url for node in self._registry.readable(self._monotonic())}
+        reachable = {node.id: node.url for node in self._registry.readable(self._monotonic())}
         known = [(block, records.find_block(txn, block)) for block in blocks]
         return [
-            messages.CopiesOfBlock(block, [there[node] for node in record.nodes if node in there] if record else [])
+            messages.CopiesOfBlock(
+                block, [reachable[node] for node in record.nodes if node in reachable] if record else []
+            )
             for block, record in known
         ]
 
     async def layouts(self, said: Said) -> web.Response:
-        """Of the files of a batch."""
+        """Return the layouts of the files in a batch read."""
         asked = messages.decode(said.body, LayoutsRequest)
         who = _bound(Params(said.request.rel_url.raw_query_string, {"within"}))
         await free_paths(self._engine, self._delegations, (parse_target(part.path).path for part in asked.files))
         found: list[bytes] = []
-        room = _LONG_BYTES if asked.is_bounded else math.inf
+        budget = _LONG_BYTES if asked.is_bounded else math.inf
         while some := asked.files[len(found) : len(found) + _BATCH_STEP]:
             with suppress(Stale):  # its path is looked up again in the next step
                 for part in self._engine.read(partial(self._look_up, parts=some, who=who)):
                     if part.layout:
                         found.append(part.layout)
-                    elif part.is_long and room <= 0:
+                    elif part.is_long and budget <= 0:
                         found.append(b"null")
                     else:
                         found.append(await self._layout_of(part.ino, part.seen, part.span))
-                        room -= len(found[-1])
+                        budget -= len(found[-1])
             await asyncio.sleep(0)
         return web.Response(body=b'{"layouts":[%b]}\n' % b",".join(found), content_type="application/json")
 
     def _look_up(self, txn: ReadTxn, parts: Sequence[messages.BatchPart], who: Principal) -> list[_FoundPart]:
-        """The first of them, and as many more as a step has time for."""
+        """Look up the first of `parts`, and as many more as fit in one step."""
         found = []
         until_s = self._monotonic() + _STEP_S
         neighbours = Neighbours(txn if who.user is None else ReadView(txn, who.user, by_number=False))
@@ -193,7 +197,10 @@ class WhereaboutsRoutes:
     async def _read_stored(
         self, ino: InodeId, seen: Sighting | None, span: range, use: Callable[[list[Extent]], T]
     ) -> tuple[Attr, list[T]]:
-        """What `use` makes of the extents in each step, once datanodes have all bytes. Raises as Steps.read_layout."""
+        """Return a file's attributes and each step's result of `use`, after moving any deferred bytes to datanodes.
+
+        Raises the errors of Steps.read_layout.
+        """
 
         def use_if_stored(txn: ReadTxn, extents: list[Extent]) -> T | None:
             return use(extents) if _is_stored(txn, extents) else None
@@ -201,17 +208,21 @@ class WhereaboutsRoutes:
         for limit in LIMITS:
             found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
             if found is not None and None in found[1]:
-                async with self._deferral.none_of(ino):  # it holds for a version, if for no longer
+                async with self._deferral.none_of(ino):  # the guarantee lasts for the current version of the file
                     found = await self._steps.read_layout(ino, span, use_if_stored, limit, seen)
             if found is not None:
                 attr, parts = found
                 stored = [part for part in parts if part is not None]
                 if len(stored) == len(parts):
                     return attr, stored
-        raise AssertionError("the last limit is none, and inside `none_of` nothing is deferred")
+        raise AssertionError("the last attempt reads in one step, and nothing is deferred inside `none_of`")
 
     async def locate(self, said: Said) -> web.Response:
-        """Raises NotEnoughDatanodes where a reader is to wait: he takes a block without URLs for gone."""
+        """Return the URLs of a block's reachable holders.
+
+        Raises NotEnoughDatanodes if the reader should wait for one, because it takes an empty list to mean a lost
+        block.
+        """
         text = said.request.match_info["block"]
         try:
             block = parse_block(text)
@@ -223,12 +234,12 @@ class WhereaboutsRoutes:
         urls = self._status.urls(record.nodes)
         if not urls and record.live and (away := self._registry.not_dead(record.nodes, self._monotonic())):
             names = ", ".join(node[:8] for node in away)
-            raise NotEnoughDatanodes(f"every copy of block {text} is on a datanode that is away: {names}")
+            raise NotEnoughDatanodes(f"every replica of block {text} is on an unreachable datanode: {names}")
         return answer_json(messages.LocateBody(urls))
 
 
 def _is_stored(txn: ReadTxn, extents: Sequence[Extent]) -> bool:
-    """Whether datanodes have all of these bytes."""
+    """Return whether all extents are on datanodes, with none deferred."""
     return all(find_deferred(txn, extent.block) is None for extent in extents)
 
 
@@ -256,7 +267,7 @@ def _find_part(txn: ReadTxn, neighbours: Neighbours, part: messages.BatchPart, w
 
 
 def _bound(params: Params) -> Principal:
-    """For whom a datanode asks."""
+    """Return the client on whose behalf a datanode sends a request."""
     return on_behalf(params.raw("within") or b"")
 
 

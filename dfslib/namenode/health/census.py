@@ -136,7 +136,7 @@ class Census:
         self._reach: Reach | None = None
         self._is_indexed = False
         self._pass: _Pass | None = None
-        """The one that is under way."""
+        """The running pass, if any."""
         self._last: BlockCounts | None = None
         """The result of the last pass with this reach."""
         self._began_at: tuple[Hashable, int] = (None, 0)
@@ -180,7 +180,9 @@ class Census:
         return None
 
     def _is_due(self, now_at: tuple[Hashable, int], now_s: float) -> bool:
-        """Commits alone are no reason while all is well: repair notices those that leave a block short."""
+        """Return whether to start a pass. While all is well, commits alone do not trigger one: repair notices those
+        that leave a block short.
+        """
         if self._last is None or self._reach is None:
             return True
         is_well = self._last == BlockCounts() and self._reach.expected <= self._reach.readable

@@ -57,7 +57,7 @@ class Facts(NamedTuple):
     write_refusal: str = ""
     """The error that a write would get now."""
     metadata_space: Space | None = None
-    """Of the namenode's disk."""
+    """The space on the namenode's disk."""
     archive_overdue_s: float = 0.0
     """The age of the metadata archive on the datanodes, if it should have been updated long ago."""
     refused: str = ""

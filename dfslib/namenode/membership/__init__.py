@@ -1,1 +1,1 @@
-"""The datanodes: who belongs to the cluster, who is alive, what they are told to do."""
+"""Datanode membership: which datanodes belong to the cluster, which are alive, and the orders sent to them."""

@@ -44,15 +44,15 @@ from dfslib.wire.messages import EnrolAnswer
 log = logging.getLogger("dfs.membership")
 
 LETTERS_MIN: Final = 8
-"""Of an id where only its beginning is given: a slip of one or two would mean another datanode."""
-_ALONE_COUNTED: Final = 1000
-_LOOK_S: Final = 0.05
-_LOOKS: Final = 100
-"""While blocks are on their way to a datanode: five seconds, in which it gets no others."""
+"""The shortest id prefix accepted in a command. With fewer characters, a typo could name another datanode."""
+_SOLE_REPLICAS_COUNTED: Final = 1000
+_POLL_S: Final = 0.05
+_POLLS: Final = 100
+"""Revocation waits up to five seconds for in-flight blocks. The datanode gets no new ones meanwhile."""
 
 
 class NewBlocks(Protocol):
-    """Blocks that are not in the metadata yet, as BlockWriter counts them."""
+    """Counts a datanode's blocks that are not in the metadata yet. BlockWriter implements this."""
 
     def count_sent_to(self, node: NodeId) -> int: ...
 
@@ -84,12 +84,13 @@ class Acceptance:
         self._now_ns = now_ns
         self._policy = policy
         self._had_token = had_token
-        self._cleared: dict[NodeId, str] = {}
-        """The addresses of approved servers that have not joined yet, if the approval is not in the metadata: it may
-        not be open. Joining makes a server known, and ends its need for an approval."""
+        self._approvals: dict[NodeId, str] = {}
+        """The addresses of approved servers that have not joined yet, for approvals that are kept only in memory (the
+        metadata may not be open). Once a server has joined, it is known and needs no approval.
+        """
         self._waiting = WaitingList()
         self._revoking = asyncio.Lock()
-        """One after the other: each of two would rely on the other's copies."""
+        """Serializes revocations. Two concurrent ones could each rely on the other datanode's replicas."""
 
     @property
     def _is_closed(self) -> bool:
@@ -98,69 +99,72 @@ class Acceptance:
         return self._trust.has_secret or (self._had_token() if needs_approval is None else needs_approval)
 
     async def enrol(self, node: NodeId, address: str, *, is_vouched: bool) -> EnrolAnswer:
-        """Give a server a key. `is_vouched`: its request counts as an approval, unless the server was revoked.
+        """Issue a key to a server. With `is_vouched`, the request counts as an approval, unless the server was revoked.
 
-        Raises Unproven if it has a key already, or has to wait for an approval.
+        Raises Unproven if the server already has a key or must wait for approval.
         """
         known = self._registry.admitted(node, self._monotonic())
         if known is not None and self._trust.root.named(known.record.root):
             raise Unproven(
-                f"datanode {node} has a key, which this process does not show. If its volume has lost it: "
-                f"`dfs forget {node[:8]}`, and it may have a new one"
+                f"datanode {node} already has a key, but this process did not present it. If the key was lost from "
+                f"its volume, run `dfs forget {node[:8]}` so that it can get a new one"
             )
         record = self._standings.get(node)
         is_free = record is None or record.standing is Standing.MEMBER
         if is_free and is_vouched:
-            self._clear(node, address)
+            self._note_approval(node, address)
         if is_free:
-            is_approved = self._cleared.get(node) == address
+            is_approved = self._approvals.get(node) == address
         else:
             is_approved = record is not None and record.standing is Standing.APPROVED and record.address == address
-        # An id is no proof. It is enough only for a member from before there were keys, and on loopback.
+        # An id proves nothing. It suffices only on loopback, or for a member that joined before keys existed.
         is_member = known is not None and not (known.record.root and self._policy.is_public)
-        is_let_in = not self._is_closed or (is_member and not self._trust.has_secret)
-        if not is_approved and not (is_free and is_let_in):
+        is_allowed = not self._is_closed or (is_member and not self._trust.has_secret)
+        if not is_approved and not (is_free and is_allowed):
             raise self._wait(node, address)
         salt, key = self._trust.enrol(node, is_known=known is not None, is_approved=is_approved)
         if record is not None:
             await self._put(replace(record, salt=salt))
-        log.info(event("datanode is given a key", node=node, address=address))
+        log.info(event("datanode key issued", node=node, address=address))
         return EnrolAnswer(salt, key.hex())
 
-    def _clear(self, node: NodeId, address: str) -> None:
-        self._cleared[node] = address
-        if len(self._cleared) > WAITING_MAX:
-            del self._cleared[next(iter(self._cleared))]
+    def _note_approval(self, node: NodeId, address: str) -> None:
+        self._approvals[node] = address
+        if len(self._approvals) > WAITING_MAX:
+            del self._approvals[next(iter(self._approvals))]
 
     def require(self, by: Signed, address: str) -> None:
-        """That a datanode which joins is one, as is known now. Raises Unproven."""
+        """Raise Unproven unless a joining server has a valid key and any approval that it needs."""
         self._trust.require_worth(by)
-        if self._has_to_wait(by):
+        if self._needs_approval(by):
             raise self._wait(by.node, address)
 
     def is_doubted(self, by: Signed) -> bool:
-        """Whether this may be a stranger, whose claim of newer metadata must not replace the metadata here."""
-        return self._trust.is_newcomer(by) or (self._has_to_wait(by) and not by.is_approved)
+        """Return whether the sender may be a stranger, whose claim of newer metadata must not be believed."""
+        return self._trust.is_newcomer(by) or (self._needs_approval(by) and not by.is_approved)
 
-    def _has_to_wait(self, by: Signed) -> bool:
-        """Whether a server that has a key needs an approval: it got the key while the cluster was open."""
-        if by.signature.salt == OF_SECRET or (by.is_approved and by.node in self._cleared):
+    def _needs_approval(self, by: Signed) -> bool:
+        """Return whether a server needs approval despite its key, which it got while the cluster was open."""
+        if by.signature.salt == OF_SECRET or (by.is_approved and by.node in self._approvals):
             return False
         is_new = self._standings.get(by.node) is None and self._registry.admitted(by.node, self._monotonic()) is None
         return is_new and self._is_closed
 
     def _wait(self, node: NodeId, address: str) -> Unproven:
-        """Put a server on the waiting list, and return the error that tells it how to get in."""
+        """Put a server on the waiting list, and return an error that explains how to approve it."""
         approve = f"dfs node approve {node[:LETTERS_MIN]}"
         if self._waiting.ask(node, address, self._monotonic(), self._now_ns()):
-            log.warning(event("datanode waits to be let in", node=node, address=address, action=approve))
-        secret = ", or give it the secret that the servers of this cluster have (DFS_SECRET_FILE)"
-        return Unproven(f"datanode {node} is not let in: `{approve}`{secret if self._trust.has_secret else ''}")
+            log.warning(event("datanode awaits approval", node=node, address=address, action=approve))
+        secret = ", or give it the cluster secret (DFS_SECRET_FILE)" if self._trust.has_secret else ""
+        return Unproven(f"datanode {node} is not approved: run `{approve}`{secret}")
 
     def joined(self, node: NodeId) -> StandingRecord | None:
-        """A datanode has come. If it was approved, what is to be kept of that: nobody else is given a key for it."""
-        self._waiting.end(node)  # an approval that is repeated would take its key from it
-        self._cleared.pop(node, None)
+        """Record that a datanode has joined, which uses up its approval: no further key is issued for its id.
+
+        Return the record that the caller must commit, if any.
+        """
+        self._waiting.end(node)  # a repeated approval would invalidate its key
+        self._approvals.pop(node, None)
         record = self._standings.get(node)
         if record is None or record.standing is not Standing.APPROVED:
             return None
@@ -169,46 +173,47 @@ class Acceptance:
         return record
 
     async def showed(self, by: Signed) -> None:
-        """A datanode that has joined signs with a key from another root than before: nobody else is given one for
-        it."""
+        """Record that a member now signs with a key from a different root key, so that no other server can get a key
+        for its id.
+        """
         known = self._registry.admitted(by.node, self._monotonic())
         if known is not None and known.record.root != by.root:
             record = replace(known.record, root=by.root, keyed_ns=self._now_ns())
             self._registry.remember(record)
             if known.url:
-                self._trust.met(known.url, by)  # it does not take the old key for long
+                self._trust.met(known.url, by)  # it will soon stop accepting the old key
             await self._engine.transact(partial(_remember, record))
 
     async def approve(self, wanted: str) -> None:
-        """Let a datanode in that waits; named by its id, the beginning of that, or its address. Raises NotFound,
-        InvalidArgument."""
+        """Approve a waiting server, given its id, an id prefix or its address. Raises NotFound, InvalidArgument."""
         waiting = self._waiting.all(self._monotonic())
         found = [one for one in waiting if one.node.startswith(wanted) or one.address == wanted]
-        let_in = [one.node_id for one in self._standings.all() if one.standing is Standing.APPROVED or one.salt]
-        let_in += self._cleared
-        if not found and len(wanted) >= LETTERS_MIN and any(node.startswith(wanted) for node in let_in):
-            return  # the answer to this was lost
+        approved = [one.node_id for one in self._standings.all() if one.standing is Standing.APPROVED or one.salt]
+        approved += self._approvals
+        if not found and len(wanted) >= LETTERS_MIN and any(node.startswith(wanted) for node in approved):
+            return  # a retry of an approval that succeeded
         if not found:
-            raise NotFound("no datanode of this id or address waits to be let in", wanted)
+            raise NotFound("no server with this id or address is waiting for approval; see `dfs node ls`", wanted)
         if len(found) > 1:
-            raise InvalidArgument(f"several wait: {', '.join(f'{one.node} at {one.address}' for one in found)}", wanted)
+            matches = ", ".join(f"{one.node} at {one.address}" for one in found)
+            raise InvalidArgument(f"several waiting servers match: {matches}", wanted)
         (one,) = found
         if len(wanted) < LETTERS_MIN and one.address != wanted:
-            raise InvalidArgument(f"at least {LETTERS_MIN} letters of a datanode's id are wanted", wanted)
-        self._waiting.end(one.node, one.address)  # first: it may come, and who asked for this may ask again
+            raise InvalidArgument(f"give at least {LETTERS_MIN} characters of the datanode's id", wanted)
+        # before the await, during which it may join or the approval be retried
+        self._waiting.end(one.node, one.address)
         if self._cluster.state is State.OPEN:
             await self._put(StandingRecord(one.node, Standing.APPROVED, self._now_ns(), one.address))
         else:  # a commit now would fork the history of a store that may be an old copy
-            self._clear(one.node, one.address)
-        log.info(event("datanode is let in", node=one.node, address=one.address))
+            self._note_approval(one.node, one.address)
+        log.info(event("datanode approved", node=one.node, address=one.address))
 
     async def revoke(self, node: NodeId, *, by_force: bool) -> None:
-        """Keep a datanode out from now on, whatever it has. Raises InvalidArgument where blocks would be lost, unless
-        `by_force`."""
+        """Ban a datanode and invalidate its keys. Raises InvalidArgument if blocks would be lost, unless `by_force`."""
         async with self._revoking:
-            await self._keep_out(node, by_force=by_force)
+            await self._ban(node, by_force=by_force)
 
-    async def _keep_out(self, node: NodeId, *, by_force: bool) -> None:
+    async def _ban(self, node: NodeId, *, by_force: bool) -> None:
         record, datanode = self._standings.get(node), self._registry.get(node)
         if record is not None and record.standing is Standing.REVOKED:
             return
@@ -217,50 +222,61 @@ class Acceptance:
                 await self._require_other_copies(node)
         url = datanode.url if datanode is not None else record.address if record is not None else ""
         revoked = StandingRecord(node, Standing.REVOKED, self._now_ns(), url)
-        self._standings.put(revoked)  # first: from here on nothing of it is heard
-        self._strike(node)
+        self._standings.put(revoked)  # before the commit, so that its requests are rejected from now on
+        self._remove(node)
         generation = await self._engine.transact(lambda txn: _revoke(txn, revoked))
         self._trust.readings.opened(generation)
         log.warning(event("datanode revoked", node=node, url=url))
 
     async def _require_other_copies(self, node: NodeId) -> None:
-        """Of a datanode that gets no new blocks. Those on their way to it are in no snapshot yet, and may take the
-        place of a file's bytes in the metadata: so they are waited for. Raises InvalidArgument."""
-        for _ in range(_LOOKS):
+        """Raise InvalidArgument if the datanode has the only reachable replica of any block.
+
+        The caller must keep new blocks away from it. Blocks already in flight are waited for: no snapshot shows them
+        yet, and they may be about to replace file data that is stored in the metadata.
+        """
+        for _ in range(_POLLS):
             if self._new_blocks.count_sent_to(node):
-                await asyncio.sleep(_LOOK_S)
+                await asyncio.sleep(_POLL_S)
                 continue
             granted = self._new_blocks.count_granted_on(node)
-            if alone := await asyncio.to_thread(self._engine.read_long, lambda txn: self._count_alone(txn, node)):
-                more = "at least " if alone == _ALONE_COUNTED else ""
+            if alone := await asyncio.to_thread(
+                self._engine.read_long, lambda txn: self._count_sole_replicas(txn, node)
+            ):
+                more = "at least " if alone == _SOLE_REPLICAS_COUNTED else ""
                 raise InvalidArgument(
-                    f"{more}{alone} blocks have no copy on another datanode that is there: "
-                    f"`dfs drain {node[:LETTERS_MIN]} --wait` first, or `--force` to lose them",
+                    f"{more}{alone} blocks have no replica on another reachable datanode: "
+                    f"run `dfs drain {node[:LETTERS_MIN]} --wait` first, or pass `--force` to lose them",
                     node,
                 )
             # A mount may have committed one meanwhile.
             if self._new_blocks.count_granted_on(node) == granted and not self._new_blocks.count_sent_to(node):
                 return
-        raise InvalidArgument("blocks on their way to it may have no other copy: ask again, or `--force`", node)
+        raise InvalidArgument(
+            "blocks are still being written to this datanode and may have no other replica: retry, or pass `--force`",
+            node,
+        )
 
     async def forget(self, node: NodeId) -> None:
-        """Strike a datanode. One that comes back is new, also to whoever lets datanodes in. Where an operator has
-        decided about it, none of the keys counts that it was given: one of them may have been revoked."""
+        """Remove a datanode from the cluster. If it returns, it is treated as new and may need approval.
+
+        If an operator has ever approved or revoked it, all keys issued to it become invalid, because one of them may
+        have been revoked.
+        """
         ended = None
         if self._standings.get(node) is not None:
             self._standings.put(ended := StandingRecord(node, Standing.MEMBER, self._now_ns()))
-        self._strike(node)  # first: what joins from now on is entered after the deletion
+        self._remove(node)  # before the commit, so that a concurrent join is committed after the deletion
         await self._engine.transact(partial(_forget, node, ended))
 
-    def _strike(self, node: NodeId) -> None:
-        self._cleared.pop(node, None)
+    def _remove(self, node: NodeId) -> None:
+        self._approvals.pop(node, None)
         self._registry.forget(node)
         self._trust.forget(node)
         self._orders.forget(node)
 
-    def _count_alone(self, txn: ReadTxn, node: NodeId) -> int:
-        """Blocks in use that no other datanode has that can be read from."""
-        there = {other.id for other in self._registry.readable(self._monotonic())} - {node}
+    def _count_sole_replicas(self, txn: ReadTxn, node: NodeId) -> int:
+        """Count the blocks in use that have no replica on another readable datanode."""
+        reachable = {other.id for other in self._registry.readable(self._monotonic())} - {node}
         index = holders.find_index(txn)
         if index is not None and index.is_kept:
             held = ((block, records.find_block(txn, block)) for block in holders.scan_held(txn, node))
@@ -268,9 +284,9 @@ class Acceptance:
             held = ((block, record) for block, record in records.scan_blocks(txn) if node in record.nodes)
         count = 0
         for _, record in held:
-            if record is not None and record.wants_copies and there.isdisjoint(record.nodes):
+            if record is not None and record.wants_copies and reachable.isdisjoint(record.nodes):
                 count += 1
-                if count == _ALONE_COUNTED:
+                if count == _SOLE_REPLICAS_COUNTED:
                     break
         return count
 
@@ -283,7 +299,7 @@ class Acceptance:
         return len(self._waiting.all(self._monotonic()))
 
     def members(self) -> list[MemberBody]:
-        """All datanodes, those who wait and those who are kept out."""
+        """List all datanodes, including those that await approval and those that were revoked."""
         now_s = self._monotonic()
         found = []
         for node in self._registry.all():
@@ -322,7 +338,7 @@ def _forget(node: NodeId, standing: StandingRecord | None, txn: Txn) -> None:
 
 
 def _revoke(txn: Txn, record: StandingRecord) -> GenerationRecord:
-    """The datanodes that stay share another key of reading: it knows the one of before."""
+    """Commit a revocation, and rotate the shared read key, which the revoked datanode knows."""
     holders.delete_node(txn, record.node_id)
     put_standing(txn, record)
     return end_generation(txn, record.since_ns)

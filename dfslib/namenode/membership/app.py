@@ -1,4 +1,4 @@
-"""`/cluster`: what datanodes say and ask, and what operators want to know."""
+"""The `/cluster` routes: joins, reports and heartbeats from datanodes, and status and commands for operators."""
 
 from __future__ import annotations
 
@@ -64,9 +64,10 @@ class ClusterRoutes:
         on_lost: Callable[[NodeId, Sequence[int]], None],
         on_downloads: Callable[[Mapping[str, int]], None],
     ) -> None:
-        """`on_joined` is told of datanodes that come anew: what was known of their state may not hold. `on_drain` is
-        called when a drain has begun or was taken back, before that is answered. `on_alive`, `on_lost`: as
-        `Reporting`'s. `describe`: as `Monitor.cluster`."""
+        """`on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it. `on_drain`
+        is called when a drain starts or is cancelled, before the response is sent. For `on_alive` and `on_lost`, see
+        `Reporting`; for `describe`, see `Monitor.cluster`.
+        """
         self._on_drain = on_drain
         self._engine = engine
         self._trust = trust
@@ -118,27 +119,27 @@ class ClusterRoutes:
         return answer_json(self._status.df())
 
     async def fsck(self, _: web.Request) -> web.Response:
-        """In a thread: it reads all of the metadata, in one snapshot."""
+        """Check all metadata in one snapshot. This is slow, so it runs in a thread."""
         return answer_json(await asyncio.to_thread(self._status.fsck))
 
     async def drain(self, request: web.Request) -> web.Response:
-        """Have a datanode's blocks copied elsewhere, so that it can be taken away; `cancel=true` takes that back."""
+        """Start copying a datanode's blocks elsewhere so that it can be removed. `cancel=true` stops the drain."""
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_DRAIN))
         node = self._registry.drain(self._named(params), not params.flag("cancel"))
         record = node.record()
-        self._repair.changed()  # else who looks during the commit is told that nothing is left to move
-        self._on_drain()  # what that sends goes out during the commit, and so before the answer
+        self._repair.changed()  # or a status request during the commit would report nothing left to move
+        self._on_drain()  # its notifications go out during the commit, and thus before the response
         await self._engine.transact(lambda txn: holders.drain_node(txn, record))
         self._repair.changed()
-        log.info(event("datanode drained" if node.drained else "drain taken back", node=node.id, url=node.url))
+        log.info(event("datanode drained" if node.drained else "drain cancelled", node=node.id, url=node.url))
         return await self.cluster(request)
 
     async def forget(self, request: web.Request) -> web.Response:
-        """Strike a datanode that is dead and will not come back."""
+        """Remove a datanode that is down and will not return."""
         node_id = self._named(Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_FORGET)))
         node = self._registry.get(node_id)
         if node is None or self._registry.state(node, self._monotonic()) not in (NodeState.DEAD, NodeState.SUSPECT):
-            raise InvalidArgument("only a datanode that is gone can be forgotten: stop it first")
+            raise InvalidArgument("cannot forget a datanode that is still running: stop it first")
         await self._acceptance.forget(node_id)
         self._repair.changed()
         log.info(event("datanode forgotten", node=node_id, url=node.url))
@@ -153,20 +154,22 @@ class ClusterRoutes:
         return await self.nodes(request)
 
     async def revoke(self, request: web.Request) -> web.Response:
-        """Strike a datanode, and hear nothing of it any more."""
+        """Remove a datanode and reject all its future requests."""
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_REVOKE))
         await self._acceptance.revoke(self._named(params, also_away=True), by_force=params.flag("force"))
         self._repair.changed()
         return await self.nodes(request)
 
     async def restore(self, request: web.Request) -> web.Response:
-        """Restore an empty namenode now, from all datanodes that have come or from the one at the URL `from`."""
+        """Restore an empty namenode now, from all datanodes that have registered or from the one at the URL `from`."""
         source = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RESTORE)).raw("from")
         await self._keeper.restore(source.decode("utf-8", "replace").rstrip("/") if source else None)
         return await self.cluster(request)
 
     async def open(self, request: web.Request) -> web.Response:
-        """Serve the metadata that is here; `force=true`: also where datanodes have not shown that it is the newest."""
+        """With `force=true`, serve the local metadata even if datanodes have not confirmed that it is the newest.
+        Otherwise only check that the metadata is open.
+        """
         if not Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_OPEN)).flag("force"):
             self._keeper.cluster.require_open()
         else:
@@ -174,14 +177,15 @@ class ClusterRoutes:
         return await self.cluster(request)
 
     async def release(self, request: web.Request) -> web.Response:
-        """Delete again what no file uses, before the time after a restore is over."""
+        """End the safe mode that follows a restore early, so that unused blocks are deleted again."""
         Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_RELEASE))
         await self._keeper.safe_mode.release()
         return await self.cluster(request)
 
     def _named(self, params: Params, *, also_away: bool = False) -> NodeId:
-        """The datanode that `node` names: by its id, at least 8 letters of its beginning, or its URL. `also_away`: or
-        one that was let in, or revoked, and is none now."""
+        """Return the datanode that the parameter `node` names by its id, an id prefix of 8 or more characters, or its
+        URL. `also_away` includes exporters, and approved or revoked servers that are not members now.
+        """
         wanted = params.required("node").decode("utf-8", "replace")
         known = {node.id: node.url for node in self._registry.all()}
         if also_away:
@@ -189,7 +193,7 @@ class ClusterRoutes:
             known = dict.fromkeys(self._registry.exporters(), "") | known
         found = [id for id, url in known.items() if id.startswith(wanted) or url.rstrip("/") == wanted.rstrip("/")]
         if len(found) == 1 and len(wanted) < LETTERS_MIN and found[0] != wanted:
-            raise InvalidArgument(f"at least {LETTERS_MIN} letters of a datanode's id are wanted", wanted)
+            raise InvalidArgument(f"give at least {LETTERS_MIN} characters of the datanode's id", wanted)
         if len(found) != 1:
             raise NotFound("no datanode has this id or URL" if not found else "several datanodes match", wanted)
         return found[0]

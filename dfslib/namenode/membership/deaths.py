@@ -1,7 +1,7 @@
-"""Datanodes that are dead, written in the store: a namenode that starts does not wait for them.
+"""Records dead datanodes in the metadata, so that a restarting namenode does not wait for them.
 
-Only one that is in touch with at least half of those that count says so. A namenode that has lost them all may be the
-one that is cut off, and a copy of its store must not be served on the strength of a silence.
+Deaths are recorded only while at least half of the datanodes are reachable. A namenode that has lost them all may
+itself be cut off, and a copy of its store must not be served merely because no datanode objected.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dfslib.runtime.logs import event
 
 log = logging.getLogger("dfs.membership")
 
-_THERE: Final = (NodeState.ALIVE, NodeState.DRAINING)
+_REACHABLE: Final = (NodeState.ALIVE, NodeState.DRAINING)
 
 
 class Deaths:
@@ -31,11 +31,11 @@ class Deaths:
         self._monotonic = monotonic
 
     async def run_once(self) -> None:
-        """Write down who has died, and who is there again without having joined anew."""
+        """Commit which datanodes have died, and which have come back without rejoining."""
         now_s = self._monotonic()
         nodes = {node.id: node for node in self._registry.all() if not node.drained}
         states = {node_id: self._registry.state(node, now_s) for node_id, node in nodes.items()}
-        back = [node_id for node_id, node in nodes.items() if node.dead and states[node_id] in _THERE]
+        back = [node_id for node_id, node in nodes.items() if node.dead and states[node_id] in _REACHABLE]
         dead = newly_dead({node_id: state for node_id, state in states.items() if not nodes[node_id].dead})
         if not dead and not back:
             return
@@ -47,14 +47,14 @@ class Deaths:
 
 
 def newly_dead(states: Mapping[NodeId, NodeState]) -> list[NodeId]:
-    """Of the datanodes that count: those that are dead, if at least half of all are there to say so."""
-    there = sum(state in _THERE for state in states.values())
-    if 2 * there < len(states):
+    """Return the dead datanodes among `states`, or none if fewer than half of all are reachable."""
+    reachable = sum(state in _REACHABLE for state in states.values())
+    if 2 * reachable < len(states):
         return []
     return [node for node, state in states.items() if state is NodeState.DEAD]
 
 
 def _write(dead: Sequence[NodeId], back: Sequence[NodeId], txn: Txn) -> None:
-    for record in list(records.scan_nodes(txn)):  # who is not among them was forgotten meanwhile
+    for record in list(records.scan_nodes(txn)):  # a datanode without a record was forgotten meanwhile
         if record.node_id in dead or record.node_id in back:
             records.put_node(txn, replace(record, dead=record.node_id in dead))

@@ -1,10 +1,10 @@
-"""Which process is the datanode, where several come with one id: a volume was copied, restored or moved. Pure.
+"""Decides which process is the datanode when several join with one id, after a volume was copied, restored or moved.
+Pure.
 
-A process that joins reports its incarnation, and those of the processes before it on its volume. A process that
-descends from the one that was admitted last has its volume, or a copy made while it ran, and takes its place unless it
-is still alive. Any other process has another volume of the same origin: an older copy, or one that has diverged. Two of
-them under one id would each lack what the other one acknowledged, so one alone is admitted, and not one after the other
-as it comes.
+A joining process reports its incarnation and those of the earlier processes on its volume. A process that descends from
+the last admitted one has the same volume, or a copy made while that one ran, and replaces it unless it is still alive.
+Any other process has an older or diverged copy of the volume. Two such copies under one id would each lack blocks that
+the other acknowledged, so only one is admitted and they cannot take turns.
 """
 
 from __future__ import annotations
@@ -20,36 +20,38 @@ from dfslib.namenode.namespace.records import AdmittedRecord
 from dfslib.wire.messages import JoinRequest
 
 GONE_S: Final = 15.0
-"""A datanode whose process was seen to end is waited for as long before an older copy of its volume may take its
-place: it may only be starting anew."""
+"""After a datanode's process exits, an older copy of its volume must wait this long to replace it. The datanode may
+only be restarting.
+"""
 _REFUSED_MAX: Final = 16
-"""Names of copies of one volume that are remembered."""
+"""How many refused copies of one volume are remembered."""
 _ADDED_AFTER: Final = 50
-"""Starts of a copy; volumes remember twice as many."""
+"""A refused copy is recorded again after this many starts. Volumes remember twice as many ancestors."""
 
 
 class Presence(enum.Enum):
-    """What is known of the process that was admitted last."""
+    """Whether the last admitted process is still running."""
 
     HERE = enum.auto()
-    """It is heard of, and was since the one that asks for its place came."""
+    """It has sent heartbeats since its rival first tried to join."""
     LATELY = enum.auto()
-    """It was heard of lately, and not since then: it may have ended between two heartbeats."""
+    """It sent a heartbeat recently, but none since the rival appeared. It may have exited between two heartbeats."""
     UNSURE = enum.auto()
-    """It may come back any moment."""
+    """It is unreachable, but may return at any moment."""
     GONE = enum.auto()
 
 
 class Verdict(enum.Enum):
     ADMITTED = "admitted"
     LATER = "later"
-    """Come again: it shows soon."""
+    """The process should retry; the answer will be clear soon."""
     REFUSED = "refused"
 
 
 class Decision(NamedTuple):
-    """`admitted` is to be remembered from now on, durably, before the verdict is told. `reason` is for people: of
-    an admission, why it is none like others."""
+    """The outcome of a join. `admitted` must be committed before the verdict is sent. `reason` is shown to operators;
+    an admission has one only if it is unusual.
+    """
 
     verdict: Verdict
     admitted: AdmittedRecord
@@ -57,8 +59,11 @@ class Decision(NamedTuple):
 
 
 class Admitted(NamedTuple):
-    """The process that was admitted last, as the namenode knows it. `current`: the incarnation of the one that joined
-    last, which is empty if its volume could not record one. `url`: where it is, or was."""
+    """What the namenode knows about the last admitted process of a datanode.
+
+    `current` is the incarnation of the process that joined last, or empty if its volume could not record one. `url` is
+    its last known address.
+    """
 
     record: AdmittedRecord
     current: str
@@ -67,18 +72,18 @@ class Admitted(NamedTuple):
 
 
 def admit_new(request: JoinRequest) -> Decision:
-    """Of a process with an id that is not known."""
+    """Admit a process whose datanode id has never been seen."""
     return Decision(Verdict.ADMITTED, _admit(AdmittedRecord(NodeId(request.node_id)), request))
 
 
 def decide(request: JoinRequest, known: Admitted) -> Decision:
-    """What becomes of a process that joins with an id that has joined before."""
+    """Admit, defer or refuse a process that joins with a datanode id that has joined before."""
     record = known.record
     here = known.presence in (Presence.HERE, Presence.LATELY)
     if not request.incarnation:
         if here and known.current:
             return Decision(Verdict.LATER, record, f"datanode {record.node_id} runs at {known.url}")
-        return Decision(Verdict.ADMITTED, record)  # its volume takes no writes
+        return Decision(Verdict.ADMITTED, record)  # its volume is not writable
     own = {request.incarnation, *request.ancestors}
     ended = request.ancestors[-request.ended :] if request.ended else []
     if not record.incarnation or record.incarnation in (request.incarnation, *ended):
@@ -86,33 +91,31 @@ def decide(request: JoinRequest, known: Admitted) -> Decision:
     was_refused = not own.isdisjoint(record.refused)
     if record.incarnation in own and not was_refused and known.presence is not Presence.HERE:
         if known.presence is Presence.LATELY:
-            reason = (
-                f"datanode {record.node_id} was at {known.url} a moment ago: this one is admitted if that has ended"
-            )
+            reason = f"datanode {record.node_id} was at {known.url} a moment ago: waiting to see if it has stopped"
             return Decision(Verdict.LATER, record, reason)
         return Decision(Verdict.ADMITTED, _admit(record, request))
-    remedy = f"`dfs forget {record.node_id[:8]}`, and start this one again"
+    remedy = f"run `dfs forget {record.node_id[:8]}` and restart this one"
     may_follow = request.starts < record.starts and not was_refused
     if known.presence is Presence.HERE or (here and not may_follow):
         return Decision(
             Verdict.REFUSED,
             _refuse(record, request),
             f"datanode {record.node_id} runs at {known.url}, with another copy of this volume: stop one of the two. To "
-            f"have both, give this one an empty folder; to have this one instead, stop the other one, {remedy}",
+            f"run both, give this one an empty directory; to use this one instead, stop the other one, {remedy}",
         )
     if not may_follow:
         return Decision(
             Verdict.REFUSED,
             _refuse(record, request),
-            f"this is another copy of the volume of datanode {record.node_id}, which ran at {known.url} last: start "
-            f"that one. To have this one instead: {remedy}",
+            f"this is another copy of the volume of datanode {record.node_id}, which last ran at {known.url}: start "
+            f"that one. To use this one instead, {remedy}",
         )
     if known.presence is not Presence.GONE:
         return Decision(
             Verdict.LATER,
             record,
             f"this is an older copy of the volume of datanode {record.node_id}, which was at {known.url} a moment ago: "
-            "it is admitted if that one does not come back",
+            "it will be admitted if that one does not come back",
         )
     superseded = replace(record, refused=_newest([*record.refused, record.incarnation]))
     return Decision(Verdict.ADMITTED, _admit(superseded, request), "an older copy of its volume")
@@ -123,8 +126,11 @@ def _admit(record: AdmittedRecord, request: JoinRequest) -> AdmittedRecord:
 
 
 def _refuse(record: AdmittedRecord, request: JoinRequest) -> AdmittedRecord:
-    """One name of a copy is enough to know those that come after it, as long as they know it for an ancestor; copies
-    that were made of it are known by the same one. Another one is added before they forget it."""
+    """Return `record` with the requesting copy marked as refused.
+
+    One incarnation identifies all later processes on that copy, and on copies made from it, for as long as they list it
+    as an ancestor. A newer incarnation is added before they would forget it.
+    """
     lately = {request.incarnation, *request.ancestors[-_ADDED_AFTER:]}
     if not lately.isdisjoint(record.refused):
         return record

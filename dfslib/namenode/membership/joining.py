@@ -1,6 +1,6 @@
-"""How datanodes come into the cluster: they get a key, and show that they are who they say.
+"""Handles enrolment, in which a datanode gets a key, and joins, in which it proves its identity.
 
-Two processes may have copies of one volume; one of them is the datanode.
+If two processes have copies of one volume, only one is admitted (incarnations.py).
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Joining:
         now_ns: Callable[[], int],
         on_joined: Callable[[NodeId], None],
     ) -> None:
-        """`on_joined` is told of datanodes that come anew: what was known of their state may not hold."""
+        """`on_joined` is called when a datanode joins or rejoins, which invalidates what was known about it."""
         self._engine = engine
         self._trust = trust
         self._acceptance = acceptance
@@ -74,11 +74,11 @@ class Joining:
     async def enrol(
         self, message: messages.EnrolRequest, address: str, vouches: Callable[[], bool]
     ) -> messages.EnrolAnswer:
-        """Give a datanode a key, if it is let in. `vouches`: whether its request counts as an approval."""
+        """Issue a key to a server that may have one. `vouches` returns whether the request counts as an approval."""
         node = _node_id(message.node_id)
         cluster = self._keeper.cluster
         if cluster.state is State.CHECKING:
-            cluster.require_open()  # it is not known whom the metadata knows
+            cluster.require_open()  # the list of members cannot be read yet
         return await self._acceptance.enrol(node, address, is_vouched=vouches())
 
     def check_version(self, peer: messages.Introduction, by: Signed | None) -> None:
@@ -95,12 +95,12 @@ class Joining:
             raise
 
     async def _admit(self, joiner: Joiner, by: Signed) -> None:
-        """Raises NotOpen, and as `Keeper.admit`."""
+        """Check the joiner's metadata position against ours. Raises NotOpen and the errors of `Keeper.admit`."""
         cluster = self._keeper.cluster
         try:
-            # An empty store doubts nobody: it has no other metadata than theirs.
+            # An empty store must trust every datanode, because they have the only metadata.
             if cluster.id and self._acceptance.is_doubted(by):
-                if self._trust.is_newcomer(by):  # it is not to hold up the start
+                if self._trust.is_newcomer(by):  # an unknown server must not delay the start
                     cluster.require_open()
                 await self._keeper.admit_doubted(joiner)
             else:
@@ -117,14 +117,14 @@ class Joining:
         url = message.url or server_url(said.request.remote or "localhost", message.port).rstrip("/")
         cluster = self._keeper.cluster
         self._registry.require_free(url, message.node_id, self._monotonic())
-        self._trust.met(url, by)  # it may be asked for its copies before it is admitted
+        self._trust.met(url, by)  # its metadata archive may be fetched before it is admitted
         if cluster.state is not State.OPEN:
             self._refuse_copies(message)
         await self._admit(Joiner(by.node, url, message.cluster_id, message.epoch, message.position), by)
         if message.cluster_id and message.cluster_id != cluster.id:
             raise ForeignVolume(f"the volume belongs to cluster {message.cluster_id}, this is cluster {cluster.id}")
-        self._acceptance.require(by, said.request.remote or "")  # here, as nothing comes between this and its entry
-        self._refuse_overtaken(message, by.signature.number)
+        self._acceptance.require(by, said.request.remote or "")  # no await may separate this check from registration
+        self._refuse_outdated(message, by.signature.number)
         verdict, admitted, reason = self._decide(message, by.root)
         if verdict is Verdict.LATER:
             raise Unavailable(reason)
@@ -138,33 +138,37 @@ class Joining:
         self._on_joined(node.id)
         record, standing = node.record(), self._acceptance.joined(node.id)
         try:
-            await self._engine.transact(lambda txn: _enter(txn, record, admitted, standing))
-        except NoSpace:  # reading goes on, which takes datanodes
-            if standing is not None or not self._engine.read(lambda txn: _is_entered(txn, admitted)):
+            await self._engine.transact(lambda txn: _commit_join(txn, record, admitted, standing))
+        except NoSpace:  # reads must keep working on a full disk, and they need datanodes
+            if standing is not None or not self._engine.read(lambda txn: _is_join_committed(txn, admitted)):
                 raise
         log.info(event("datanode joined", node=node.id, url=node.url, public_url=node.public_url, blocks=node.blocks))
         node.answered_s = self._monotonic()
         readings = self._trust.readings_for(by)
-        if not node.reported:  # else it is read from before this answer has reached it: its heartbeat will tell
+        if not node.reported:  # otherwise it gets reads before this response arrives; its heartbeat confirms the keys
             self._trust.readings.told(node.id, [key.name for key in readings])
         return messages.JoinAnswer(cluster.id, node.url, cluster.epoch, self._trust.now_s, readings)
 
-    def _refuse_overtaken(self, message: messages.JoinRequest, number: int) -> None:
-        """Raises as `Datanode.require_latest`, where this process has joined before."""
+    def _refuse_outdated(self, message: messages.JoinRequest, number: int) -> None:
+        """Raise Unavailable if this process has already sent a newer request than this join."""
         node = self._registry.get(NodeId(message.node_id))
         if node is not None and message.incarnation and node.incarnation == message.incarnation:
             node.require_latest(number)
 
     def _refuse_copies(self, message: messages.JoinRequest) -> None:
-        """Before the metadata is served, a copy of a datanode's volume does not speak for that datanode. Raises
-        Unavailable: nothing is written yet, and it is told more once the metadata is served."""
+        """Raise Unavailable for a copy of a datanode's volume, which must not act for that datanode during recovery.
+
+        Nothing can be committed before the metadata is open, so the final verdict comes later.
+        """
         known = self._registry.asked_for(message, self._monotonic())
         if known is not None and (decision := decide(message, known)).verdict is not Verdict.ADMITTED:
             raise Unavailable(decision.reason)
 
     def _decide(self, message: messages.JoinRequest, root: str) -> Decision:
-        """Whether this process is the datanode, where its id is known: what follows from that is done in the same
-        step, so that no other one is admitted meanwhile. `root`: of the key that it has shown."""
+        """Decide whether this process is the datanode that it claims to be, and record the decision in the registry.
+
+        There is no await between the two, so no rival can be admitted meanwhile. `root` names the root of its key.
+        """
         known = self._registry.asked_for(message, self._monotonic())
         decision = decide(message, known) if known is not None else admit_new(message)
         if decision.verdict is Verdict.ADMITTED:
@@ -172,12 +176,12 @@ class Joining:
             decision = decision._replace(admitted=replace(decision.admitted, root=root, keyed_ns=keyed_ns))
         self._registry.remember(decision.admitted)
         if decision.reason:
-            told = event("datanode joins", verdict=decision.verdict.value, node=message.node_id, reason=decision.reason)
-            log.warning(told)
+            verdict = decision.verdict.value
+            log.warning(event("datanode joins", verdict=verdict, node=message.node_id, reason=decision.reason))
         return decision
 
 
-def _enter(
+def _commit_join(
     txn: Txn, node: records.NodeRecord, admitted: records.AdmittedRecord, standing: StandingRecord | None
 ) -> None:
     records.put_node(txn, node)
@@ -186,14 +190,14 @@ def _enter(
     records.put_admitted(txn, admitted)
 
 
-def _is_entered(txn: ReadTxn, admitted: records.AdmittedRecord) -> bool:
-    """Whether the store knows this very process, and counts its datanode."""
+def _is_join_committed(txn: ReadTxn, admitted: records.AdmittedRecord) -> bool:
+    """Return whether the metadata already records this exact process, and does not list its datanode as dead."""
     counts = any(node.node_id == admitted.node_id and not node.dead for node in records.scan_nodes(txn))
     return counts and admitted in records.scan_admitted(txn)
 
 
 def _node_id(text: str) -> NodeId:
-    """Raises InvalidArgument where it is none: it becomes a key of the metadata."""
+    """Validate a node id, which becomes a key in the metadata. Raises InvalidArgument."""
     if not _NODE_ID.fullmatch(text):
         raise InvalidArgument("`node_id` must have 32 hexadecimal digits, a to f in lower case")
     return NodeId(text)

@@ -1,5 +1,7 @@
-"""What datanodes are to do, kept in memory until their next heartbeat. Losing an order does no harm: what it
-was for shows in the datanode's next report, or in the next plan of repairs."""
+"""Orders for datanodes, queued in memory until their next heartbeat.
+
+Losing an order is harmless: the datanode's next block report or the next repair plan produces it again.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +14,9 @@ from dfslib.model import BlockId, NodeId
 from dfslib.wire.messages import CopyOrder
 
 _ORDERS_MAX: Final = 1000
-"""Blocks in one answer to a heartbeat."""
+"""The most blocks to delete, and the most to copy, in one heartbeat response."""
 _PENDING_MAX: Final = 200_000
-"""Blocks kept for a datanode that does not come; past that its next report has to tell."""
+"""The most deletions queued for one datanode. Its next block report reveals any that were dropped."""
 
 
 class Batch(NamedTuple):
@@ -40,22 +42,25 @@ class Orders:
             self._wake(node)
 
     def copy(self, node: NodeId, order: CopyOrder) -> None:
-        """Have a datanode fetch a block. A deletion of it that still waits is taken back."""
+        """Order a datanode to fetch a block, and cancel any queued deletion of that block."""
         self._delete.get(node, set()).discard(BlockId(order.block))
         self._copy.setdefault(node, deque()).append(order)
         self._wake(node)
 
     def forget(self, node: NodeId) -> None:
-        """Drop a datanode's orders: it joins anew, and its report tells what there is to do. Who waits for them is
-        answered now, without any."""
+        """Drop a datanode's orders, and release its waiting heartbeat without any. Its next block report will show what
+        remains to be done.
+        """
         self._delete.pop(node, None)
         self._copy.pop(node, None)
         if (ready := self._waiting.pop(node, None)) is not None:
             ready.set()
 
     async def wait(self, node: NodeId, timeout_s: float) -> Batch:
-        """The next orders for a datanode, at the latest after `timeout_s`; then there may be none. Who waits for the
-        same datanode as one that came later gets none: they are that one's."""
+        """Wait up to `timeout_s` for a datanode's next orders. The batch may be empty.
+
+        If two calls wait for the same datanode, only the later one gets orders.
+        """
         if not self._stopping and not self._delete.get(node) and not self._copy.get(node):
             ready = self._waiting[node] = asyncio.Event()
             try:
@@ -72,7 +77,7 @@ class Orders:
         return self._take(node)
 
     def stop_waiting(self) -> None:
-        """The namenode is stopping: who waits is answered now, and nobody waits any more."""
+        """Release all waiting heartbeats and hold no new ones. Called at shutdown."""
         self._stopping = True
         for ready in self._waiting.values():
             ready.set()

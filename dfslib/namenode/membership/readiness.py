@@ -1,4 +1,4 @@
-"""When a datanode that has started is ready: what a rolling update waits for before it stops the next one. Pure."""
+"""Decides when a restarted datanode is ready, so that a rolling update may stop the next one. Pure."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from typing import Final, NamedTuple
 from dfslib.namenode.membership.registry import NodeState
 
 _REJOINED_S: Final = 10.0
-"""Datanodes that run have joined a namenode that was restarted by then, and told whether they are ready."""
+"""This long after a namenode restart, all running datanodes have rejoined and reported whether they are ready."""
 
 
 class Other(NamedTuple):
-    """A datanode besides the one that asks. `ready`: it has been told so since its process started.
-    `refused`: it speaks another protocol version."""
+    """A datanode other than the one being judged. `ready`: it has been declared ready since its process started.
+    `refused`: it speaks another protocol version.
+    """
 
     state: NodeState
     leaving: bool
@@ -22,11 +23,12 @@ class Other(NamedTuple):
 
 
 def is_ready(others: Iterable[Other], *, repairing: bool, up_s: float) -> bool:
-    """Whether nobody is away for a moment, and no copies are to be made. `up_s`: since the namenode started.
+    """Return whether a datanode is ready: no other one is temporarily away, and no repair is pending.
 
-    Where no other datanode is ready, as when all have started at once, there is no update to be held back, and none to
-    serve meanwhile: the mesh sends nobody to a datanode that is not ready. One that is dead is not waited for; what
-    it held is repaired by then, or cannot be. One that is refused for its version is waiting for this very update.
+    `up_s` is the namenode's uptime. If no other datanode is ready, as when all start at once, repair is not waited for:
+    there is no update to hold back, and the swarm mesh routes no client to a datanode that is not ready. A dead
+    datanode is not waited for, since its blocks are repaired by then or cannot be. Nor is one that is refused for its
+    version, since it is waiting for this very update.
     """
     seen = list(others)
     if any(other.refused for other in seen):

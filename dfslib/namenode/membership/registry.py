@@ -1,5 +1,8 @@
-"""Who is in the cluster and in which state. A state machine without I/O: what is heard goes in, with the
-time on a monotonic clock in seconds; states are a function of that."""
+"""The cluster's datanodes and their states.
+
+This is a state machine without I/O. Callers feed in messages with the monotonic time in seconds, and states are derived
+from them.
+"""
 
 from __future__ import annotations
 
@@ -23,20 +26,21 @@ from dfslib.wire.messages import HeartbeatRequest, JoinRequest
 _SLOW_MIN_S: Final = 10.0
 _SLOW_MAX_S: Final = 320.0
 _BEAT_S: Final = 1.0
-"""Heartbeats come about so far apart; a silence counts as no more than one."""
+"""The usual heartbeat interval. A longer gap counts as one interval."""
 _PROMPT_S: Final = 2.0
-"""Twice the time between two signs of life."""
+"""Twice the heartbeat interval."""
 _SETTLED_S: Final = 5.0
-"""A datanode that is heard of for so long has done, or dropped, what it was sent before."""
+"""After sending heartbeats for this long, a datanode has finished or dropped any earlier write."""
 _REPORT_APART_S: Final = 15.0
 _REPORT_SHARE: Final = 20
-"""Between two reports lie this many times the time that one takes."""
+"""The minimum interval between two block reports, in multiples of the time that one takes."""
 _BEATS_ALIVE: Final = 2
-"""Heartbeats that show a process to be alive. One may still have been on its way when the process ended; the next one
-is sent when that has been answered."""
+"""Heartbeats needed to prove that a process is alive. The first may have been in transit when the process exited; the
+second is sent only after the first is answered.
+"""
 _RIVALS_MAX: Final = 16
 _COME_BACK_S: Final = 5.0
-"""Datanodes that run have joined by then: they look for the namenode twice a second."""
+"""Running datanodes have rejoined by then: they retry twice a second."""
 
 
 class NodeState(enum.StrEnum):
@@ -48,7 +52,7 @@ class NodeState(enum.StrEnum):
 
 @dataclass
 class Datanode:
-    """What is known of one datanode. Sizes in bytes; `free` leaves out what it reserves."""
+    """The namenode's view of one datanode. Sizes are in bytes; `free` excludes the datanode's reserve."""
 
     id: NodeId
     url: str
@@ -59,55 +63,55 @@ class Datanode:
     blocks: int = 0
     stored_bytes: int = 0
     sent_bytes: int = 0
-    """Since its process started."""
+    """Both byte counters restart with the datanode's process."""
     last_seen_ns: int = 0
     heard_s: float = float("-inf")
     reported: bool = False
-    """Has told all its blocks since it was away; before that it takes no new ones."""
+    """It has sent a complete block report since it joined. Until then it gets no new blocks."""
     present: bool = False
     """Has joined since this namenode started."""
     leaving: bool = False
     ready: bool = False
-    """Since its process started, the cluster has been whole with it."""
+    """The cluster has been fully replicated at some point since its process started (readiness.py)."""
     drained: bool = False
-    """An operator wants to take it away: its copies do not count, and nothing new goes there."""
+    """An operator is removing it: its replicas do not count, and it gets no new blocks."""
     dead: bool = False
-    """Written in the store as dead (deaths.py)."""
+    """The metadata records it as dead (deaths.py)."""
     full: bool = False
-    """Refused a write for want of space; holds until a heartbeat."""
+    """It refused a write for lack of space. Cleared by the next heartbeat."""
     taken: int = 0
-    """Bytes that it has stored since it has told what is free; some of them it may have counted."""
+    """Bytes written to it since it last reported its free space. That report may already include some of them."""
     slow_until_s: float = float("-inf")
-    """It kept a write waiting; until then writes avoid it."""
+    """It delayed a write, so writes avoid it until this time."""
     slow_for_s: float = 0.0
-    """How long it was avoided the last time; doubles as long as it stays slow."""
+    """How long it was last avoided. Doubles while it stays slow."""
     lost: bool = False
-    """Its connection broke, and nothing was heard since."""
+    """Its connection broke, and it has sent nothing since."""
     unsure: bool = False
-    """A write to it was given up, or its copies were: it may have the blocks all the same. Its next report tells."""
+    """It may hold blocks that the metadata does not list, so it needs to send another block report."""
     unsure_for_s: float = 0.0
-    """How long it has been heard of regularly since."""
+    """How long it has sent regular heartbeats since `unsure` was set."""
     report_began_s: float = float("-inf")
     report_took_s: float = 0.0
     beat_s: float = float("-inf")
-    """When the last heartbeat came; `heard_s` also counts that one was being held."""
+    """When the last heartbeat arrived. `heard_s` also includes the time for which it was held."""
     version: str = ""
     refusal: str = ""
     refused_s: float = float("-inf")
     """Why and when it was last refused for its protocol version."""
     answered_s: float = float("-inf")
-    """When it was answered last: what it tells next it has looked up since."""
+    """When it last got a response. Its next request reflects its state after that time."""
     said: int = 0
-    """The number in the signature of its last join, report or heartbeat: it makes them one after the other."""
+    """The sequence number in the signature of its last join, report or heartbeat. It sends these one at a time."""
     beat: int = 0
-    """Counts what was heard, to tell a connection that broke from one that came after it."""
+    """Counts joins and heartbeats, to distinguish a broken connection from a later one."""
     incarnation: str = ""
-    """Of the process that joined; empty if its volume could not record one."""
+    """The incarnation of the process that joined; empty if its volume could not record one."""
     joins: int = 0
-    """Counts the processes that joined, to tell what one acknowledged from what its successor has."""
+    """Counts the processes that have joined, to distinguish what one acknowledged from what its successor holds."""
     clock: ClockOffset = field(default_factory=ClockOffset)
     rivals: dict[str, int] = field(default_factory=dict)
-    """Other incarnations that asked for its place, and its `beat` when they came."""
+    """Other incarnations that tried to join with its id, each with the value of `beat` at the first attempt."""
     named_domain: str = ""
     """The failure domain that it reported, if any."""
     assumed_domain: str = ""
@@ -134,7 +138,7 @@ class Datanode:
 
     @property
     def room(self) -> int:
-        """Bytes that are free, less what it has stored since it has told so."""
+        """Free bytes, less those written since the last heartbeat."""
         return self.free - self.taken
 
     @property
@@ -144,14 +148,14 @@ class Datanode:
 
     @property
     def has_ended(self) -> bool:
-        """Whether its process was seen to end, and was not heard of since."""
+        """Whether its process was seen to exit, and has sent nothing since."""
         return self.lost or self.leaving
 
     @property
     def host(self) -> str:
         try:
             return urlsplit(self.url).hostname or self.url
-        except ValueError:  # kept by a release that looked at no URL
+        except ValueError:  # stored by a release that did not validate URLs
             return self.url
 
     def refusal_at(self, now_s: float) -> str:
@@ -159,10 +163,12 @@ class Datanode:
         return self.refusal if now_s - self.refused_s < _COME_BACK_S else ""
 
     def require_latest(self, number: int) -> None:
-        """`number`: as `said`. Raises Unavailable for what was held up on its way until the datanode has given it up,
-        and has said something later: nobody gets the answer, with the keys in it."""
+        """Raise Unavailable if a request's sequence number is older than the last one seen.
+
+        Such a request was delayed until the datanode abandoned it, so the response, which carries keys, would be lost.
+        """
         if number < self.said:
-            raise Unavailable(f"datanode {self.id} has said something later since")
+            raise Unavailable(f"this request is outdated: datanode {self.id} has sent a newer one")
 
     def record(self) -> NodeRecord:
         return NodeRecord(
@@ -180,7 +186,7 @@ class Datanode:
 
 
 class Registry:
-    """All datanodes that ever joined. Changed on the event loop alone; whoever asks in a thread gets a list of then."""
+    """All datanodes that have ever joined. Only the event loop changes it; other threads get snapshot lists."""
 
     def __init__(self, suspect_after_s: float, dead_after_s: float) -> None:
         self._suspect_after_s = suspect_after_s
@@ -193,7 +199,7 @@ class Registry:
         """When a write was last refused for lack of space."""
 
     def restore(self, records: Iterable[NodeRecord], now_s: float, admitted: Iterable[AdmittedRecord] = ()) -> None:
-        """The datanodes known from before a restart: suspect, so that they have time to come back."""
+        """Load the datanodes recorded in the metadata. They start as suspect, which gives them time to rejoin."""
         self._admitted = {record.node_id: record for record in admitted}
         for record in records:
             self._nodes[record.node_id] = Datanode(
@@ -212,15 +218,18 @@ class Registry:
             )
 
     def may_come_back(self, now_s: float) -> bool:
-        """Whether this namenode has just started, and datanodes that ran before have not told it their blocks yet."""
+        """Return whether this namenode has just started and still expects block reports from known datanodes."""
         return any(
             not (node.reported or node.dead or node.drained) and now_s - node.heard_s < _COME_BACK_S
             for node in self._nodes.values()
         )
 
     def join(self, request: JoinRequest, url: str, now_s: float, now_ns: int) -> Datanode:
-        """A datanode starts, or comes back. It is suspect until it has reported its blocks, unless this process was
-        there all the time, drained or not, and only comes by another namenode of the group."""
+        """Register a datanode that has started or reconnected.
+
+        It is suspect until it has reported its blocks, unless the same process was reachable throughout, drained or
+        not, and has merely reconnected through another namenode of the group.
+        """
         before = self._nodes.get(NodeId(request.node_id))
         joins = _count_joins(before, request)
         node = Datanode(
@@ -239,7 +248,7 @@ class Registry:
             beat=before.beat + 1 if before else 1,
             incarnation=request.incarnation,
             joins=joins,
-            reported=before is not None and before.joins == joins and self._is_there(before, now_s),
+            reported=before is not None and before.joins == joins and self._is_reachable(before, now_s),
             named_domain=request.domain,
             filesystem=request.filesystem,
         )
@@ -248,27 +257,31 @@ class Registry:
             # they join, one machine must not count as two.
             names = {before.own_domain, before.domain}  # they differ if it has missed an earlier reboot
             for other in self._nodes.values():
-                if names & {other.own_domain, other.domain} and not self._is_there(other, now_s):
+                if names & {other.own_domain, other.domain} and not self._is_reachable(other, now_s):
                     other.assumed_domain = node.domain
         self._nodes[node.id] = node
         return node
 
     def joined(self, node_id: str, incarnation: str) -> Datanode:
-        """A datanode that has joined since this process started. Raises UnknownNode, or Fenced where another
-        incarnation of it has."""
+        """Return a datanode that has joined since this namenode started.
+
+        Raises UnknownNode if it has not, and Fenced if another incarnation has replaced it.
+        """
         node = self._nodes.get(NodeId(node_id))
         if node is None or not node.present:
             raise UnknownNode(f"datanode {node_id} has not joined")
         if node.incarnation != incarnation:
             raise Fenced(
-                f"datanode {node_id} has been started anew at {node.url}, with this volume or a copy of it: this "
-                "process is none of the cluster any more"
+                f"datanode {node_id} was restarted at {node.url} with this volume or a copy of it, so this process "
+                "is no longer a member of the cluster"
             )
         return node
 
     def admitted(self, node_id: str, now_s: float) -> Admitted | None:
-        """The process of a datanode that was admitted last; None for a datanode that is new. Exporters are known, too:
-        nobody else is given a key for one."""
+        """Return the last admitted process of a datanode, or None for an unknown id.
+
+        Exporters are included, so that no other server can get a key for an exporter's id.
+        """
         node = self._nodes.get(NodeId(node_id))
         if node is None:
             exporter = self._admitted.get(NodeId(node_id))
@@ -277,7 +290,9 @@ class Registry:
         return Admitted(record, node.incarnation, self._presence(node, now_s), node.url)
 
     def asked_for(self, request: JoinRequest, now_s: float) -> Admitted | None:
-        """The same, for a process that wants to be this datanode."""
+        """Like `admitted`, for a join request. The admitted process counts as present only once it has sent heartbeats
+        after the requester's first attempt.
+        """
         known, node = self.admitted(request.node_id, now_s), self._nodes.get(NodeId(request.node_id))
         if known is None or node is None:
             return known
@@ -290,15 +305,15 @@ class Registry:
             for oldest in list(node.rivals)[: 1 - _RIVALS_MAX]:
                 del node.rivals[oldest]
             node.rivals[request.incarnation] = node.beat
-        is_heard = node.beat - node.rivals[request.incarnation] >= _BEATS_ALIVE
-        return known if is_heard else known._replace(presence=Presence.LATELY)
+        has_proved_alive = node.beat - node.rivals[request.incarnation] >= _BEATS_ALIVE
+        return known if has_proved_alive else known._replace(presence=Presence.LATELY)
 
     def remember(self, record: AdmittedRecord) -> None:
-        """Who was admitted, and who was not. To be called in the step that has it written down."""
+        """Cache an admission record. Start the transaction that commits it with no await in between."""
         self._admitted[record.node_id] = record
 
     def exporters(self) -> list[NodeId]:
-        """Those who have shown a key."""
+        """Return the exporters that have presented a key."""
         return [node for node in self._admitted if is_exporter(node)]
 
     def _presence(self, node: Datanode, now_s: float) -> Presence:
@@ -310,7 +325,7 @@ class Registry:
         return Presence.HERE
 
     def heartbeat(self, request: HeartbeatRequest, now_s: float, now_ns: int) -> Datanode:
-        """Raises UnknownNode where it must join, or join and report, first."""
+        """Record a heartbeat. Raises UnknownNode if the datanode must first join and report its blocks."""
         node = self.joined(request.node_id, request.incarnation)
         if not node.reported:
             raise UnknownNode(f"datanode {node.id} has not reported its blocks")
@@ -334,7 +349,9 @@ class Registry:
         return node
 
     def lost(self, node_id: NodeId, beat: int) -> bool:
-        """The connection of the heartbeat counted `beat` broke: suspect at once, unless it was heard since."""
+        """Mark a datanode as suspect because the connection of heartbeat number `beat` broke, unless a later one has
+        arrived. Return whether it was marked.
+        """
         node = self._nodes.get(node_id)
         if node is None or node.beat != beat:
             return False
@@ -342,13 +359,17 @@ class Registry:
         return True
 
     def gave_up(self, node_id: NodeId) -> None:
-        """A write to it was given up, or its copies were: it may have blocks that the metadata does not say it has."""
+        """Schedule a block report from a datanode that may hold blocks that the metadata does not list for it, as after
+        an abandoned write.
+        """
         if node := self._nodes.get(node_id):
             node.unsure, node.unsure_for_s = True, 0.0
 
     def wants_report(self, node: Datanode, now_s: float) -> bool:
-        """Whether to have it report its blocks again: what it was given up for is over by now, and it has not
-        spent much of its time on reports. Says so once."""
+        """Return True, once, when a scheduled block report is due.
+
+        It is due when any abandoned write must have ended, and the datanode has not spent too much time on reports.
+        """
         apart_s = max(_REPORT_APART_S, _REPORT_SHARE * node.report_took_s)
         if not node.unsure or node.unsure_for_s < _SETTLED_S or now_s - node.report_began_s < apart_s:
             return False
@@ -356,7 +377,7 @@ class Registry:
         return True
 
     def report(self, node: Datanode, now_s: float, *, first: bool, last: bool) -> None:
-        """A page of its report has come."""
+        """Record the arrival of one page of a block report."""
         node.heard_s = now_s
         if first:
             node.report_began_s = now_s
@@ -369,14 +390,14 @@ class Registry:
             node.full = True
 
     def slowed(self, node_id: NodeId, now_s: float) -> None:
-        """It kept a write waiting: avoid it for a while, longer each time it does so again."""
+        """Avoid a datanode that delayed a write. The period doubles if it keeps happening."""
         if node := self._nodes.get(node_id):
             lately = now_s < node.slow_until_s + 2 * node.slow_for_s
             node.slow_for_s = min(_SLOW_MAX_S, 2 * node.slow_for_s) if lately else _SLOW_MIN_S
             node.slow_until_s = now_s + node.slow_for_s
 
     def drain(self, node_id: NodeId, drained: bool) -> Datanode:
-        """Raises UnknownNode."""
+        """Start or cancel a drain. Raises UnknownNode."""
         node = self._nodes.get(node_id)
         if node is None:
             raise UnknownNode(f"there is no datanode {node_id}")
@@ -388,7 +409,7 @@ class Registry:
         self._admitted.pop(node_id, None)
 
     def dismiss(self, node_id: NodeId) -> None:
-        """It has to join anew before anything it says counts."""
+        """Ignore a datanode's requests until it joins again."""
         if node := self._nodes.get(node_id):
             node.present, node.lost = False, True
 
@@ -396,7 +417,7 @@ class Registry:
         """Record that a datanode was refused for its protocol version, unless another process is serving as that
         datanode. Return whether this is news."""
         node = self._nodes.get(node_id)
-        if node is None or self._is_there(node, now_s):
+        if node is None or self._is_reachable(node, now_s):
             return False
         is_news = node.refusal != reason
         node.version, node.refusal, node.refused_s = version, reason, now_s
@@ -411,21 +432,21 @@ class Registry:
         return NodeState.DRAINING if node.leaving or node.drained else NodeState.ALIVE
 
     def require_free(self, url: str, node_id: str, now_s: float) -> None:
-        """Raises Unavailable where another datanode than this one is at the host and port of an address."""
+        """Raise Unavailable if a live datanode other than `node_id` uses the host and port of `url`."""
         place = place_of(url)
         for node in self.all():
-            is_there = node.id != node_id and place_of(node.url) == place
-            if is_there and self.state(node, now_s) is NodeState.ALIVE:
-                raise Unavailable(f"datanode {node.id} is at {url}")
+            has_address = node.id != node_id and place_of(node.url) == place
+            if has_address and self.state(node, now_s) is NodeState.ALIVE:
+                raise Unavailable(f"the address {url} is in use by datanode {node.id}")
 
     def is_writable(self, node: Datanode, now_s: float) -> bool:
-        """Whether new blocks may go there: alive, and with space."""
+        """Return whether a datanode can take new blocks: it is alive and has free space."""
         is_wanted = node.free > 0 and not node.full and node.id not in self._avoided
         return is_wanted and self.state(node, now_s) is NodeState.ALIVE
 
     @contextmanager
     def avoiding(self, node_id: NodeId) -> Iterator[None]:
-        """Inside, no new block goes to this datanode, however often it joins. One caller at a time."""
+        """Keep new blocks away from a datanode during the context, even if it rejoins. Not reentrant."""
         self._avoided.add(node_id)
         try:
             yield
@@ -437,7 +458,7 @@ class Registry:
 
     @property
     def count(self) -> int:
-        """Of all that are known."""
+        """The number of known datanodes, in any state."""
         return len(self._nodes)
 
     def all(self) -> list[Datanode]:
@@ -447,30 +468,35 @@ class Registry:
         return self._nodes.get(node_id)
 
     def alive(self, now_s: float) -> list[Datanode]:
-        """Those to which reads and writes may go."""
+        """Return the datanodes in the state `alive`, which serve both reads and writes."""
         return [node for node in self.all() if self.state(node, now_s) is NodeState.ALIVE]
 
     def prompt(self, now_s: float) -> list[Datanode]:
-        """Those of the live ones that readers are best sent to: one that has just been missed may hang, and whoever
-        was sent there once has no other. All of them where none is better."""
+        """Return the live datanodes with a recent heartbeat, or all live ones if there are none.
+
+        Readers are redirected to these. A datanode that has just missed a heartbeat may be hung, and a redirected
+        client has no fallback.
+        """
         alive = self.alive(now_s)
         return [node for node in alive if now_s - node.heard_s < _PROMPT_S] or alive
 
     def readable(self, now_s: float) -> list[Datanode]:
-        """Those that blocks can be fetched from: alive, or drained and still there."""
-        return [node for node in self.all() if self._is_there(node, now_s)]
+        """Return the datanodes that blocks can be fetched from: those alive, and those drained but still running."""
+        return [node for node in self.all() if self._is_reachable(node, now_s)]
 
     def not_dead(self, among: Iterable[NodeId], now_s: float) -> list[NodeId]:
-        """Those that are there or are waited for. One that was dead before this namenode started is neither."""
+        """Return the datanodes of `among` that are reachable or expected back. This excludes those that were dead
+        before this namenode started.
+        """
         known = filter(None, map(self.get, among))
         return [node.id for node in known if not node.dead and self.state(node, now_s) is not NodeState.DEAD]
 
     def awaited(self, now_s: float) -> list[Datanode]:
-        """Those that take no blocks now because they are away, and that may be back soon."""
+        """Return the datanodes that take no blocks because they are away, but may be back soon."""
         away = (NodeState.SUSPECT, NodeState.DRAINING)
         return [one for one in self.all() if not (one.drained or one.dead) and self.state(one, now_s) in away]
 
-    def _is_there(self, node: Datanode, now_s: float) -> bool:
+    def _is_reachable(self, node: Datanode, now_s: float) -> bool:
         return self.state(node, now_s) in (NodeState.ALIVE, NodeState.DRAINING) and not node.leaving
 
 

@@ -1,5 +1,4 @@
-"""What datanodes tell once they are in the cluster: which blocks they have, and that they are alive. Orders go with the
-answers."""
+"""Handles the block reports and heartbeats of datanodes that have joined. The responses carry their orders."""
 
 from __future__ import annotations
 
@@ -30,10 +29,11 @@ from dfslib.wire import messages
 log = logging.getLogger("dfs.membership")
 
 _HOLD_S: Final = 1.0
-"""How long a heartbeat without orders is held. While it is, the end of its connection tells at once that
-the datanode's process has ended."""
+"""How long a heartbeat is held open if there are no orders. Meanwhile, a closed connection shows at once that the
+datanode's process has exited.
+"""
 _HOLD_BUSY_S: Final = 0.1
-"""While a datanode makes copies, the next ones are ordered when it tells that some are done."""
+"""The hold time while a datanode copies blocks. More copies are ordered only when it reports finished ones."""
 
 
 class Reporting:
@@ -55,8 +55,9 @@ class Reporting:
         on_lost: Callable[[NodeId, Sequence[int]], None],
         on_downloads: Callable[[Mapping[str, int]], None],
     ) -> None:
-        """`on_alive` is called when a datanode has reported all its blocks; `on_lost` is told of those that one has no
-        more."""
+        """`on_alive` is called when a datanode has completed a block report, and `on_lost` with the blocks that a
+        datanode has lost.
+        """
         self._on_alive = on_alive
         self._on_lost = on_lost
         self._on_downloads = on_downloads
@@ -76,10 +77,12 @@ class Reporting:
 
     async def report(self, said: Said) -> messages.ReportAnswer:
         message = messages.decode(said.body, messages.ReportRequest)
-        node = self._speaker(said, message.node_id, message.incarnation)
+        node = self._sender(said, message.node_id, message.incarnation)
         ids = message.blocks
         if any(a >= b for a, b in zip([message.after, *ids], ids, strict=False)) or not (ids or message.last):
-            raise InvalidArgument("a page's blocks are sorted, behind 'after', and only the last page is empty")
+            raise InvalidArgument(
+                "a report's blocks must be sorted and follow 'after'; only its last page may be empty"
+            )
         page = Page(message.after, ids, message.last, node.answered_s)
         is_indexed = self._survey.is_kept
         unknown = await self._engine.transact(
@@ -99,19 +102,19 @@ class Reporting:
 
     async def heartbeat(self, said: Said) -> messages.HeartbeatAnswer:
         message = messages.decode(said.body, messages.HeartbeatRequest)
-        self._speaker(said, message.node_id, message.incarnation)
+        self._sender(said, message.node_id, message.incarnation)
         node = self._registry.heartbeat(message, self._monotonic(), self._now_ns())
-        beat = node.beat  # of this one: another may come before it is answered
+        beat = node.beat  # saved now: another heartbeat may arrive while this one is held
         self._on_downloads(message.downloaded)
-        self._heard_of_keys(node, message.readings)
+        self._record_keys(node, message.readings)
         await self._acceptance.showed(said.by)
         if not self._keeper.agrees(message.position):
             self._registry.dismiss(node.id)
-            raise UnknownNode(f"datanode {node.id} was brought metadata by another namenode: it has to join anew")
+            raise UnknownNode(f"datanode {node.id} has received metadata from another namenode and must rejoin")
         self._on_lost(node.id, message.bad)
         try:
             await self._repair.outcome(node.id, message.copied, message.failed, message.bad)
-            self._registry.joined(node.id, node.incarnation)  # still
+            self._registry.joined(node.id, node.incarnation)  # it may have been replaced during the await
             if message.leaving:
                 log.info(event("datanode leaves", node=node.id, url=node.url))
                 return messages.HeartbeatAnswer([])
@@ -121,7 +124,7 @@ class Reporting:
         except asyncio.CancelledError:
             said.broke_off(partial(self._lost, node, beat))
             raise
-        self._require_current(node)  # the orders may be another one's
+        self._require_current(node)  # the orders may be meant for its successor
         node.heard_s = max(node.heard_s, self._monotonic()) if node.beat == beat else node.heard_s
         report = self._registry.wants_report(node, self._monotonic())
         delete = self._engine.read(lambda txn: deletable(txn, node.id, orders.delete)) if orders.delete else []
@@ -130,7 +133,7 @@ class Reporting:
             list(delete),
             orders.copy,
             report,
-            self._whole_for(node),
+            self._is_ready(node),
             self._trust.now_s,
             self._trust.readings_for(said.by, message.readings),
             self._trust.root.first.name,
@@ -141,8 +144,8 @@ class Reporting:
         if self._registry.lost(node.id, beat):
             log.warning(event("datanode lost, its connection ended", node=node.id, url=node.url))
 
-    def _speaker(self, said: Said, node_id: str, incarnation: str) -> Datanode:
-        """Raises as `Said.require`, `Registry.joined` and `Datanode.require_latest`."""
+    def _sender(self, said: Said, node_id: str, incarnation: str) -> Datanode:
+        """Return the sending datanode, after checking the request's signer, incarnation and sequence number."""
         said.require(node_id)
         node = self._registry.joined(node_id, incarnation)
         node.require_latest(said.by.signature.number)
@@ -150,21 +153,23 @@ class Reporting:
         return node
 
     def _require_current(self, node: Datanode) -> None:
-        """For the step in which it counts as heard, and readers are sent to it. Raises as `Registry.joined`;
-        UnknownNode where it was not read from as another key of reading came into use, and would refuse them."""
+        """Check that a datanode can serve readers, just before it counts as alive.
+
+        Raises the errors of `Registry.joined`, and UnknownNode if the read key rotated while it was unreachable.
+        """
         self._registry.joined(node.id, node.incarnation)
         if self._trust.readings.lacks_used(node.id):
             self._registry.dismiss(node.id)
-            raise UnknownNode(f"datanode {node.id} has missed a change of keys: it has to join anew")
+            raise UnknownNode(f"datanode {node.id} has missed a key rotation and must rejoin")
 
-    def _heard_of_keys(self, node: Datanode, names: Sequence[str]) -> None:
-        """It knows these keys of reading. Raises as `_require_current`."""
+    def _record_keys(self, node: Datanode, names: Sequence[str]) -> None:
+        """Record which read keys a datanode has. Raises the errors of `_require_current`."""
         readings = self._trust.readings
         readings.told(node.id, names)
         self._require_current(node)
         readings.settle(lambda: [other.id for other in self._registry.readable(self._monotonic())])
 
-    def _whole_for(self, node: Datanode) -> bool:
+    def _is_ready(self, node: Datanode) -> bool:
         if node.ready:
             return True
         now = self._monotonic()

@@ -1,4 +1,4 @@
-"""Which datanodes operators have let in or revoked, and who waits to be let in. No I/O of its own."""
+"""In-memory state of approvals: the servers that were approved or revoked, and those that are waiting."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from dfslib.security.keys import OF_SECRET
 
 WAITING_MAX: Final = 1000
 OF_ADDRESS_MAX: Final = 16
-"""Of one host: nobody fills the list for the others."""
+"""The most waiting servers per address, so that one host cannot fill the list."""
 _WAITS_S: Final = 30.0
-"""Without a word; a datanode asks twice a second."""
+"""A server leaves the list after this long without a request. A waiting datanode retries twice a second."""
 
 
 class Standings:
-    """What the metadata has of them, at hand for each message."""
+    """A cache of the approvals and revocations in the metadata, which every signed request is checked against."""
 
     def __init__(self) -> None:
         self._records: dict[NodeId, StandingRecord] = {}
@@ -26,7 +26,7 @@ class Standings:
         self._records = {record.node_id: record for record in records}
 
     def put(self, record: StandingRecord) -> None:
-        """To be called in the step that has it written down."""
+        """Cache a record. Start the transaction that commits it with no await in between."""
         self._records[record.node_id] = record
 
     def get(self, node: NodeId) -> StandingRecord | None:
@@ -36,8 +36,9 @@ class Standings:
         return list(self._records.values())
 
     def accepts(self, node: NodeId, salt: str) -> bool:
-        """Whether a datanode's key with this salt is worth anything. One that was let in may get the secret
-        later."""
+        """Return whether a datanode's key with this salt is valid. An approved datanode may later switch to a key
+        derived from the cluster secret.
+        """
         record = self._records.get(node)
         if record is None or (record.standing is Standing.MEMBER and salt == OF_SECRET):
             return True
@@ -45,7 +46,7 @@ class Standings:
 
 
 class Waiting(NamedTuple):
-    """A datanode that asks for a key from an address."""
+    """A server that has requested a key from `address` and awaits approval."""
 
     node: NodeId
     address: str
@@ -54,13 +55,13 @@ class Waiting(NamedTuple):
 
 
 class WaitingList:
-    """In memory alone, and bounded: anybody may ask."""
+    """The servers that await approval. It is bounded and kept only in memory, because anyone can request a key."""
 
     def __init__(self) -> None:
         self._waiting: dict[tuple[NodeId, str], Waiting] = {}
 
     def ask(self, node: NodeId, address: str, now_s: float, now_ns: int) -> bool:
-        """Whether there is room for it, and it is new."""
+        """Add a server to the list, or refresh its entry. Return True if it is new and the list had space."""
         before = self._waiting.get((node, address))
         if before is not None:
             self._waiting[node, address] = before._replace(asked_s=now_s)
@@ -72,12 +73,12 @@ class WaitingList:
         return True
 
     def all(self, now_s: float) -> list[Waiting]:
-        """Those that still ask."""
+        """Drop the expired entries and return the rest."""
         self._waiting = {key: one for key, one in self._waiting.items() if now_s - one.asked_s < _WAITS_S}
         return list(self._waiting.values())
 
     def end(self, node: NodeId, address: str | None = None) -> None:
-        """It waits no more: at this address, or anywhere."""
+        """Remove a server's entry for `address`, or all of its entries if that is None."""
         self._waiting = {
             key: one
             for key, one in self._waiting.items()

@@ -1,7 +1,7 @@
-"""What the namenode knows its datanodes by, and the passes that it gives for them.
+"""Authenticates datanodes and exporters, signs requests to them, and issues the access tokens that they check.
 
-Holds no more than the keys of datanodes that have come since the process started: each is derived from the root, and
-what a datanode shows says from which salt. Which of them have shown a key at all is in the metadata (AdmittedRecord).
+Only the keys of nodes that have connected to this process are cached. Each key is derived from the root key and the
+salt in the node's signature. The metadata records which nodes have ever presented a key (AdmittedRecord).
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _APPROVED: Final = "1" * 8
 
 
 class Signed(NamedTuple):
-    """What a datanode has signed with, and `root`, the name of the root key from which that comes."""
+    """A verified signature and the key that made it. `root` names the root key from which that key is derived."""
 
     signature: Signature
     key: bytes
@@ -49,12 +49,12 @@ class Signed(NamedTuple):
 
     @property
     def is_approved(self) -> bool:
-        """Whether an operator has let it in, of which an old copy of the metadata may know nothing."""
+        """Whether the key was issued after an approval, which an old copy of the metadata may not record."""
         return self.signature.salt.startswith(_APPROVED)
 
 
 class _Process(NamedTuple):
-    """A datanode's, with the key that it knows."""
+    """One process of a datanode or exporter, and the key that it has."""
 
     node: NodeId
     salt: str
@@ -72,8 +72,9 @@ class Trust:
         *,
         has_secret: bool,
     ) -> None:
-        """`has_secret`: the root is an operator's, and datanodes have it, too. `accepts`: whether a datanode's key with
-        this salt is worth anything."""
+        """`has_secret`: the root key is the cluster secret, which the datanodes have too. `accepts` returns whether a
+        datanode's key with a given salt is still valid.
+        """
         self.root: Final = root
         self.has_secret: Final = has_secret
         self._clock = clock
@@ -82,25 +83,27 @@ class Trust:
         self._began_s = clock.wall_ns() / 1e9 - clock.monotonic_s()
         self._life = chance.randbytes(LIFE_BYTES).hex()
         self._newcomer = self._life[:8]
-        """The beginning of the salts of datanodes that the metadata did not know when this process gave them a key."""
+        """The salt prefix of keys that this process issued to datanodes that were not in the metadata."""
         self.readings: Final = ReadingKeys(root, lambda: self.now_s)
         self._heard = Heard()
         self._numbers = count(1)
         self._latest: dict[NodeId, _Process] = {}
-        """Of datanodes that have come."""
+        """The latest process of each node that has connected."""
         self._datanodes: dict[Place, _Process] = {}
-        """Whom a request reaches. Copies of a volume have the same id, and are other processes."""
+        """The datanode process at each address. Copies of a volume share an id, but are different processes."""
         self._exporters: dict[Place, _Process] = {}
-        """Apart from those: an exporter may name any address."""
+        """Kept apart from the datanodes, because an exporter can claim any address."""
 
     @property
     def now_s(self) -> float:
-        """The time by which passes expire. It does not jump with the wall clock."""
+        """The clock by which access tokens expire. It does not jump with the wall clock."""
         return self._began_s + self._clock.monotonic_s()
 
     def take_secret(self, keys: Sequence[RootKey]) -> None:
-        """The operator has given these now. Datanodes have them, too, and those of before as long as one of the two was
-        the other's successor."""
+        """Switch to the cluster secrets that were just reloaded.
+
+        Datanodes have these too, and keep the previous ones as long as one secret was the successor of the other.
+        """
         self.root.keys = tuple(keys)
         self._latest = {node: self._renewed(process) for node, process in self._latest.items()}
         self._datanodes = {place: self._renewed(process) for place, process in self._datanodes.items()}
@@ -111,22 +114,23 @@ class Trust:
             return process
         return process._replace(key=self.root.first.of_datanode(process.node, OF_SECRET))
 
-    # ----------------------------------------------------------------------------------------- what datanodes say
+    # Requests from datanodes
 
     @property
     def challenge(self) -> str:
-        """What a datanode has to know in order to sign."""
+        """The values that a datanode needs to sign a request: this process's id and the name of the root key."""
         return f"{self._life} {self.root.first.name}"
 
     def enrol(self, node: NodeId, *, is_known: bool, is_approved: bool) -> tuple[str, bytes]:
-        """A new key for a datanode, with its salt. Whether it may have one is the caller's to know. `is_known`: to the
-        metadata."""
+        """Return a new salt and key for a datanode. The caller checks that it may have one. `is_known`: the datanode is
+        in the metadata.
+        """
         mark = _APPROVED if is_approved else "" if is_known else self._newcomer
         salt = mark + self._chance.randbytes(8).hex()[len(mark) :]
         return salt, self.root.first.of_datanode(node, salt)
 
     def hear(self, text: str, message: Message) -> Signed | None:
-        """By whom a request is signed, if a datanode has made it for this process and it was not heard before."""
+        """Verify the signature `text` of a request. Return None if it is invalid, replayed or for another process."""
         signature = parse_signature(text)
         if signature is None or signature.to != self._life:
             return None
@@ -138,24 +142,22 @@ class Trust:
         return None
 
     def require_worth(self, by: Signed) -> None:
-        """Raises Unproven where the key counts for nothing any more."""
+        """Raise Unproven if the signer's key has been revoked or replaced."""
         if not self._accepts(by.node, by.signature.salt):
-            raise Unproven(
-                f"the key of datanode {by.node} is worth nothing any more: it was revoked, or has another one"
-            )
+            raise Unproven(f"the key of datanode {by.node} is no longer valid: it was revoked or replaced")
 
     def is_newcomer(self, by: Signed) -> bool:
-        """Whether it got its key since this process started, for nothing, and was unknown before."""
+        """Return whether the signer was unknown and got its key from this process without approval."""
         return by.signature.salt.startswith(self._newcomer)
 
     def met(self, url: str, by: Signed) -> None:
-        """This datanode can be asked at `url`."""
+        """Record that the signer listens at `url`, so that requests to that address are signed with its key."""
         process = _Process(by.node, by.signature.salt, by.signature.by, by.key)
         at = self._exporters if is_exporter(by.node) else self._datanodes
         self._latest[by.node] = at[place_of(url)] = self._renewed(process)
 
     def forget(self, node: NodeId) -> None:
-        """It is asked for nothing any more, and gets nothing."""
+        """Drop a node's keys, so that no more requests are signed and no more access tokens are issued for it."""
         self._latest.pop(node, None)
         self._datanodes = {place: process for place, process in self._datanodes.items() if process.node != node}
         self._exporters = {place: process for place, process in self._exporters.items() if process.node != node}
@@ -165,7 +167,7 @@ class Trust:
         return answer_mac(by.key, by.signature, body)
 
     def readings_for(self, by: Signed, known: Sequence[str] = ()) -> list[ReadingKeyBody]:
-        """All of them, unless it knows just these."""
+        """Return all read keys, encrypted for the signer, or none if `known` already names exactly these."""
         keys = self.readings.all
         if [key.name for key in keys] == list(known):
             return []
@@ -177,23 +179,23 @@ class Trust:
         ]
 
     def has_news_for(self, by: Signed, known: Sequence[str]) -> bool:
-        """Whether there are other keys than it has; it is not to wait for them."""
+        """Return whether there are new keys for the signer, in which case its heartbeat is answered at once."""
         return list(known) != [key.name for key in self.readings.all] or self.key_for(by) is not None
 
     def key_for(self, by: Signed) -> OwnKeyBody | None:
-        """A key from the first root, for a datanode that has none and cannot make it itself."""
+        """Return a key from the current root key for a datanode that has an older one and cannot derive it itself."""
         root, salt = self.root.first, by.signature.salt
         if by.root == root.name or salt == OF_SECRET:
             return None
         key = hidden(root.of_datanode(by.node, salt), by.key, f"{by.signature.mac} own".encode())
         return OwnKeyBody(root.name, salt, key.hex())
 
-    # ------------------------------------------------------------------------------------- what datanodes are asked
+    # Requests to datanodes
 
     def headers(
         self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
     ) -> dict[str, str]:
-        """What is to be shown with a request to a datanode that has the headers `given`."""
+        """Return the authentication headers to add to a request to a datanode that already has the headers `given`."""
         if routes.HEADER_PASS not in given and target.startswith(routes.BLOCKS) and method in ("GET", "HEAD"):
             return {routes.HEADER_PASS: self.reading()}
         return self._signed(self._datanodes.get((host, port)), method, target, given)
@@ -201,7 +203,7 @@ class Trust:
     def headers_for_exporter(
         self, method: str, host: str | None, port: int | None, target: str, given: Mapping[str, str]
     ) -> dict[str, str]:
-        """As `headers`. An exporter names its address itself: whatever that is, it is shown nothing of datanodes."""
+        """Like `headers`, for an exporter. It never gets a datanode's credentials, whichever address it claims."""
         return self._signed(self._exporters.get((host, port)), method, target, given)
 
     def _signed(self, process: _Process | None, method: str, target: str, given: Mapping[str, str]) -> dict[str, str]:
@@ -211,27 +213,27 @@ class Trust:
         about = routes.signed_headers(given)
         return {routes.HEADER_SIGNATURE: str(sign(process.key, unsigned, Message(method, target, about=about)))}
 
-    # --------------------------------------------------------------------------------------------------- passes
+    # Access tokens
 
     def reading(self) -> str:
-        """For all blocks, at all datanodes."""
+        """Return an access token to read any block from any datanode."""
         return passes.make_pass(self.readings.used.key, passes.BLOCKS, self.now_s)
 
     def part(self, block: BlockId, start: int, end: int) -> str:
-        """For bytes [start, end) of a block, at all datanodes."""
+        """Return an access token to read bytes [start, end) of a block from any datanode."""
         return passes.make_pass(self.readings.used.key, passes.of_part(routes.part(block, start, end)), self.now_s)
 
     def writing(self, node: NodeId, block: BlockId) -> str:
-        """For a new block at one datanode; "" where that has no key."""
+        """Return an access token to write a new block to one datanode, or "" if its key is unknown."""
         return self._pass_of(node, passes.of_write(block))
 
     def _pass_of(self, node: NodeId, what: passes.What) -> str:
-        """That this node alone accepts; "" where it has no key."""
+        """Return an access token that only `node` accepts, or "" if its key is unknown."""
         known = self._latest.get(node)
         return "" if known is None else passes.make_pass(known.key, what, self.now_s)
 
     def has_given(self, node: NodeId, what: passes.What, text: str) -> bool:
-        """Whether this is a pass that this node alone accepts, and has not expired."""
+        """Return whether `text` is an unexpired access token for `what` that was issued for `node` alone."""
         known = self._latest.get(node)
         if known is None:
             return False
@@ -242,31 +244,31 @@ class Trust:
         return True
 
     def sending(self, block: BlockId, required: int, targets: Sequence[Recipient]) -> str:
-        """For whoever has a datanode send a new block to these."""
+        """Return an access token that lets a client have a datanode forward a new block to `targets`."""
         what = passes.of_grant(block, required, [(target.node, target.url) for target in targets])
         return passes.make_pass(self.readings.used.key, what, self.now_s)
 
     def exported(self, exporter: NodeId, export: InodeId, path: bytes, user: bytes) -> str:
-        """Where a file of an export is at its exporter, with the pass for it. `user`: see Principal.numbers."""
+        """Return the signed URL path of an exported file on its exporter. For `user`, see Principal.numbers."""
         shown = self._pass_of(exporter, passes.of_exported(export, path, user))
         return routes.with_pass(routes.exported(export, path, user), shown)
 
     def export(self, exporter: NodeId, export: InodeId, user: bytes, *, writes: bool) -> str:
-        """As `exported`, for all that the export has. `writes`: and to change it."""
+        """Return the signed URL path of a whole export on its exporter. With `writes`, it also permits changes."""
         shown = self._pass_of(exporter, passes.of_export(export, user, writes=writes))
         return routes.with_pass(routes.export(export, user), shown)
 
     def file(self, attr: Attr, name: bytes, path: bytes) -> str:
-        """Where a file is at any datanode, with the pass for it. `path`: by which it was found."""
+        """Return the signed URL path of a file, valid on any datanode. `path` is the path that led to the file."""
         shown = passes.make_pass(self.readings.used.key, passes.of_file(attr.ino, attr.version), self.now_s)
         return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns), shown)
 
     def tree(self, path: bytes, within: bytes) -> str:
-        """Where a directory is, as an archive. `within`: what bounds who asks (Principal.bounds)."""
+        """Return the signed URL path of a directory's tar archive. `within` is the client's Principal.bounds."""
         shown = passes.make_pass(self.readings.used.key, passes.of_tree(path, within), self.now_s)
         return routes.with_pass(routes.tree(path, within), shown)
 
     def batch(self, within: bytes) -> str:
-        """Where many files can be read with one request; `within` as above."""
+        """Return the signed URL path for reading many files at once. `within` is the client's Principal.bounds."""
         shown = passes.make_pass(self.readings.used.key, passes.of_batch(within), self.now_s)
         return routes.with_pass(routes.batch(within), shown)

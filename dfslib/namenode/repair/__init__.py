@@ -1,1 +1,1 @@
-"""Brings every block back to its number of copies: a pure plan, and a worker that has it carried out."""
+"""Repair and rebalancing: restores each block's replica count, and keeps the disks evenly filled."""

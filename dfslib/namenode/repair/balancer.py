@@ -37,17 +37,17 @@ _BATCH_S: Final = 20.0
 _QUIET_S: Final = 3.0
 """Time for datanodes to delete dropped replicas and report their space."""
 _RETRY_S: Final = 60.0
-"""Until datanodes are tried again that failed or had nothing to move."""
+"""The delay before retrying datanodes that failed or had nothing to move."""
 _RETRY_SHARE: Final = 20
 """The pause after a fruitless search is at least this multiple of its duration."""
 _COPYING_MAX: Final = 128
 _COPYING_S: Final = 2.0
-"""Copies under way, in number and in seconds at the current rate. Repair may have to queue behind them."""
+"""The limits on running copies, by count and in seconds at the current rate. Repair may have to queue behind them."""
 _STALLED_S: Final = 120.0
 """A batch is abandoned if none of its copies ends for so long."""
 _POLL_S: Final = 0.05
 _STEP_BLOCKS: Final = 32
-"""Handled in one step of the event loop."""
+"""Blocks handled per event loop step."""
 _LIMITED: Final = (
     "no replica can move to an emptier disk: the replication policy or the failure domains rule it out, "
     "or the emptier disks refuse copies"
@@ -114,7 +114,7 @@ class Balancer:
             return "off", "DFS_BALANCE_RATE is off on the namenode"
         if reason := self._reason_to_wait():
             return "waiting", reason
-        return ("limited", _LIMITED) if self._is_limited and self._cluster == self._look() else ("moving", "")
+        return ("limited", _LIMITED) if self._is_limited and self._cluster == self._membership() else ("moving", "")
 
     def _reason_to_wait(self) -> str:
         if self._registry.awaited(self._monotonic()):
@@ -122,7 +122,7 @@ class Balancer:
         progress = self._repair.progress
         return "repair is copying blocks" if progress.waiting or progress.running else self._obstacle()
 
-    def _look(self) -> object:
+    def _membership(self) -> object:
         """Return a value that changes when a datanode joins, leaves or is drained."""
         return [(node.id, node.joins, node.domain) for node in self._registry.alive(self._monotonic())]
 
@@ -131,7 +131,7 @@ class Balancer:
         if not self._throttle.limit:
             return
         now_s = self._observe()
-        cluster = self._look()
+        cluster = self._membership()
         if cluster != self._cluster or self._reason_to_wait() or self._is_dropping():
             self._quiet_at_s = now_s + _QUIET_S
         if cluster != self._cluster:
@@ -209,7 +209,7 @@ class Balancer:
         waiting, copying = deque(moves), self._repair.moves.copying
         started: list[Move] = []
         ended, progress_s = 0, self._monotonic()
-        while (waiting or copying) and self._cluster == self._look():
+        while (waiting or copying) and self._cluster == self._membership():
             now_s = self._observe()
             if not copying or len(started) - len(copying) > ended:
                 ended, progress_s = len(started) - len(copying), now_s

@@ -1,11 +1,11 @@
-"""Looks at the blocks whose copies may be too few or too many, and makes the metadata say what is found.
+"""Scans for blocks with too few or too many replicas, and records the results in the metadata.
 
-With the indexes (namespace/holders.py) those are the blocks that are marked, since their copies or files have changed,
-and what datanodes hold that do not count, as they are dead, drained, leaving or forgotten. Until the indexes are
-complete, all blocks are looked at, as often as anything changes.
+With the indexes (namespace/holders.py), it scans only the blocks marked because their replicas or files have changed,
+and the blocks of datanodes that are dead, drained, leaving or forgotten. Until the indexes are complete, it scans all
+blocks after every change.
 
-The event loop waits for a few milliseconds at a time. A block of which one copy is left goes first: all that is on a
-datanode that does not count is read quickly for those, beside the round that looks at each block in their order.
+Each step blocks the event loop for a few milliseconds. Blocks with one replica left come first: a quick round searches
+the blocks of the absent datanodes for them, alongside the round that examines each block in order.
 
 Blocks that only lack a failure domain come last. They have their own index and round, which waits while many copies are
 queued, so that they delay neither the search for missing replicas nor their repair.
@@ -46,23 +46,23 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.repair")
 
 WAITING_MAX: Final = 5000
-"""Blocks whose copies are ordered or wait for that: it is not looked for more before datanodes have made some."""
+"""Scanning pauses while this many blocks have copies queued or running."""
 _SPREADING_MAX: Final = 256
-"""Misplaced blocks are only examined while fewer copies are queued. Repair may have to wait behind so many."""
+"""Misplaced blocks are examined only while fewer copies are queued. Repair may have to wait behind this many."""
 _STEP_S: Final = 0.003
 _STEP_BLOCKS: Final = 32
-"""Looked at in one step of the event loop: finding a place for one takes 2 µs for each datanode."""
+"""Blocks examined per event loop step. Placing one takes 2 µs per datanode."""
 _STEP_KEYS: Final = 2000
 _REST: Final = 2
-"""Times the time that a step took, between two of them."""
-_LOOK_S: Final = 1.0
-"""Until it is seen again who is there."""
+"""The pause after a step, as a multiple of its duration."""
+_SCAN_S: Final = 1.0
+"""How long a scan runs before the states of the datanodes are refreshed."""
 _FINDINGS_MAX: Final = 500
-"""In one transaction: some milliseconds of the writer's time."""
+"""Findings per transaction: a few milliseconds of the writer's time."""
 
 
 class Present(NamedTuple):
-    """Who is there now: datanodes that are not dead, all that are known, and those that reads may go to."""
+    """A snapshot of the datanodes: those that are not dead (`members`), all `known` ones, and those `alive`."""
 
     members: Mapping[NodeId, Member]
     known: Collection[NodeId]
@@ -72,9 +72,12 @@ class Present(NamedTuple):
 
 
 class Finding(NamedTuple):
-    """A block lacks no copies, its record and mark being these: `nodes` are the holders that it keeps, and `dropped`
-    those that are there and too many. `is_settled`: then it has exactly what its files ask for, `wanted` copies.
-    `shown`: who has proved that he has it; None where nobody was asked."""
+    """A proposed update for a block that has enough replicas, valid while its `record` and `mark` are unchanged.
+
+    `nodes` are the holders to keep, and `dropped` the reachable holders that are surplus. `is_settled`: the block then
+    has exactly the `wanted` replicas. `shown` are the datanodes that proved they hold it, or None if no proof was
+    requested.
+    """
 
     block: BlockId
     record: BlockRecord
@@ -106,7 +109,7 @@ class Looking:
         is_indexed: Callable[[], bool],
         prove: Callable[[Finding], None],
     ) -> None:
-        """As `Repair` has them."""
+        """See `Repair` for the arguments."""
         self._engine = engine
         self._wanted = wanted
         self._monotonic = monotonic
@@ -114,27 +117,29 @@ class Looking:
         self._is_indexed = is_indexed
         self._prove = prove
         self._marked, self._held, self._urgent, self._all = Round(), Round(), Round(), Round()
-        """Of blocks that are marked, of what datanodes hold that do not count, of that for what has one copy left, and
-        of all blocks."""
+        """The rounds over marked blocks, over the blocks of datanodes that do not count, over the same blocks for those
+        with one replica left, and over all blocks.
+        """
         self._misplaced = Round()
         self._away: set[int] = set()
-        """The datanodes whose blocks are gone through, by their numbers in the index."""
+        """The index numbers of the datanodes whose blocks are being scanned."""
         self._whole: set[int] = set()
-        """Those that do not count, and of whose blocks none lacked copies: only what marks a block, has another
-        datanode's blocks gone through, or changes who is suspect, changes that."""
+        """Datanodes that do not count, but whose blocks all had enough replicas. They need no rescan: any change marks
+        a block, causes a scan of another datanode's blocks, or changes the set of suspect datanodes.
+        """
         self._may_be_whole: set[int] = set()
-        """Those of the round that is under way, unless others are suspect than when it began."""
+        """The running round's candidates for `_whole`. Cleared if the set of suspect datanodes changes."""
         self._suspect: set[NodeId] = set()
         self._findings: list[Finding] = []
 
     def changed(self) -> None:
-        """Something happened after which blocks may lack copies, or may be given some."""
+        """Schedule new rounds, after an event that may have left blocks short or made their repair possible."""
         for one in (self._marked, self._held, self._all, self._misplaced):
             one.is_stale = True
 
     @property
     def is_under_way(self) -> bool:
-        """What changed last is not known yet in all that follows from it."""
+        """Whether the effects of the latest change are still being examined."""
         return any(one.is_stale or one.is_under_way for one in self._rounds)
 
     @property
@@ -143,7 +148,7 @@ class Looking:
 
     @property
     def tallies(self) -> list[Tally]:
-        """Of the last rounds, or of those that are under way where they have found more already."""
+        """The results of the last rounds, or of the running ones if they have already found more."""
         return [max(one.tally, one.found, key=lambda tally: tally.short) for one in self._rounds]
 
     @property
@@ -159,14 +164,14 @@ class Looking:
         order: Callable[[list[Copy], bool], None],
         delete: Callable[[Drop], None],
     ) -> None:
-        """Go on for a while, or until there is enough to do.
+        """Continue scanning for about a second, or until enough copies are queued.
 
-        `queued`: blocks whose copies are ordered, or wait. `order` is given the copies that others lack, and whether
-        these go first. `delete` is given each copy that was struck as one too many.
+        `queued` are the blocks with copies queued or running. `order` is called with new copies and whether they are
+        urgent. `delete` is called for each surplus replica that was removed from the metadata.
         """
         self._begin(present.members, len(queued))
-        until_s = self._monotonic() + _LOOK_S
-        while rounds := self._to_go_on(len(queued)):
+        until_s = self._monotonic() + _SCAN_S
+        while rounds := self._active_rounds(len(queued)):
             for one in rounds:
                 began_s = self._monotonic()
                 seen = self._engine.read(partial(self._read, one, present))
@@ -192,7 +197,7 @@ class Looking:
         await self._settle(present, delete)
 
     def plan(self, blocks: Iterable[BlockId], present: Present) -> list[Copy]:
-        """The copies that these blocks lack."""
+        """Return the copies needed to repair `blocks`."""
 
         seen = self._engine.read(partial(self._read_blocks, blocks, present))
         return make_plan([each.state for each in seen], present.members).copies
@@ -237,9 +242,9 @@ class Looking:
             for one in (self._held, self._urgent):
                 one.begin(map(keys.holdings, sorted(self._away)), now)
 
-    def _to_go_on(self, queued: int) -> list[Round]:
+    def _active_rounds(self, queued: int) -> list[Round]:
         if queued >= WAITING_MAX and self._marked.is_under_way:
-            self._end(self._marked)  # what is repaired by then is settled, and so the next one gets further
+            self._end(self._marked)  # repaired blocks leave the index, so the next round gets further
             self._marked.is_stale = True
         under_way = [one for one in (self._urgent, self._marked, self._held, self._all) if one.is_under_way]
         if queued >= WAITING_MAX:
@@ -253,12 +258,12 @@ class Looking:
         if one is self._held and not one.tally.held_back:
             self._whole |= self._may_be_whole
         for block in one.tally.examples:
-            log.error(event("block has no copy on any datanode that is there", block=format_block(block)))
+            log.error(event("block has no replica on a reachable datanode", block=format_block(block)))
         if one.tally.copies:
             log.info(event("repair planned", short=one.tally.short, copies=one.tally.copies))
 
     def _read(self, one: Round, present: Present, txn: ReadTxn) -> list[_Seen]:
-        """The next blocks of a round that have a file."""
+        """Read a round's next few blocks, skipping those that no file uses."""
         until_s = self._monotonic() + _STEP_S
         seen: list[_Seen] = []
         for key, _ in islice(one.keys(txn), _STEP_KEYS):
@@ -269,18 +274,18 @@ class Looking:
                 if one is self._urgent:
                     skipped = len(present.alive.intersection(record.nodes)) > 1
                 elif one is self._held and mark is not None:
-                    # It counts in a round of those that are marked, and the last one may be older than the mark.
+                    # The round over marked blocks counts it, but its last run may predate the mark.
                     skipped = self._marked.is_stale = True
                 else:
-                    skipped = one is self._held and self._is_elsewhere(record, keys.owner(key))
+                    skipped = one is self._held and self._was_visited(record, keys.owner(key))
                 if not skipped:
                     seen.append(_Seen(record, mark, self._state(txn, block, record, present)))
             if len(seen) >= _STEP_BLOCKS or self._monotonic() >= until_s:
                 break
         return seen
 
-    def _is_elsewhere(self, record: BlockRecord, number: int) -> bool:
-        """Whether the round has met the block before, on another datanode: each counts once."""
+    def _was_visited(self, record: BlockRecord, number: int) -> bool:
+        """Return whether this round has already counted the block under another datanode."""
         return any(other < number and other in self._away for other in map(keys.node_number, record.nodes))
 
     def _state(self, txn: ReadTxn, block: BlockId, record: BlockRecord, present: Present) -> BlockState:
@@ -299,16 +304,16 @@ class Looking:
             if is_short(state, present.members):
                 continue
             dropped = surplus.get(state.block, set())
-            given_up = dropped.union(gone(state, present.members, present.known))
-            nodes = tuple(node for node in record.nodes if node not in given_up)
-            # One that holds a datanode back keeps its mark: the round of that datanode's blocks has passed it over.
+            removed = dropped.union(gone(state, present.members, present.known))
+            nodes = tuple(node for node in record.nodes if node not in removed)
+            # A block that blocks a drain keeps its mark, because the round over that datanode's blocks skipped it.
             is_safe = has_safe_copy(state, present.members)
             is_settled = is_misplaced = False
             if is_safe and index is not None and (missing := lacking(nodes, state.wanted, index.nodes)) <= 0:
                 # The survey examines it again only when the domains differ from the index's, so both views count.
                 lacks_domain = state.block in plan.misplaced or is_crowded(nodes, state.wanted, index.domains)
                 is_settled, is_misplaced = not lacks_domain and not missing, lacks_domain and not dropped
-            if given_up or (is_settled and were_misplaced) or ((is_settled or is_misplaced) and mark is not None):
+            if removed or (is_settled and were_misplaced) or ((is_settled or is_misplaced) and mark is not None):
                 finding = Finding(state.block, record, mark, state.wanted, nodes, tuple(dropped), is_settled)
                 found.append(finding._replace(members=present.members, is_misplaced=is_misplaced))
         return found
@@ -326,8 +331,11 @@ class Looking:
 
 
 def settle(findings: Sequence[Finding], alive: frozenset[NodeId], txn: Txn) -> list[Drop]:
-    """Strike the holders that blocks do without, and have those rest that need nothing more. What has changed since it
-    was looked at stays as it is: it is marked, or is found by the next round."""
+    """Apply findings: remove unneeded holders, and unmark the blocks that need nothing more. Return the replicas to
+    delete.
+
+    A block that has changed since it was examined is skipped. It is marked, or the next round finds it.
+    """
     drops: list[Drop] = []
     for finding in findings:
         block, record = finding.block, finding.record

@@ -1,7 +1,7 @@
-"""What to copy where, and which copies are too many. Pure: the same cluster has the same plan.
+"""Plans which replicas to create and which to drop. Pure and deterministic.
 
-A copy counts while its datanode is not dead and is not being drained; a suspect one may be back in a moment.
-A block in too few failure domains gets a replica in another domain, which makes one of the old replicas surplus.
+A replica counts while its datanode is neither dead nor drained; a suspect datanode may be back in a moment. A block in
+too few failure domains gets a replica in another domain, which makes one of the old replicas surplus.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dfslib.model import REPLICATION_ALL, BlockId, NodeId
 from dfslib.namenode.blocks.placement import Candidate, is_misplaced, place
 
 PLAN_MAX: Final = 5000
-"""Copies in one plan; the worst off are in it, the rest waits for the next one."""
+"""The most copies in one plan. The most urgent are included, and the rest wait for the next plan."""
 
 
 class Member(NamedTuple):
@@ -24,11 +24,11 @@ class Member(NamedTuple):
     domain: str
     free: int
     readable: bool
-    """Alive or being drained: it can be copied from."""
+    """It is alive or being drained, so it can be the source of a copy."""
     writable: bool
-    """Alive, with space, not being drained: it can be copied to."""
+    """It is alive, has space and is not being drained, so it can be the target of a copy."""
     counts: bool
-    """Its copies count."""
+    """Its replicas count towards the replication factor."""
     used: int = 0
     """Bytes in its blocks."""
     filesystem: str = ""
@@ -36,13 +36,14 @@ class Member(NamedTuple):
 
     @property
     def is_safe(self) -> bool:
-        """Its copies count, and can be read now."""
+        """Whether its replicas count and can be read now."""
         return self.counts and self.readable
 
 
 class BlockState(NamedTuple):
-    """A block in use. `wanted` is a number of copies or REPLICATION_ALL. `crc32c`: of its bytes.
-    `source`: the holder from which rebalancing is moving it."""
+    """A block in use. `wanted` is a number of replicas or REPLICATION_ALL. `crc32c` is the checksum of its bytes.
+    `source` is the holder from which rebalancing is moving it.
+    """
 
     block: BlockId
     size: int
@@ -53,8 +54,11 @@ class BlockState(NamedTuple):
 
 
 class Copy(NamedTuple):
-    """Bring `block` from one of `sources` to `target`. Sorts by urgency: the fewest good copies first.
-    `only_spreads`: the block has enough replicas, and this one adds a failure domain."""
+    """An order to copy `block` from one of `sources` to `target`.
+
+    Orders sort by urgency, fewest readable replicas (`copies`) first. `only_spreads`: the block has enough replicas,
+    and this one adds a failure domain.
+    """
 
     copies: int
     block: BlockId
@@ -66,17 +70,18 @@ class Copy(NamedTuple):
 
 
 class Drop(NamedTuple):
-    """A copy too many."""
+    """A surplus replica to delete."""
 
     block: BlockId
     node: NodeId
 
 
 class Plan(NamedTuple):
-    """`copies` most urgent first. `short`: blocks that lack copies. `lost`: blocks with no readable copy.
+    """A repair plan, with the most urgent `copies` first.
 
-    `held_back`: for each datanode, its blocks that lack copies, or have none that counts and can be read: with
-    none, it can go. `misplaced`: blocks with enough replicas in too few failure domains.
+    `short` counts under-replicated blocks. `lost` lists the blocks with no readable replica, and `misplaced` those with
+    enough replicas in too few failure domains. `held_back` counts each datanode's blocks that are under-replicated or
+    have no safe replica; a datanode with none can be removed.
     """
 
     copies: list[Copy]
@@ -88,7 +93,7 @@ class Plan(NamedTuple):
 
 
 def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) -> Plan:
-    """The plan for these blocks on these datanodes; sizes and free space are taken as they are now."""
+    """Plan the copies and drops for `blocks`, given the current state and free space of the datanodes."""
     urgent: list[tuple[int, int, Copy]] = []  # a heap with the least urgent on top
     drops: list[Drop] = []
     lost: list[BlockId] = []
@@ -126,19 +131,21 @@ def make_plan(blocks: Iterable[BlockState], members: Mapping[NodeId, Member]) ->
 
 
 def is_short(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
-    """Whether the block lacks copies."""
+    """Return whether the block is under-replicated."""
     counted = [node for node in state.holders if node in members and members[node].counts]
     return _missing(state, counted, members) > 0
 
 
 def has_safe_copy(state: BlockState, members: Mapping[NodeId, Member]) -> bool:
-    """Whether the block has one that counts and can be read."""
+    """Return whether the block has a replica that counts and can be read."""
     return any(node in members and members[node].is_safe for node in state.holders)
 
 
 def gone(state: BlockState, members: Mapping[NodeId, Member], known: Container[NodeId]) -> list[NodeId]:
-    """The holders that a block can do without: there are copies enough where they can be read, and these are dead, or
-    none of the `known` datanodes. One that comes back tells what it has."""
+    """Return the dead or unknown holders that can be removed from a block that has enough readable replicas.
+
+    Under REPLICATION_ALL, only holders that are not `known` are removed. One that returns reports its blocks again.
+    """
     live = sum(1 for node in state.holders if node in members and members[node].is_safe)
     if state.wanted == REPLICATION_ALL:
         return [node for node in state.holders if node not in known] if live and not is_short(state, members) else []
@@ -146,7 +153,7 @@ def gone(state: BlockState, members: Mapping[NodeId, Member], known: Container[N
 
 
 def _missing(state: BlockState, counted: Sequence[NodeId], members: Mapping[NodeId, Member]) -> int:
-    """Copies to be made; below 0, copies too many."""
+    """Return the number of replicas to create; negative if there are too many."""
     if state.wanted != REPLICATION_ALL:
         return state.wanted - len(counted)
     return sum(1 for member in members.values() if member.writable and member.node not in state.holders)

@@ -1,8 +1,7 @@
-"""How repair goes through blocks, a few at a time, and what it has found there. No I/O of its own.
+"""The state of repair's incremental scans, and their results. No I/O.
 
-A round goes through ranges of keys that each end with a block: an index, a part of one, or all blocks. What changes
-meanwhile does not have it begin anew, or a cluster with many changes would never get to its end; it has another one
-follow.
+A round scans ranges of keys that end in a block id: an index, part of one, or all blocks. A change during a round does
+not restart it, or a busy cluster would never finish one. It schedules another round instead.
 """
 
 from __future__ import annotations
@@ -16,15 +15,16 @@ from dfslib.namenode.metadata.engine import ReadTxn, prefix_end
 from dfslib.namenode.repair.planner import Plan
 
 _AGAIN_S: Final = 60.0
-"""After so long another round follows also where nobody has told of a change."""
+"""A new round starts after this long even if no change was reported."""
 _SHARE: Final = 10
-"""No round follows before this many times the time that the last one took."""
+"""The minimum pause between rounds, as a multiple of the time that the last one took."""
 _LOST_KEPT: Final = 10
 
 
 class Tally:
-    """`short`: blocks that lack copies; `lost`: those of them without a copy that can be read, and `examples` of these.
-    `held_back`, `misplaced`: as in a plan."""
+    """The results of a round. `short` counts under-replicated blocks, `lost` those without a readable replica, and
+    `examples` lists a few lost ones. For `held_back` and `misplaced`, see `Plan`.
+    """
 
     def __init__(self) -> None:
         self.short = self.lost = self.copies = self.misplaced = 0
@@ -41,8 +41,9 @@ class Tally:
 
 
 class Round:
-    """`is_stale`: something has changed since it began. `found`: by the one that is under way; `tally`: by the last one
-    that came to its end."""
+    """A resumable scan over blocks. `is_stale`: something has changed since it began. `found` has the results of the
+    running round, and `tally` those of the last finished one.
+    """
 
     def __init__(self) -> None:
         self.is_stale = True
@@ -54,20 +55,20 @@ class Round:
         self._spent_s = 0.0
 
     def is_due(self, now_s: float) -> bool:
-        """Whether the next one may begin, and there is a reason to."""
+        """Return whether a new round is both needed and allowed to start."""
         if self.is_under_way or now_s < self._next_s:
             return False
         return self.is_stale or now_s - self._began_s > _AGAIN_S
 
     def begin(self, prefixes: Iterable[bytes], now_s: float) -> None:
-        """Go through the keys that begin with the first of these, then through those of the next."""
+        """Start a round over the keys with these prefixes, in the given order."""
         self._prefixes, self._after = deque(prefixes), b""
         self.is_under_way, self.is_stale = True, False
         self.found = Tally()
         self._began_s, self._spent_s = now_s, 0.0
 
     def leave_out(self, prefixes: Iterable[bytes]) -> None:
-        """Of what it was to go through."""
+        """Remove key prefixes from the running round."""
         for prefix in prefixes:
             if prefix in self._prefixes:
                 if prefix == self._prefixes[0]:
@@ -75,7 +76,7 @@ class Round:
                 self._prefixes.remove(prefix)
 
     def keys(self, txn: ReadTxn) -> Iterator[tuple[bytes, bytes]]:
-        """The next ones. Whoever stops has gone through those that he was given."""
+        """Yield the round's next keys. If the caller stops early, the next call resumes after the last key yielded."""
         while self._prefixes:
             prefix = self._prefixes[0]
             for key, value in txn.scan(max(self._after + b"\0", prefix), prefix_end(prefix)):

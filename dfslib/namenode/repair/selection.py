@@ -17,7 +17,7 @@ from dfslib.namenode.repair.moves import Move
 from dfslib.namenode.repair.planner import BlockState
 
 _MOVES_MAX: Final = 2000
-"""In one batch."""
+"""The most moves in one batch."""
 _MISSES_MAX: Final = 20_000
 """A source is given up after so many unmovable blocks in a row. The next search continues after them."""
 _STEP_BLOCKS: Final = 100

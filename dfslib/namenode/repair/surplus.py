@@ -1,10 +1,10 @@
-"""Gives up copies that are too many, once those who are to keep the block have proved that they have it.
+"""Drops surplus replicas, once the remaining holders have proved that they have the block.
 
-All who are said to have a block prove a range of it that nobody could foresee. A copy goes only where its own datanode
-gives the same proof as enough others: so no good copy goes for one that is not there, however many datanodes say that
-they have it. Whoever gives none, or another one, has his whole copy read and compared with the block's checksum; what
-is not there, or not right, is struck as any damaged copy is. A wrong copy that passes its datanode's checks would be
-reported again, and be in the way of a right one: it is deleted where another one was just read, is right and stays.
+Every listed holder returns a proof over an unpredictable range. A replica is dropped only if its own proof matches
+those of enough others, so a good replica is never dropped for a missing one, however many datanodes claim to have it.
+If a proof is absent or differs, the whole replica is read and compared with the block's checksum, and a missing or
+wrong one is removed from the metadata like any damaged replica. A wrong replica that passes its datanode's own checks
+would be reported again and block a good one, so it is deleted if another replica was just verified and stays.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ from dfslib.wire.reads import BlockRange
 log = logging.getLogger("dfs.repair")
 
 _WAITING_MAX: Final = 5000
-"""What is not taken now is found again."""
+"""The most queued findings. Those turned away are found again later."""
 _REST: Final = 1
-"""Times the time that a batch took, before the next one: disks have half of their time for others at least."""
-_REST_OF_SILENT_S: Final = 30.0
-_AGAIN_S: Final = 60.0
-"""Until a block is asked for again of which nothing could go."""
+"""The pause after a batch, as a multiple of its duration. It leaves the disks at least half of their time."""
+_SILENT_BACKOFF_S: Final = 30.0
+_RETRY_S: Final = 60.0
+"""The delay before retrying a block of which no replica could be dropped."""
 _EXAMINED_MAX: Final = 100
-"""Copies that are read in one round, one after the other. Those of one block are not parted."""
+"""The most replicas read in full per round, one at a time. A block's replicas are all read in the same round."""
 _EXAMINED_BYTES: Final = 256 << 20
 
 HasBlock = Callable[[str, BlockId, int, int], Awaitable[bool | None]]
-"""As transfer.proofs.has_block."""
+"""transfer.proofs.has_block, bound to a session."""
 
 
 class Verdict(NamedTuple):
-    """Who has proved that he has a block, whose copies may go, and who is doubted."""
+    """The holders of a block that proved they have it (`shown`), that may drop it, and that are `doubted`."""
 
     shown: frozenset[NodeId]
     dropped: tuple[NodeId, ...]
@@ -54,8 +54,11 @@ class Verdict(NamedTuple):
 
 
 def judge(proofs: Mapping[NodeId, str], dropped: Collection[NodeId], wanted: int) -> Verdict:
-    """`proofs`: by those who were asked, empty where there is none. `dropped`: whose copies are to go, if that leaves
-    `wanted`. Where proofs differ nobody knows whose is right, and nothing goes."""
+    """Decide which of the replicas in `dropped` may be deleted while `wanted` proved ones remain.
+
+    `proofs` has each holder's proof, or "" if it gave none. If proofs differ, it is unknown which is right, so nothing
+    is dropped.
+    """
     shown = frozenset(node for node, proof in proofs.items() if proof)
     if len({proofs[node] for node in shown}) > 1:
         return Verdict(frozenset(), (), tuple(proofs))
@@ -77,7 +80,7 @@ class Surplus:
         *,
         on_bad: Callable[[NodeId, BlockId], Awaitable[None]],
     ) -> None:
-        """`urls`: of the datanodes that are alive. `on_bad` is told of copies that are not there, or not right."""
+        """`urls` returns the URLs of the live datanodes. `on_bad` is called for each missing or corrupt replica."""
         self._engine = engine
         self._orders = orders
         self._urls = urls
@@ -91,24 +94,24 @@ class Surplus:
         self._overflow_s = float("-inf")
         """When a finding was last turned away. A later round finds it again."""
         self._silent_until_s: dict[NodeId, float] = {}
-        self._rests_until_s: dict[BlockId, float] = {}
+        self._retry_at_s: dict[BlockId, float] = {}
 
     @property
     def is_busy(self) -> bool:
         """Whether surplus replicas are waiting to be verified or dropped."""
-        return self._is_deciding or bool(self._waiting) or self._monotonic() - self._overflow_s < 2 * _AGAIN_S
+        return self._is_deciding or bool(self._waiting) or self._monotonic() - self._overflow_s < 2 * _RETRY_S
 
     def take(self, finding: Finding) -> None:
-        """Have it proved that a block has copies to spare."""
+        """Queue a block with surplus replicas for verification."""
         if len(self._waiting) >= _WAITING_MAX:
             self._overflow_s = self._monotonic()
-        elif finding.block not in self._rests_until_s:
+        elif finding.block not in self._retry_at_s:
             self._waiting[finding.block] = finding
 
     async def run_once(self) -> None:
-        """Decide on all that waits."""
+        """Verify all queued blocks, and drop their surplus replicas."""
         now_s = self._monotonic()
-        self._rests_until_s = {block: until_s for block, until_s in self._rests_until_s.items() if until_s > now_s}
+        self._retry_at_s = {block: until_s for block, until_s in self._retry_at_s.items() if until_s > now_s}
         while self._waiting:
             began_s = self._monotonic()
             self._is_deciding = True
@@ -125,15 +128,15 @@ class Surplus:
         for finding, given in zip(findings, proofs, strict=True):
             verdict = judge(given, finding.dropped, finding.wanted)
             if verdict.dropped:
-                # Holders that were dead stay for the next round: one may have come back and reported meanwhile, and
-                # nothing would tell of its copy again.
+                # Dead holders stay until the next round. One may have returned and sent its report meanwhile, and
+                # nothing would report its replica again.
                 nodes = tuple(node for node in finding.record.nodes if node not in verdict.dropped)
                 is_settled = finding.is_settled and nodes == finding.nodes
                 proved.append(
                     finding._replace(nodes=nodes, dropped=verdict.dropped, shown=verdict.shown, is_settled=is_settled)
                 )
             else:
-                self._rests_until_s[finding.block] = self._monotonic() + _AGAIN_S
+                self._retry_at_s[finding.block] = self._monotonic() + _RETRY_S
             if verdict.doubted:
                 doubted.append((finding, verdict.doubted))
         if proved:
@@ -143,9 +146,9 @@ class Surplus:
         await self._examine_some(doubted)
 
     async def _prove(self, findings: Sequence[Finding]) -> list[dict[NodeId, str]]:
-        """What each of those that are said to have a block, and are there, proves of it."""
+        """Collect each block's proofs from its live holders. A holder that gives none maps to the empty string."""
         nonce, urls = self._chance.randbytes(NONCE_BYTES), self._urls()
-        ranges = [self._some_of(finding) for finding in findings]
+        ranges = [self._random_range(finding) for finding in findings]
         proofs = [{node: "" for node in finding.record.nodes if node in urls} for finding in findings]
         asked: dict[NodeId, list[int]] = {}
         for number, nodes in enumerate(proofs):
@@ -160,7 +163,7 @@ class Surplus:
                 proofs[number][node] = proof
         return proofs
 
-    def _some_of(self, finding: Finding) -> BlockRange:
+    def _random_range(self, finding: Finding) -> BlockRange:
         size = finding.record.size
         length = min(size, RANGE_BYTES)
         start = self._chance.randrange(size - length + 1)
@@ -172,8 +175,8 @@ class Surplus:
     async def _ask_one(self, node: NodeId, url: str, nonce: bytes, ranges: Sequence[BlockRange]) -> list[str]:
         answer = await self._ask(url, nonce, ranges)
         if answer is None:
-            self._silent_until_s[node] = self._monotonic() + _REST_OF_SILENT_S
-            log.warning(event("datanode does not prove that it has its blocks", node=node, url=url))
+            self._silent_until_s[node] = self._monotonic() + _SILENT_BACKOFF_S
+            log.warning(event("datanode returned no proofs for its blocks", node=node, url=url))
             return [""] * len(ranges)
         return answer
 
@@ -183,23 +186,23 @@ class Surplus:
             if left > 0 and left_bytes > 0:
                 await self._examine(finding.block, finding.record, nodes)
             else:
-                self._rests_until_s.pop(finding.block, None)  # its turn comes with the next round
+                self._retry_at_s.pop(finding.block, None)  # examined in the next round
             left, left_bytes = left - len(nodes), left_bytes - len(nodes) * finding.record.size
 
     async def _examine(self, block: BlockId, record: BlockRecord, nodes: Sequence[NodeId]) -> None:
-        """Read whole copies: who gave no proof, or another one than others, may have none."""
+        """Verify in full the replicas whose proof was absent or different, and remove the missing or corrupt ones."""
         is_right: dict[NodeId, bool | None] = {}
         for node in nodes:
             if (url := self._urls().get(node)) is not None:
                 is_right[node] = await self._has_block(url, block, record.size, record.crc32c)
         for node in is_right:
             if is_right[node] is False and self._is_holder(node, block):
-                log.warning(event("datanode lacks what it has told of", node=node, block=format_block(block)))
+                log.warning(event("reported replica is missing or corrupt", node=node, block=format_block(block)))
                 await self._on_bad(node, block)
                 if any(is_right[other] and self._is_holder(other, block) for other in is_right):
-                    self._orders.delete([block], [node])  # else it may be the best copy that there is
-                self._rests_until_s.pop(block, None)  # the others' copies may be looked at anew
+                    self._orders.delete([block], [node])  # only then: otherwise it may be the best replica left
+                self._retry_at_s.pop(block, None)  # the other replicas may be examined again now
 
     def _is_holder(self, node: NodeId, block: BlockId) -> bool:
-        """As the metadata says now: since the block was looked at, the datanode may have been told to delete it."""
+        """Return whether the metadata still lists `node` as a holder. Its replica may have been dropped meanwhile."""
         return self._engine.read(lambda txn: holders.is_holder(txn, node, block))

@@ -1,9 +1,8 @@
-"""Looks at every block when something has changed that concerns all of them, and makes the indexes of blocks where a
-release that keeps none has written last.
+"""Examines all blocks after a change that affects them all, and builds the block indexes if they are missing or stale.
 
-That is so after a start with another `DFS_REPLICATION`, and when a datanode comes that is new: what is to be on all of
-them has no copy there. It is also so when datanodes are grouped into other failure domains. Whatever else changes the
-copies of a block marks it by itself (namespace/holders.py). A survey goes on where it was when its process ended.
+Such changes are a new `DFS_REPLICATION`, a new datanode (which lacks the blocks replicated to all), and a new grouping
+into failure domains. Any other change to a block's replicas marks that block directly (namespace/holders.py). The
+indexes are stale if a release without them wrote last. A survey resumes where it stopped after a restart.
 """
 
 from __future__ import annotations
@@ -30,13 +29,13 @@ log = logging.getLogger("dfs.repair")
 
 _STEP_BLOCKS: Final = 400
 _STEP_KEYS: Final = 4000
-"""Of an index, in one transaction: some 10 ms of the writer's time, as the blocks take, and others wait for it."""
+"""Index keys per transaction. Like _STEP_BLOCKS blocks, they take about 10 ms, during which other writes wait."""
 _STEP_S: Final = 0.02
-"""Where they take longer: a block may be of a thousand small files."""
+"""A step ends early after this time. One block may hold a thousand small files."""
 _REST_S: Final = 0.01
-"""Between two steps: half of the time is for others."""
+"""The pause between steps, which leaves about half of the time to other writes."""
 _RECOPIED_CHUNKS: Final = 16
-"""Of a file, in one step: a chunk has one extent, unless it was written in pieces."""
+"""Chunks of one file per step. A chunk has one extent unless it was written in pieces."""
 
 
 class Survey:
@@ -48,18 +47,19 @@ class Survey:
         on_marked: Callable[[], None],
         domains: Callable[[], Mapping[NodeId, str]] = dict,
     ) -> None:
-        """`replication`: of files that ask for nothing of their own. `on_marked` is called when there are blocks for
-        repair to look at. `domains` returns the failure domain of each datanode that counts."""
+        """`replication` is the default replication factor. `on_marked` is called when blocks have been marked for
+        repair. `domains` returns the failure domain of each datanode that counts.
+        """
         self._domains = domains
         self._engine = engine
         self._replication = replication
         self._monotonic = monotonic
         self._on_marked = on_marked
         self.is_kept = False
-        """Whether the index of what datanodes hold is complete. It stays so."""
+        """Whether the per-datanode block index is complete. Once True, it stays True."""
 
     async def run_once(self) -> None:
-        """Do all that there is to do, a few milliseconds at a time."""
+        """Do all pending survey work, a few milliseconds at a time."""
         index = self._engine.read(records.get_index)
         if index is None or index.run != self._engine.run:
             before = _run_before(self._engine.history, self._engine.run)
@@ -70,7 +70,7 @@ class Survey:
             await asyncio.sleep(0)
         groups = group(self._domains())
         if self._engine.read(partial(self._is_due, groups)) and await self._engine.transact(partial(self._aim, groups)):
-            await self._look_at_all()
+            await self._survey_all()
 
     def _is_due(self, groups: Groups, txn: ReadTxn) -> bool:
         index = records.get_index(txn)
@@ -91,10 +91,10 @@ class Survey:
             records.put_index(txn, aimed)
         return after is not None
 
-    async def _look_at_all(self) -> None:
+    async def _survey_all(self) -> None:
         began_s, keys_seen = self._monotonic(), 0
         while True:
-            seen = await self._engine.transact(self._look_on)
+            seen = await self._engine.transact(self._step)
             keys_seen += seen
             if not seen:
                 break
@@ -102,19 +102,19 @@ class Survey:
         self.is_kept = True
         self._on_marked()
         seconds = round(self._monotonic() - began_s, 1)
-        log.info(event("all blocks looked at", keys=keys_seen, seconds=seconds))
+        log.info(event("block survey finished", keys=keys_seen, seconds=seconds))
 
-    def _look_on(self, txn: Txn) -> int:
-        """How many keys were looked at; none where that was all."""
+    def _step(self, txn: Txn) -> int:
+        """Survey the next keys and return how many there were. 0 means that the survey is complete."""
         index = records.get_index(txn)
         if index is None or index.after is None:
             return 0
         until_s = self._monotonic() + _STEP_S
         seen, last = 0, index.after
-        for key, value in islice(_behind(txn, last, with_indexes=not index.is_kept), _STEP_KEYS):
+        for key, value in islice(_keys_after(txn, last, with_indexes=not index.is_kept), _STEP_KEYS):
             if is_block := key.startswith(keys.BLOCKS):
-                _look_at(txn, key, value, index)
-            elif not _is_right(txn, key):
+                _survey_block(txn, key, value, index)
+            elif not _is_valid_index_key(txn, key):
                 txn.delete(key)
             seen, last = seen + 1, bytes(key)
             if (is_block and seen >= _STEP_BLOCKS) or self._monotonic() >= until_s:
@@ -124,16 +124,16 @@ class Survey:
 
 
 def _run_before(history: History, run: bytes) -> bytes | None:
-    """The run of a store that came before this one."""
+    """Return the id of the store's timeline before `run`, or None if there was none."""
     return next((one.id for one in reversed(history.runs) if one.id != run), None)
 
 
 def _adopt(run: bytes, before: bytes | None, replication: int, txn: Txn) -> IndexRecord:
-    """Go on with the indexes as the run before has left them, or begin them: what it did not keep is wrong."""
+    """Take over the indexes if the previous timeline maintained them. Otherwise they are stale, so start a rebuild."""
     index = records.get_index(txn)
     if index is None or index.run not in (run, before):
         index = IndexRecord(run, is_kept=False, replication=replication, nodes=_nodes(txn))
-        log.info(event("index of blocks begins", action="repair looks at all blocks until it is there"))
+        log.info(event("building the block index", action="repair scans all blocks until it is complete"))
     index = replace(index, run=run)
     records.put_index(txn, index)
     return index
@@ -143,13 +143,13 @@ def _nodes(txn: ReadTxn) -> tuple[NodeId, ...]:
     return tuple(node.node_id for node in records.scan_nodes(txn) if not node.drained)
 
 
-def _behind(txn: ReadTxn, last: bytes, *, with_indexes: bool) -> chain[tuple[bytes, bytes]]:
-    """Blocks, and then the keys of the indexes, that come after the key `last`."""
+def _keys_after(txn: ReadTxn, last: bytes, *, with_indexes: bool) -> chain[tuple[bytes, bytes]]:
+    """Scan the block records, and optionally the index keys, that sort after the key `last`."""
     prefixes = (keys.BLOCKS, keys.HOLDINGS, keys.MISPLACED, keys.UNSETTLED) if with_indexes else (keys.BLOCKS,)
     return chain.from_iterable(txn.scan(max(last + b"\0", prefix), prefix_end(prefix)) for prefix in prefixes)
 
 
-def _look_at(txn: Txn, key: bytes, value: bytes, index: IndexRecord) -> None:
+def _survey_block(txn: Txn, key: bytes, value: bytes, index: IndexRecord) -> None:
     block, record = keys.block_of(key), records.decode_block(value)
     for node in record.nodes:
         holding = keys.holding(keys.node_number(node), block)
@@ -161,8 +161,8 @@ def _look_at(txn: Txn, key: bytes, value: bytes, index: IndexRecord) -> None:
             holders.look_at(txn, block, record)
 
 
-def _is_right(txn: ReadTxn, key: bytes) -> bool:
-    """Of a key of an index."""
+def _is_valid_index_key(txn: ReadTxn, key: bytes) -> bool:
+    """Return whether an index key agrees with its block's record."""
     record = records.find_block(txn, keys.last_number(key))
     if record is None:
         return False
@@ -174,7 +174,7 @@ def _is_right(txn: ReadTxn, key: bytes) -> bool:
 
 
 def _mark_recopied(txn: Txn) -> bool:
-    """Mark some blocks of a file that has come to ask for other copies; whether there was one."""
+    """Mark the next few blocks of a file whose replication has changed. Return False if there is no such file."""
     found = next(records.scan_state(txn, keys.RECOPIED), None)
     if found is None:
         return False

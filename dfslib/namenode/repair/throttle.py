@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 _SHARE_MIN: Final = 1 / 8
-"""Of the limit. A busy cluster needs its new disk too."""
+"""The fraction of the limit that rebalancing always gets. A busy cluster needs its new disk too."""
 _WINDOW_S: Final = 2.0
 """Datanodes report their traffic about once a second."""
 _BURST_S: Final = 1.0

@@ -1,7 +1,7 @@
-"""Has missing copies made: gives orders to datanodes, and enters what they report.
+"""Carries out repair: orders datanodes to copy blocks, and records their results.
 
-Which blocks lack copies is looked for anew (looking.py) when something changed, as when a datanode came, went or
-reported damage, and every minute. What is running is bounded, and is tried again when nothing comes of it.
+Blocks are rescanned (looking.py) every minute and after each change, as when a datanode joins, leaves or reports
+damage. The number of running copies is bounded, and those that time out are retried.
 """
 
 from __future__ import annotations
@@ -28,16 +28,17 @@ log = logging.getLogger("dfs.repair")
 
 _RUNNING_BYTES: Final = 256 << 20
 _RUNNING_BLOCKS: Final = 256
-"""Copies under way to one datanode: enough to keep it busy between two heartbeats, few enough to change one's mind."""
+"""The limits on running copies per datanode: enough to keep it busy between heartbeats, and few enough to replan."""
 _GIVE_UP_S: Final = 600.0
-"""A copy that nothing was heard of for so long is ordered again: a full block at 100 KB/s."""
+"""A copy without a result for this long is ordered again. This allows for a full block at 100 KB/s."""
 _LATE_S: Final = 10.0
-"""Where somebody waits for a copy, another datanode is asked for it after so long."""
+"""If an fsync waits for a copy, another datanode is ordered to make it after this long."""
 
 
 class Progress(NamedTuple):
-    """For the status. `short`: blocks that lacked copies when they were looked at last. `misplaced`: blocks with
-    enough replicas in too few failure domains."""
+    """Repair's counters for the status. `short`: blocks that were under-replicated at the last scan. `misplaced`:
+    blocks with enough replicas in too few failure domains.
+    """
 
     short: int
     lost: int
@@ -48,7 +49,7 @@ class Progress(NamedTuple):
 
 
 class _Running(NamedTuple):
-    """An order that a datanode was given: when, and of how many bytes."""
+    """A copy order that was sent to a datanode, with its time and size in bytes."""
 
     since_s: float
     size: int
@@ -68,10 +69,11 @@ class Repair:
         prove: Callable[[Finding], None] = lambda finding: None,
         sent_to: Callable[[NodeId], int] = lambda node: 0,
     ) -> None:
-        """`wanted` gives a block's number of copies, or REPLICATION_ALL. `is_held`: no copy is to be deleted now, not
-        even a surplus one. `is_indexed`: the indexes of blocks are complete, and stay so. `prove` takes what says that
-        a block has too many copies, and drops them once the others are proved. `sent_to`: how many
-        blocks in flight go to a datanode."""
+        """`wanted` returns a block's replication factor, or REPLICATION_ALL. While `is_held` returns True, no replica
+        is deleted, not even a surplus one. `is_indexed` returns whether the block indexes are complete. `prove` takes a
+        finding of surplus replicas, and drops them once the others are verified. `sent_to` counts the blocks in flight
+        to a datanode.
+        """
         self._sent_to = sent_to
         self._engine = engine
         self._registry = registry
@@ -80,11 +82,11 @@ class Repair:
         self._looking = Looking(engine, wanted, monotonic, is_held, is_indexed, prove)
         self._waiting: dict[NodeId, deque[Copy]] = {}
         self._running: dict[NodeId, dict[BlockId, _Running]] = {}
-        self._again: set[BlockId] = set()
-        """Blocks whose copies were ordered or waited, and will not be made as they were planned."""
+        self._to_replan: set[BlockId] = set()
+        """Blocks whose queued or running copies failed or were withdrawn, and must be planned again."""
         self._members: dict[NodeId, tuple[NodeState, bool, str]] = {}
         self._has_ordered = False
-        """Since it was looked last whether that is all."""
+        """Whether copies were ordered since the last check for remaining work."""
         self._is_repairing = False
         """The same, for copies of blocks with too few replicas."""
         self._done = 0
@@ -104,23 +106,24 @@ class Repair:
         return self._looking.is_under_way or self._is_repairing
 
     def held_back(self, node: NodeId) -> int | None:
-        """Blocks of this datanode that lack copies elsewhere, or are in flight; None while that is not known."""
+        """Return how many of a datanode's blocks are in flight or lack replicas elsewhere, or None during a scan."""
         if self._looking.is_under_way:
             return None
         return self._sent_to(node) + sum(tally.held_back[node] for tally in self._looking.tallies)
 
     def is_busy(self, node: NodeId) -> bool:
-        """Whether copies to this datanode are under way: what it says of them is waited for."""
+        """Return whether a datanode has running copies whose results are awaited."""
         return bool(self._running.get(node)) or self.moves.is_copying_to(node)
 
     def changed(self) -> None:
-        """Something happened after which blocks may lack copies."""
+        """Schedule a scan, after an event that may have left blocks under-replicated."""
         self._looking.changed()
 
     def joined(self, node: NodeId) -> None:
-        """A datanode comes anew, maybe since an answer did not reach it: nobody knows which orders it has. Each one may
-        be given twice."""
-        self._again.update(self._running.pop(node, {}))
+        """Replan the copies of a datanode that has rejoined. It may have missed a response, so its orders are unknown.
+        Repeating an order is harmless.
+        """
+        self._to_replan.update(self._running.pop(node, {}))
         self.moves.ended(node, list(self.moves.copying))
 
     def members(self) -> Mapping[NodeId, Member]:
@@ -138,8 +141,11 @@ class Repair:
         self._looking.drop_surplus(blocks, self._present(self._monotonic()))
 
     def make_up(self, blocks: Mapping[BlockId, int], without: Collection[NodeId]) -> None:
-        """Have blocks copied now until so many datanodes have them, not counting those of `without`: they are there,
-        and somebody waits for them in vain. What is too many when they are back is given up then."""
+        """Urgently copy each of `blocks` up to its given number of replicas, for an fsync that is waiting.
+
+        Replicas on the datanodes in `without`, which are not syncing, do not count. Any surplus is dropped after they
+        recover.
+        """
         now = self._monotonic()
         avoided = set(without)
         ordered = self._put_first(blocks, avoided)
@@ -160,7 +166,7 @@ class Repair:
         self._dispatch(now)
 
     def _put_first(self, blocks: Collection[BlockId], without: Collection[NodeId]) -> set[BlockId]:
-        """Have copies that wait go before all others, but for those to `without`. Returns of which blocks there are."""
+        """Move the queued copies of `blocks` to the front, except those to `without`. Return the blocks moved."""
         found: set[BlockId] = set()
         for target, waiting in self._waiting.items():
             if target not in without and (urgent := [copy for copy in waiting if copy.block in blocks]):
@@ -169,7 +175,7 @@ class Repair:
         return found
 
     async def run_once(self) -> None:
-        """Look who is there and what lacks copies, and give the orders that datanodes have room for."""
+        """Refresh the datanodes' states, scan for missing replicas, and send as many orders as the limits allow."""
         now = self._monotonic()
         members = {
             node.id: (self._registry.state(node, now), self._registry.is_writable(node, now), node.domain)
@@ -178,25 +184,26 @@ class Repair:
         if members != self._members:
             self._members = members
             self.changed()
-            self._take_back(node for node, (state, *_) in members.items() if state is not NodeState.ALIVE)
+            self._withdraw_orders(node for node, (state, *_) in members.items() if state is not NodeState.ALIVE)
         for running in self._running.values():
             for block in [block for block, order in running.items() if now - order.since_s > _GIVE_UP_S]:
                 del running[block]
-                self._again.add(block)
+                self._to_replan.add(block)
         present = self._present(now)
-        if self._again:
-            again, self._again = self._again, set()
+        if self._to_replan:
+            again, self._to_replan = self._to_replan, set()
             self._order(self._looking.plan(again, present))
         queued = {copy.block for waiting in self._waiting.values() for copy in waiting}
         queued.update(block for running in self._running.values() for block in running)
         if (self._has_ordered and not queued) or (self._is_repairing and self._only_spreads()):
             self._has_ordered, self._is_repairing = bool(queued), False
-            self.changed()  # whether these were all
+            self.changed()  # scan again for anything left
         try:
             await self._looking.look(present, queued, self._order_and_dispatch, self._delete)
         finally:
             for node in self._registry.all():
-                if node.id not in present.members:  # it was dead or unknown: its copies may be struck behind its report
+                # dead or unknown during the scan, which may have undone its block report
+                if node.id not in present.members:
                     self._registry.gave_up(node.id)
         self._dispatch(self._monotonic())
 
@@ -207,20 +214,20 @@ class Repair:
         return all(are_waiting) and all(are_running)
 
     async def outcome(self, node: NodeId, copied: Sequence[int], failed: Sequence[int], bad: Sequence[int]) -> None:
-        """What a datanode says of its orders, and of copies it found damaged. May be told twice."""
+        """Record the copies that a datanode finished or failed, and the replicas that it found damaged. Idempotent."""
         if not (copied or failed or bad):
             return
-        unused = await self._engine.transact(lambda txn: _enter(txn, node, copied, bad))
+        unused = await self._engine.transact(lambda txn: _record_outcome(txn, node, copied, bad))
         self._orders.delete(unused, [node])
         self.moves.ended(node, (*copied, *failed))
         done = set(copied)
         for block in (*copied, *failed):
             if self._running.get(node, {}).pop(BlockId(block), None) is not None and block in done:
                 self._done += 1
-        self._again.update(map(BlockId, failed))
+        self._to_replan.update(map(BlockId, failed))
         for block in bad:
-            log.warning(event("damaged copy", node=node, block=format_block(BlockId(block))))
-        # A copy that was ordered before a drain may come behind the round that has counted the datanode's blocks.
+            log.warning(event("damaged replica", node=node, block=format_block(BlockId(block))))
+        # A copy ordered before a drain may finish after the round that counted the datanode's blocks.
         is_drained = (datanode := self._registry.get(node)) is not None and datanode.drained
         if failed or bad or is_drained:
             self.changed()
@@ -246,7 +253,7 @@ class Repair:
         return Present(members, known, frozenset(node.id for node in self._registry.alive(now)), self.moves.sources)
 
     def _order(self, copies: Sequence[Copy], *, first: bool = False) -> None:
-        """Have them made when their datanodes have room, `first`: before all that wait."""
+        """Queue copies for their target datanodes, at the front if `first` is set."""
         for copy in copies:
             waiting = self._waiting.setdefault(copy.target, deque())
             if first:
@@ -264,7 +271,7 @@ class Repair:
         self._orders.delete([drop.block], [drop.node])
 
     def _dispatch(self, now: float) -> None:
-        """Give each datanode as many orders as it has room for."""
+        """Send queued orders to each datanode, up to its limits on running copies."""
         for target, waiting in list(self._waiting.items()):
             running = self._running.setdefault(target, {})
             size = sum(order.size for order in running.values())
@@ -279,15 +286,15 @@ class Repair:
             if not waiting:
                 del self._waiting[target]
 
-    def _take_back(self, nodes: Iterable[NodeId]) -> None:
-        """What these were to copy, others are."""
+    def _withdraw_orders(self, nodes: Iterable[NodeId]) -> None:
+        """Withdraw the queued and running copies to these datanodes, so that they are planned again."""
         for node in nodes:
-            self._again.update(self._running.pop(node, {}))
-            self._again.update(copy.block for copy in self._waiting.pop(node, ()))
+            self._to_replan.update(self._running.pop(node, {}))
+            self._to_replan.update(copy.block for copy in self._waiting.pop(node, ()))
 
 
-def _enter(txn: Txn, node: NodeId, copied: Sequence[int], bad: Sequence[int]) -> list[BlockId]:
-    """Enter new copies and strike damaged ones; the copied blocks that no file uses any more."""
+def _record_outcome(txn: Txn, node: NodeId, copied: Sequence[int], bad: Sequence[int]) -> list[BlockId]:
+    """Record the new replicas and remove the damaged ones. Return the copied blocks that no longer exist."""
     unused: list[BlockId] = []
     for number in copied:
         block = BlockId(number)

@@ -196,7 +196,7 @@ class Reading:
         for limit in LIMITS:
             layout = LongLayout(_ANSWER_BYTES)
             found = await self._steps.read_layout(
-                request.ino, span, told, min(limit, layout.too_many), goes_on=layout.take
+                request.ino, span, told, min(limit, layout.too_many), wants_more=layout.take
             )
             if found is not None:
                 break

@@ -133,10 +133,10 @@ def test_forget(run: Run, script: Script) -> None:
     asked = script(body(node(state="dead")), body())
     assert run("forget", "3f2a0000").out == "3f2a0000 (http://10.0.0.7:8181/): forgotten\n"
     assert asked[1] == ("/cluster/forget", {"node": NODE.encode()})
-    script(body(node()), InvalidArgument("only a datanode that is gone can be forgotten: stop it first"))
+    script(body(node()), InvalidArgument("cannot forget a datanode that is still running: stop it first"))
     result = run("forget", "3f2a0000")
     assert result.status == 1
-    assert result.err == f"dfs: {NODE}: only a datanode that is gone can be forgotten: stop it first\n"
+    assert result.err == f"dfs: {NODE}: cannot forget a datanode that is still running: stop it first\n"
 
 
 def test_release(run: Run, script: Script) -> None:

@@ -274,7 +274,7 @@ def test_who_joins_anew_takes_the_place_of_who_still_seems_to_be_there() -> None
     assert namenode.join(first.request) is Verdict.ADMITTED
     second = started(volume)
     assert namenode.join(second.request) is Verdict.ADMITTED
-    with pytest.raises(Fenced, match="started anew at http://n"):
+    with pytest.raises(Fenced, match="was restarted at http://n"):
         namenode.beat(first.request)
     namenode.beat(second.request)
     third = started(volume)  # which ended before it was heard of

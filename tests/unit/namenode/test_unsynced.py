@@ -61,7 +61,7 @@ class Namenode:
         self.engine, self.registry, self.in_flight = MemoryEngine(EXECUTOR), Registry(5, 60), InFlight(time.monotonic)
         self.unsynced = Unsynced(
             session, self.engine, self.registry, self.in_flight, lambda: self.now_s, lambda: 2,
-            lambda blocks, without: self.make_up(blocks, without), lambda node, block: self.enter(block), patience_s=0,
+            lambda blocks, without: self.make_up(blocks, without), lambda node, block: self.enter(block), away_timeout_s=0,
         )  # fmt: skip
         self._numbers = itertools.count(1)
 
@@ -218,7 +218,7 @@ def test_a_datanode_that_is_away_has_nothing_on_its_disk() -> None:
             await namenode.write(A, "n0")
             await namenode.write(A, "away")
             for _ in range(2):
-                with pytest.raises(Unavailable, match="are there"):
+                with pytest.raises(Unavailable, match="are reachable"):
                     await namenode.unsynced.sync(A)
 
     run(test)
