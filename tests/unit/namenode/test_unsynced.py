@@ -61,7 +61,8 @@ class Namenode:
         self.engine, self.registry, self.in_flight = MemoryEngine(EXECUTOR), Registry(5, 60), InFlight(time.monotonic)
         self.unsynced = Unsynced(
             session, self.engine, self.registry, self.in_flight, lambda: self.now_s, lambda: 2,
-            lambda blocks, without: self.make_up(blocks, without), lambda node, block: self.enter(block), away_timeout_s=0,
+            lambda blocks, without: self.make_up(blocks, without), lambda node, block: self.enter(block),
+            away_timeout_s=0,
         )  # fmt: skip
         self._numbers = itertools.count(1)
 
