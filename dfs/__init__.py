@@ -23,7 +23,7 @@ def __getattr__(name: str) -> Any:
     """Import the client on first use, so that `python -m dfs` starts without loading it."""
     from dfslib.client import api
 
-    return getattr(api, name) if name in ("__all__", *api.__all__) else api.later(name)
+    return getattr(api, name) if name in ("__all__", *api.__all__) else api.lazy_attribute(name)
 
 
 def __dir__() -> list[str]:

@@ -8,12 +8,12 @@ from random import SystemRandom
 from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.volume import Volume
 from dfslib.runtime.system import DISK
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.security.key_file import Key
 from dfslib.wire import routes
 
 KEY = Key("0" * 16, "2" * 16, "ab" * 32)
-PASS = passes.make_pass(KEY.bytes, passes.EVERYTHING, now_s=1 << 40)
+PASS = access_tokens.sign_access_token(KEY.bytes, access_tokens.EVERYTHING, now_s=1 << 40)
 """Opens everything at such a datanode, and does not expire."""
 WITH_PASS = {routes.HEADER_PASS: PASS}
 

@@ -93,7 +93,7 @@ class Administration:
         `mounts`. Raises FileNotFoundError if no mount has that name."""
         target = f"{routes.CLUSTER_EVICT}?{query(mount=mount)}"
         done = frozenset({"ENOENT"})
-        self.transport.send(HttpRequest("POST", target, filename=mount, own_words=True, done_codes=done))
+        self.transport.send(HttpRequest("POST", target, filename=mount, server_message=True, done_codes=done))
 
     def drain(self, node: str, cancel: bool = False) -> ClusterStatus:
         """Copy a datanode's blocks to other datanodes so that it can be removed. `cancel` stops a drain.
@@ -102,7 +102,7 @@ class Administration:
         0. Raises FileNotFoundError for an unknown datanode.
         """
         target = f"{routes.CLUSTER_DRAIN}?{query(node=node, cancel=cancel)}"
-        return self._cluster(HttpRequest("POST", target, filename=node, own_words=True))
+        return self._cluster(HttpRequest("POST", target, filename=node, server_message=True))
 
     def forget(self, node: str) -> None:
         """Remove a permanently lost datanode from the cluster.
@@ -111,7 +111,7 @@ class Administration:
         """
         target = f"{routes.CLUSTER_FORGET}?{query(node=node)}"
         done = frozenset({"ENOENT"})
-        self.transport.send(HttpRequest("POST", target, filename=node, own_words=True, done_codes=done))
+        self.transport.send(HttpRequest("POST", target, filename=node, server_message=True, done_codes=done))
 
     def datanodes(self) -> list[MemberInfo]:
         """List all datanodes, including those that await approval and those that were revoked."""
@@ -174,7 +174,7 @@ class Administration:
 
     def release(self) -> ClusterStatus:
         """Let datanodes delete unreferenced blocks again. Deletion is suspended after a restore."""
-        return self._cluster(HttpRequest("POST", routes.CLUSTER_RELEASE, own_words=True))
+        return self._cluster(HttpRequest("POST", routes.CLUSTER_RELEASE, server_message=True))
 
     def backup(self, file: LocalFile, *, force: bool = False, progress: Progress | None = None) -> BackupInfo:
         """Save a consistent snapshot of the metadata (names, attributes, block locations) for `restore`.
@@ -220,7 +220,12 @@ class Administration:
         text = query(**{"from": source})
         target = f"{routes.CLUSTER_RESTORE}?{text}" if text else routes.CLUSTER_RESTORE
         request = HttpRequest(
-            "POST", target, repeat=Repeat.UNCHANGED, own_words=True, answer_timeout_s=LONG_ANSWER_S, filename=source
+            "POST",
+            target,
+            repeat=Repeat.UNCHANGED,
+            server_message=True,
+            answer_timeout_s=LONG_ANSWER_S,
+            filename=source,
         )
         return self._cluster(request)
 
@@ -231,7 +236,7 @@ class Administration:
         half of the datanodes confirm that within the timeout. Raises OSError(EINVAL) if the namenode has no metadata.
         """
         target = f"{routes.CLUSTER_OPEN}?force=true" if force else routes.CLUSTER_OPEN
-        return self._cluster(HttpRequest("POST", target, own_words=True))
+        return self._cluster(HttpRequest("POST", target, server_message=True))
 
     def upgrade_status(self) -> UpgradeStatus:
         """Return the versions of the namenode, the datanodes and the mounts."""

@@ -41,7 +41,7 @@ __all__ = [
 ]
 
 
-def later(name: str) -> Any:
+def lazy_attribute(name: str) -> Any:
     """Import `AsyncNameNode` on first use, for a module's `__getattr__`. Most programs do not need aiohttp."""
     if name != "AsyncNameNode":
         raise AttributeError(f"the dfs package has no attribute {name!r}")

@@ -86,7 +86,7 @@ def send(transport: Transport, target: str, source: LocalFile, repeat: Repeat) -
         if isinstance(source, (str, os.PathLike)):
             source = stack.enter_context(open(source, "rb"))  # noqa: PTH123
         request = HttpRequest(
-            "POST", target, Body(source), repeat=repeat, own_words=True, answer_timeout_s=LONG_ANSWER_S
+            "POST", target, Body(source), repeat=repeat, server_message=True, answer_timeout_s=LONG_ANSWER_S
         )
         return transport.send(request)
 
@@ -109,9 +109,9 @@ def _fetch(transport: Transport, file: BinaryIO, name: str | None, progress: Pro
         except NoAnswer as failure:
             reason, again = str(failure), True
             error: OSError = failure.as_os_error()
-            transport.leave(transport.url)
+            transport.fail_over(transport.url)
         except DfsError as refusal:
-            reason, error, again = refusal.message, os_error(refusal, None, own_words=True), refusal.retryable
+            reason, error, again = refusal.message, os_error(refusal, None, server_message=True), refusal.retryable
         if not again or not retries.pause(reason):
             raise error
         file.seek(0)
@@ -121,7 +121,7 @@ def _fetch(transport: Transport, file: BinaryIO, name: str | None, progress: Pro
 def _fetch_once(transport: Transport, file: BinaryIO, name: str, progress: Progress | None) -> BackupInfo:
     """Try one download. Raises DfsError, or NoAnswer, which includes a wrong size or digest."""
     url = transport.url[:-1] + routes.CLUSTER_BACKUP
-    response = transport.ask("GET", url, {}, answer_timeout_s=LONG_ANSWER_S)
+    response = transport.stream_with_token("GET", url, {}, answer_timeout_s=LONG_ANSWER_S)
     try:
         if response.status_code >= 400:
             raise error_of(response, read_all(response, url), url)

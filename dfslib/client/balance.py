@@ -34,6 +34,8 @@ class Balance(Result, frozen=True):
 
 def balance(transport: Transport) -> Balance:
     """See `Administration.balance`."""
-    body = transport.decode(transport.send(HttpRequest("GET", routes.CLUSTER_BALANCE, own_words=True)), BalanceBody)
+    body = transport.decode(
+        transport.send(HttpRequest("GET", routes.CLUSTER_BALANCE, server_message=True)), BalanceBody
+    )
     disks = tuple(DiskBalance(**(fields_of(disk, DiskBalance) | {"nodes": tuple(disk.nodes)})) for disk in body.disks)
     return Balance(**(fields_of(body, Balance) | {"disks": disks}))

@@ -53,7 +53,7 @@ def _read(transport: Transport, paths: list[RemotePath]) -> Iterator[bytes]:
     wanted = [messages.BatchPart(encode_path(remote_paths.to_bytes(path))) for path in paths]
     server = transport.url
     url = server[:-1] + routes.BATCH
-    found = transport.ask("POST", url, {}, may_repeat=True)
+    found = transport.stream_with_token("POST", url, {}, may_repeat=True)
     data = read_all(found, url)
     if found.status_code != 307:
         raise error_of(found, data, url)

@@ -13,8 +13,8 @@ from dfslib.client.retrying import Timing
 from dfslib.client.transport import HttpRequest, NoAnswer, Repeat, Transport
 from dfslib.errors import DfsError
 from dfslib.model import BlockId
+from dfslib.security.access_tokens import EVERYTHING, sign_access_token
 from dfslib.security.key_file import NAME, decode_keys
-from dfslib.security.passes import EVERYTHING, make_pass
 from dfslib.wire import messages, routes
 from dfslib.wire.versions import Role
 
@@ -62,7 +62,7 @@ class HttpDataNode:
         if self._volume is None:
             return {}
         keys = decode_keys((Path(self._volume) / NAME).read_bytes()).keys
-        return {routes.HEADER_PASS: make_pass(keys[-1].bytes, EVERYTHING, time.time())} if keys else {}
+        return {routes.HEADER_PASS: sign_access_token(keys[-1].bytes, EVERYTHING, time.time())} if keys else {}
 
     def ping_alive(self) -> bool:
         """Return whether the datanode can serve requests. Tries once and never raises."""

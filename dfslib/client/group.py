@@ -12,7 +12,7 @@ from dfslib.errors import Unavailable
 from dfslib.wire import routes
 from dfslib.wire.group import GroupBody
 
-_LIST: Final = HttpRequest("GET", routes.CLUSTER_NAMENODES, own_words=True)
+_LIST: Final = HttpRequest("GET", routes.CLUSTER_NAMENODES, server_message=True)
 
 
 def namenodes(transport: Transport) -> list[NamenodeInfo]:
@@ -61,5 +61,7 @@ def _change(transport: Transport, path: str, namenode: str, done_codes: frozense
     target = f"{path}?{query(namenode=namenode)}"
     answer_s = max(transport.timeout_s, CHANGE_ANSWER_S)  # the leader finishes its uploads first
     transport.send(
-        HttpRequest("POST", target, filename=namenode, own_words=True, done_codes=done_codes, answer_timeout_s=answer_s)
+        HttpRequest(
+            "POST", target, filename=namenode, server_message=True, done_codes=done_codes, answer_timeout_s=answer_s
+        )
     )

@@ -32,19 +32,19 @@ class MemberInfo(Result, frozen=True):
 
 def members(transport: Transport) -> list[MemberInfo]:
     """See `Administration.datanodes`."""
-    return _ask(transport, HttpRequest("GET", routes.CLUSTER_NODES, own_words=True))
+    return _ask(transport, HttpRequest("GET", routes.CLUSTER_NODES, server_message=True))
 
 
 def approve(transport: Transport, node: str) -> list[MemberInfo]:
     """See `Administration.approve`."""
     target = f"{routes.CLUSTER_APPROVE}?{query(node=node)}"
-    return _ask(transport, HttpRequest("POST", target, filename=node, own_words=True))
+    return _ask(transport, HttpRequest("POST", target, filename=node, server_message=True))
 
 
 def revoke(transport: Transport, node: str, *, force: bool) -> list[MemberInfo]:
     """See `Administration.revoke`."""
     target = f"{routes.CLUSTER_REVOKE}?{query(node=node, force=force)}"
-    return _ask(transport, HttpRequest("POST", target, filename=node, own_words=True))
+    return _ask(transport, HttpRequest("POST", target, filename=node, server_message=True))
 
 
 def _ask(transport: Transport, request: HttpRequest) -> list[MemberInfo]:

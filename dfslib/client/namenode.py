@@ -24,7 +24,7 @@ from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import FileInfo
 from dfslib.client.retrying import Timing
 from dfslib.client.special_files import Sink, write_all
-from dfslib.client.transfers import JOBS, TransferOptions, pass_over, raise_error
+from dfslib.client.transfers import JOBS, TransferOptions, ignore_file, raise_error
 from dfslib.client.transport import Transport
 from dfslib.client.trees.carrying import Summary
 from dfslib.client.trees.copier import copy_trees
@@ -558,7 +558,7 @@ class HttpNameNode(Administration):
         src: RemotePath,
         dst: RemotePath,
         on_error: Callable[[OSError], None] = raise_error,
-        on_file: Callable[[str, int], None] = pass_over,
+        on_file: Callable[[str, int], None] = ignore_file,
         *,
         jobs: int = JOBS,
         rate_bytes_s: int | None = None,

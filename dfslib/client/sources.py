@@ -96,7 +96,7 @@ class Sources:
         server = self._transport.url
         url = server[:-1] + self._target
         try:
-            response = self._transport.ask("GET", url, headers)
+            response = self._transport.stream_with_token("GET", url, headers)
             if _is_content(response):
                 return Source(url, response)
             try:
@@ -115,7 +115,7 @@ class Sources:
         except DfsError as refusal:  # raised before the request was sent
             raise os_error(refusal, self._filename) from refusal
         except (NoAnswer, Interrupted) as failure:
-            self._transport.leave(server)
+            self._transport.fail_over(server)
             raise failure if isinstance(failure, Interrupted) else Interrupted(failure) from failure
 
     def _refusal(self, response: Response, url: str) -> Exception:

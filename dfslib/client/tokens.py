@@ -54,20 +54,20 @@ def create(
         groups=",".join(map(str, groups)) or None,
     )  # fmt: skip
     # The namenode does not deduplicate this request, so a retry could create a second token.
-    request = HttpRequest("POST", f"{routes.TOKENS}?{text}", repeat=Repeat.UNCHANGED, own_words=True)
+    request = HttpRequest("POST", f"{routes.TOKENS}?{text}", repeat=Repeat.UNCHANGED, server_message=True)
     return NewToken(**fields_of(transport.decode(transport.send(request), NewTokenBody), NewToken))
 
 
 def exchange_setup_code(transport: Transport, code: str, name: str) -> NewToken:
     """Exchange a new cluster's setup code for its first admin token, which gets this name."""
     body, headers = Body(msgspec.json.encode({"code": code, "name": name})), {"Content-Type": "application/json"}
-    request = HttpRequest("POST", routes.LOGIN, body, headers, Repeat.UNCHANGED, own_words=True)
+    request = HttpRequest("POST", routes.LOGIN, body, headers, Repeat.UNCHANGED, server_message=True)
     return NewToken(**fields_of(transport.decode(transport.send(request), NewTokenBody), NewToken))
 
 
 def existing(transport: Transport) -> list[TokenInfo]:
     """See `Administration.tokens`."""
-    return _listed(transport, transport.send(HttpRequest("GET", routes.TOKENS, own_words=True)))
+    return _listed(transport, transport.send(HttpRequest("GET", routes.TOKENS, server_message=True)))
 
 
 def revoke(transport: Transport, token_id: str | None, path: RemotePath | None) -> list[TokenInfo]:
@@ -75,7 +75,7 @@ def revoke(transport: Transport, token_id: str | None, path: RemotePath | None) 
     text = query(id=token_id, path=None if path is None else remote_paths.absolute(path))
     filename = token_id if path is None else os.fspath(path)
     done = frozenset({"ENOENT"})
-    request = HttpRequest("DELETE", f"{routes.TOKENS}?{text}", filename=filename, own_words=True, done_codes=done)
+    request = HttpRequest("DELETE", f"{routes.TOKENS}?{text}", filename=filename, server_message=True, done_codes=done)
     answer = transport.send(request)
     # empty: a lost first attempt had succeeded
     return _listed(transport, answer) if answer.data else existing(transport)

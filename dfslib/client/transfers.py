@@ -21,7 +21,7 @@ def raise_error(error: OSError) -> None:
     raise error
 
 
-def pass_over(_path: str, _size: int) -> None:
+def ignore_file(_path: str, _size: int) -> None:
     """Do nothing. This is the default `on_file` callback."""
 
 
@@ -44,7 +44,7 @@ class TransferOptions(NamedTuple):
     """Uploads by root keep owners. Otherwise an upload belongs to the user of this process."""
     rate_bytes_s: int | None = None
     """The limit for all files together."""
-    on_file: Callable[[str, int], None] = pass_over
+    on_file: Callable[[str, int], None] = ignore_file
     """Called with the source path and size of each copied file, from any thread."""
     checked: bool = False
     """Within DFS: also copy extended attributes, and compare each copy with its source before setting its time."""

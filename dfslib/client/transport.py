@@ -69,7 +69,7 @@ class Repeat(enum.Enum):
 class HttpRequest(msgspec.Struct, frozen=True):
     """A request with its retry policy and error reporting options.
 
-    `filename` and `filename2` are set on a resulting OSError. With `own_words`, the error has the server's message
+    `filename` and `filename2` are set on a resulting OSError. With `server_message`, the error has the server's message
     instead of the errno's text. If a response was lost and the retry fails with a code in `done_codes`, the first
     attempt is taken to have succeeded.
     """
@@ -81,7 +81,7 @@ class HttpRequest(msgspec.Struct, frozen=True):
     repeat: Repeat = Repeat.ALWAYS
     filename: str | bytes | None = None
     filename2: str | bytes | None = None
-    own_words: bool = False
+    server_message: bool = False
     done_codes: frozenset[str] = frozenset()
     answer_timeout_s: float | None = None
 
@@ -115,10 +115,10 @@ def os_error(
     filename: str | bytes | None,
     filename2: str | bytes | None = None,
     *,
-    own_words: bool = False,
+    server_message: bool = False,
 ) -> OSError:
-    """Convert a DfsError to the OSError that a local file would raise. `own_words` keeps the server's message."""
-    use_message = own_words or error.errno in _VAGUE_ERRNOS or isinstance(error, NoToken)
+    """Convert a DfsError to the OSError that a local file would raise. `server_message` keeps the server's message."""
+    use_message = server_message or error.errno in _VAGUE_ERRNOS or isinstance(error, NoToken)
     text = error.message if use_message else os.strerror(error.errno)
     if filename is None:
         return OSError(error.errno, text)
@@ -220,7 +220,7 @@ class Transport:
 
     - `timeout_s`: how long a call keeps retrying after its first failure, and how long it waits for one response or one
       chunk of a body.
-    - `token`: see `ShownToken`. Only `ask` sends it, and only to namenodes. A transport for a datanode presents the
+    - `token`: see `ShownToken`. It is sent only to namenodes. A transport for a datanode presents the
       cluster's certificate in DFS_TLS_CERT instead, if the datanode requests one.
     - `session`: the user's `requests.Session`. Its credentials go to these servers only.
     """
@@ -266,7 +266,7 @@ class Transport:
         """Close idle connections."""
         self._sender.close()
 
-    def leave(self, server: str) -> str:
+    def fail_over(self, server: str) -> str:
         """Switch to the server listed after `server`, wrapping around, and return its URL."""
         self.url = self.urls[(self.urls.index(server) + 1) % len(self.urls)]
         return self.url
@@ -323,11 +323,11 @@ class Transport:
                     return HttpAnswer(204, {}, b"")
                 again = refusal.retryable
                 reason = f"{server}: {refusal.message}"
-                error = os_error(refusal, request.filename, request.filename2, own_words=request.own_words)
+                error = os_error(refusal, request.filename, request.filename2, server_message=request.server_message)
                 error.__cause__ = refusal
             again = again and (not request.body or request.body.rewind())
             if again:
-                server, asked = self.leave(server), asked + 1
+                server, asked = self.fail_over(server), asked + 1
                 if asked <= len(self.urls):
                     continue
                 asked = 1
@@ -348,7 +348,7 @@ class Transport:
         """Send `request` once and read the response. Raises NoAnswer, or the DfsError that the server reports."""
         url = (server or self.url)[:-1] + request.target
         may_repeat = request.repeat is not Repeat.UNCHANGED
-        response = self.ask(
+        response = self.stream_with_token(
             request.method, url, request.headers, request.body, request.answer_timeout_s, may_repeat=may_repeat
         )
         data = read_all(response, url)
@@ -356,7 +356,7 @@ class Transport:
             raise error_of(response, data, url)
         return HttpAnswer(response.status_code, response.headers, data)
 
-    def ask(
+    def stream_with_token(
         self,
         method: str,
         url: str,

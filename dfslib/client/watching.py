@@ -122,7 +122,7 @@ class Watch(Iterator[Event]):
                 reason, error = f"{server}: {refusal.message}", os_error(refusal, os.fsdecode(self._path))
                 if not refusal.retryable:
                     raise error from refusal
-            server, asked = self._transport.leave(server), asked + 1
+            server, asked = self._transport.fail_over(server), asked + 1
             if asked > len(self._transport.urls):
                 asked = 1
                 if not retries.pause(reason):
@@ -131,7 +131,7 @@ class Watch(Iterator[Event]):
     def _ask(self, server: str) -> None:
         """Open the event stream on `server`. Raises NoAnswer or DfsError."""
         url = f"{server[:-1]}{routes.EVENTS}?{query(path=self._path, after=self.position or None)}"
-        answer = self._transport.ask("GET", url, {}, None, max(self._transport.timeout_s, _SILENCE_S))
+        answer = self._transport.stream_with_token("GET", url, {}, None, max(self._transport.timeout_s, _SILENCE_S))
         if answer.status_code != 200:
             raise error_of(answer, read_all(answer, url), url)
         self._answer = answer

@@ -21,8 +21,8 @@ from dfslib.errors import Unavailable
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import answering
-from dfslib.transfer.refusals import telling_refusals
+from dfslib.transfer.http_errors import error_middleware
+from dfslib.transfer.refusals import audit_refusals
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import messages, routes
 
@@ -36,8 +36,8 @@ def make_app(
     monotonic: Callable[[], float],
 ) -> web.Application:
     """Build the application. It enters `services` at startup, propagating any error, and exits it at shutdown."""
-    app = web.Application(middlewares=[answering(telling_refusals(monotonic)), guard(names, origins), admitted])
-    app.on_response_prepare.append(origins.tell)
+    app = web.Application(middlewares=[error_middleware(audit_refusals(monotonic)), guard(names, origins), admitted])
+    app.on_response_prepare.append(origins.add_headers)
 
     async def lifespan(running: web.Application) -> AsyncIterator[None]:
         async with services() as made:

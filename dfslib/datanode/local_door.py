@@ -106,7 +106,7 @@ class LocalDoor:
         for guest in list(self._guests):
             guest.withdraw(block)
 
-    def require_pass(self, shown: str) -> None:
+    def require_access_token(self, shown: str) -> None:
         if not self.services.trust.may_read(shown):
             raise AccessDenied("this takes a pass for reading blocks")
 
@@ -251,7 +251,7 @@ class Guest:
 
     def _look_up(self, question: local.Get | local.Suspect) -> None:
         try:
-            self._door.require_pass(question.reading)
+            self._door.require_access_token(question.reading)
         except AccessDenied as error:
             self._refuse(question, error)
             return

@@ -153,7 +153,7 @@ class DataNode:
             self._is_registered,
             lambda: self._registration is not None and self._registration.ready,
             self._names,
-            Origins(self._settings.cors_origins, honours_passes=True),
+            Origins(self._settings.cors_origins, allows_signed_reads=True),
             self._ports.clock.monotonic_s,
         )
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfslib.errors import AccessDenied, Unavailable
-from dfslib.security import passes
-from dfslib.security.passes import ReadingKey
+from dfslib.security import access_tokens
+from dfslib.security.access_tokens import ReadingKey
 
 
 class ReadingKeys:
@@ -24,7 +24,7 @@ class ReadingKeys:
     def told(self, keys: Sequence[ReadingKey], now_s: float) -> None:
         """Those that it does not tell of any more are accepted for as long as their passes last."""
         names = [key.name for key in keys]
-        end_s = now_s + passes.LONGEST_S
+        end_s = now_s + access_tokens.LONGEST_S
         others = [key._replace(until_s=key.until_s or end_s) for key in self._keys if key.name not in names]
         self._keys = [*keys, *(key for key in others if key.until_s > now_s)]
         self.names = names
@@ -34,7 +34,7 @@ class ReadingKeys:
         """Passes are made with this one; None before it is told any."""
         return self._keys[0].key if self._keys else None
 
-    def require_pass(self, what: passes.What, text: str, now_s: float) -> float:
+    def require_access_token(self, what: access_tokens.Scope, text: str, now_s: float) -> float:
         """Until when the pass is good. Raises AccessDenied; Unavailable where that cannot be known yet."""
         keys = [key for key in self._keys if not key.until_s or now_s < key.until_s]
         if not keys:
@@ -42,7 +42,7 @@ class ReadingKeys:
         refused: list[AccessDenied] = []
         for key in keys:
             try:
-                end_s = passes.require_pass(key.key, what, text, now_s)
+                end_s = access_tokens.require_access_token(key.key, what, text, now_s)
             except AccessDenied as error:
                 refused.append(error)
             else:

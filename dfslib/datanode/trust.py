@@ -16,14 +16,14 @@ from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.store.volume import Volume
 from dfslib.errors import AccessDenied, Unavailable
 from dfslib.model import BlockId
-from dfslib.security import passes
+from dfslib.security import access_tokens
+from dfslib.security.access_tokens import ReadingKey
 from dfslib.security.key_file import Key
-from dfslib.security.keys import OF_SECRET, Root, RootKey, hidden
-from dfslib.security.passes import ReadingKey
+from dfslib.security.keys import OF_SECRET, Root, RootKey, mask_key
 from dfslib.security.signatures import (
     LIFE_BYTES,
-    Heard,
     Message,
+    ReplayWindow,
     Signature,
     is_answer,
     is_signed,
@@ -67,7 +67,7 @@ class Trust:
         self._monotonic = monotonic
         self._life: Final = chance.randbytes(LIFE_BYTES).hex()
         self._numbers = count(1)
-        self._heard = Heard()
+        self._heard = ReplayWindow()
         self._namenode: tuple[str, str] | None = None
         """For whom to sign: the life of the process, and the name of its root key."""
         self.readings: Final = ReadingKeys()
@@ -170,21 +170,21 @@ class Trust:
         keys = []
         for one in told:
             once = f"{signed.signature.mac} {one.name}".encode()
-            keys.append(ReadingKey(one.name, hidden(bytes.fromhex(one.key), signed.key, once), one.until_s))
+            keys.append(ReadingKey(one.name, mask_key(bytes.fromhex(one.key), signed.key, once), one.until_s))
         self.readings.told(keys, self._now_s)
 
     def take_key(self, body: OwnKeyBody, signed: Signed) -> None:
         """Sign with this one from now on. Waits for the disk; raises OSError."""
         assert self._namenode is not None
-        key = hidden(bytes.fromhex(body.key), signed.key, f"{signed.signature.mac} own".encode())
-        self._replaced[signed.root] = self._monotonic() + passes.LONGEST_S
+        key = mask_key(bytes.fromhex(body.key), signed.key, f"{signed.signature.mac} own".encode())
+        self._replaced[signed.root] = self._monotonic() + access_tokens.LONGEST_S
         self._ring.add(Key(body.root, body.salt, key.hex()))
         self._namenode = self._namenode[0], body.root
 
     def take_secret(self, keys: Sequence[RootKey]) -> None:
         """The operator has given these now. What was allowed by those that are gone stays so until it expires."""
         assert self._secret is not None
-        now_s, end_s = self._monotonic(), self._monotonic() + passes.LONGEST_S
+        now_s, end_s = self._monotonic(), self._monotonic() + access_tokens.LONGEST_S
         gone = [(key, end_s) for key in self._secret.keys if key not in keys]
         self._retired = [*(one for one in self._retired if one[1] > now_s and one[0] not in keys), *gone]
         self._secret.keys = tuple(keys)
@@ -226,9 +226,9 @@ class Trust:
             if now_s < until_s:
                 yield root.of_datanode(self._volume.node_id, OF_SECRET)
 
-    def require_pass(self, what: passes.What, text: str) -> None:
+    def require_access_token(self, what: access_tokens.Scope, text: str) -> None:
         """For reading, or for sending something on. Raises AccessDenied; Unavailable where it cannot know yet."""
-        self.readings.require_pass(what, text, self._now_s)
+        self.readings.require_access_token(what, text, self._now_s)
 
     def may_read(self, text: str) -> bool:
         """Whether this is a pass for blocks. For any thread: asked for each short read."""
@@ -236,7 +236,7 @@ class Trust:
         if text == shown.text and now_s < shown.until_s:
             return True
         try:
-            self._shown = _Shown(text, self.readings.require_pass(passes.BLOCKS, text, now_s))
+            self._shown = _Shown(text, self.readings.require_access_token(access_tokens.BLOCKS, text, now_s))
         except Unavailable:
             return False
         except AccessDenied:
@@ -245,20 +245,20 @@ class Trust:
 
     def may_write(self, block: BlockId, text: str) -> bool:
         """Whether this is a pass for storing this block here."""
-        return self.is_given_for(passes.of_write(block), text) or self.has_key(text)
+        return self.is_given_for(access_tokens.of_write(block), text) or self.has_key(text)
 
-    def is_given_for(self, what: passes.What, text: str) -> bool:
+    def is_given_for(self, what: access_tokens.Scope, text: str) -> bool:
         """Whether this is the namenode's pass for something that this node alone does."""
         return self._is_own(what, text, chain(self._keys(), self._retired_keys()))
 
     def has_key(self, text: str) -> bool:
         """Whether this is a pass that only who has this datanode's key can make."""
-        return self._is_own(passes.EVERYTHING, text, self._keys())
+        return self._is_own(access_tokens.EVERYTHING, text, self._keys())
 
-    def _is_own(self, what: passes.What, text: str, keys: Iterator[bytes]) -> bool:
+    def _is_own(self, what: access_tokens.Scope, text: str, keys: Iterator[bytes]) -> bool:
         for key in keys if text else ():
             try:
-                passes.require_pass(key, what, text, self._now_s)
+                access_tokens.require_access_token(key, what, text, self._now_s)
             except AccessDenied:
                 continue
             return True
@@ -277,4 +277,4 @@ class Trust:
         key = self.readings.used
         if key is None or method not in ("GET", "HEAD") or not target.startswith(routes.BLOCKS):
             return {}
-        return {routes.HEADER_PASS: passes.make_pass(key, passes.BLOCKS, self._now_s)}
+        return {routes.HEADER_PASS: access_tokens.sign_access_token(key, access_tokens.BLOCKS, self._now_s)}

@@ -21,13 +21,13 @@ from dfslib.export.sending import answer_file
 from dfslib.export.services import SERVICES, Services
 from dfslib.export.uploads import receive, wanted_of
 from dfslib.model import User
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.security.signatures import Message
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import answering, error_response
-from dfslib.transfer.refusals import telling_refusals
+from dfslib.transfer.http_errors import error_middleware, error_response
+from dfslib.transfer.refusals import audit_refusals
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import exports as wire
 from dfslib.wire import messages, routes
@@ -46,8 +46,8 @@ def make_app(
     monotonic: Callable[[], float],
 ) -> web.Application:
     """`services` is entered when it starts and left when it ends; its start raises what that raises."""
-    app = web.Application(middlewares=[answering(telling_refusals(monotonic)), guard(names, origins)])
-    app.on_response_prepare.append(origins.tell)
+    app = web.Application(middlewares=[error_middleware(audit_refusals(monotonic)), guard(names, origins)])
+    app.on_response_prepare.append(origins.add_headers)
 
     async def life(running: web.Application) -> AsyncIterator[None]:
         async with services() as made:
@@ -80,14 +80,14 @@ async def ask(request: web.Request) -> web.StreamResponse:
     services, ino = request.app[SERVICES], request.match_info["ino"]
     query = parse_query(request.rel_url.raw_query_string)
     user = query.get(routes.USER, b"")
-    writes = _may(request, services, passes.of_export(ino, user, writes=True), query)
+    writes = _may(request, services, access_tokens.of_export(ino, user, writes=True), query)
     if not writes:
-        _require(request, services, passes.of_export(ino, user), query)
+        _require(request, services, access_tokens.of_export(ino, user), query)
     export = services.export(ino)
     if not writes:
         export = export._replace(changes=None)
     if routes.ASK not in query:
-        what = passes.of_export(ino, user, writes=writes)
+        what = access_tokens.of_export(ino, user, writes=writes)
         with _locks(services, f"{ino} {user!r}", query) as locks:
             may_ask = partial(_may, request, services, what, query)
             return await converse(request, services, export, _user(user), locks, may_ask)
@@ -118,7 +118,7 @@ async def get_file(request: web.Request) -> web.StreamResponse:
     path = decode_component(request.rel_url.raw_path.split("/", 3)[3])
     query = parse_query(request.rel_url.raw_query_string)
     user = query.get(routes.USER, b"")
-    _require(request, services, passes.of_exported(ino, path, user), query)
+    _require(request, services, access_tokens.of_exported(ino, path, user), query)
     if routes.ARCHIVE in query:
         return await answer_archive(request, services.pool, services.export(ino), path, _user(user))
     file = await in_thread(services.pool, partial(services.export(ino).folder.open, path, _user(user)))
@@ -142,13 +142,15 @@ async def put_file(request: web.Request) -> web.StreamResponse:
     return await receive(request, services, services.export(ino), path, user, wanted_of(query), named)
 
 
-def _require(request: web.Request, services: Services, what: passes.What | None, query: dict[str, bytes]) -> None:
+def _require(
+    request: web.Request, services: Services, what: access_tokens.Scope | None, query: dict[str, bytes]
+) -> None:
     """Raises AccessDenied."""
     if not _may(request, services, what, query):
         raise AccessDenied("this needs a pass for it, which the namenode gives, and which expires: ask there")
 
 
-def _may(request: web.Request, services: Services, what: passes.What | None, query: dict[str, bytes]) -> bool:
+def _may(request: web.Request, services: Services, what: access_tokens.Scope | None, query: dict[str, bytes]) -> bool:
     """Whether the namenode asks, or somebody with its pass; None: there is none for it."""
     trust, signature = services.trust, request.headers.get(routes.HEADER_SIGNATURE)
     if signature is not None:

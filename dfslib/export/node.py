@@ -163,7 +163,7 @@ class ExportNode:
             self._services,
             lambda: self.is_offered,
             HostNames(settings.allowed_hosts, lambda: (addresses.url, addresses.public_url)),
-            Origins(settings.cors_origins, honours_passes=True),
+            Origins(settings.cors_origins, allows_signed_reads=True),
             self._ports.clock.monotonic_s,
         )
 

@@ -18,7 +18,7 @@ from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.error_pages import is_navigation
-from dfslib.transfer.http_errors import Handler, Listener, answering, in_doubt
+from dfslib.transfer.http_errors import Handler, Listener, error_middleware, in_doubt
 from dfslib.transfer.routing import add_routes
 from dfslib.wire import messages, routes
 from dfslib.wire.events import CONTENT_TYPE
@@ -85,9 +85,9 @@ def make_app(
         return web.Response(body=metrics.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     app = web.Application(
-        middlewares=[answering(refusals, count), guard(names, origins), redirect_to_cookie, gated, admission]
+        middlewares=[error_middleware(refusals, count), guard(names, origins), redirect_to_cookie, gated, admission]
     )
-    app.on_response_prepare.append(origins.tell)
+    app.on_response_prepare.append(origins.add_headers)
     app.on_response_prepare.append(_keep_out_of_history)
     served = [*chain(*route_tables), web.get(routes.HEALTHZ, healthz), web.get(routes.METRICS, scrape)]
     aliases = routes.BROWSER_ALIASES

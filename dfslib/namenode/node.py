@@ -56,7 +56,7 @@ from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tasks import Tasks, run_forever
 from dfslib.transfer.browsers import HostNames
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.refusals import telling_refusals
+from dfslib.transfer.refusals import audit_refusals
 from dfslib.wire.versions import Role
 
 
@@ -188,7 +188,7 @@ class NameNode:
                 durability.second_log.before_change,
                 partial(free_for, store.engine, files.sessions.delegations),
             ),
-            telling_refusals(ports.clock.monotonic_s, name_of),
+            audit_refusals(ports.clock.monotonic_s, name_of),
         )
 
         async def end_what_waits(_: web.Application) -> None:

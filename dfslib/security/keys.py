@@ -93,7 +93,7 @@ def root_of(*secrets: bytes) -> Root:
     return Root([root_key_of(secret) for secret in secrets])
 
 
-def hidden(given: bytes, key: bytes, once: bytes) -> bytes:
+def mask_key(given: bytes, key: bytes, once: bytes) -> bytes:
     """Encrypt or decrypt the 32-byte key `given` with `key`. The nonce `once` must never be reused with `key`."""
     pad = mac(key, "hidden", once)
     return bytes(a ^ b for a, b in zip(given, pad, strict=True))

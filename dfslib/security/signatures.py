@@ -81,7 +81,7 @@ def _mac(key: bytes, signature: Signature, message: Message) -> str:
     return mac(key, "request", *fields, message.method, message.target, digest, message.about).hex()
 
 
-class Heard:
+class ReplayWindow:
     """A sliding window of the sequence numbers seen from each sender instance, to detect replays."""
 
     def __init__(self) -> None:

@@ -12,7 +12,7 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from dfslib.errors import AccessDenied
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.security.keys import Root
 
 _ID_BYTES: Final = 4
@@ -48,7 +48,7 @@ def is_token(text: str) -> bool:
 
 def operator_token(root: Root, now_s: float) -> str:
     """Sign a short-lived token with the root key. It grants full access, and expires like an access token."""
-    return _OF_ROOT + passes.make_pass(root.first.of_operators(), passes.EVERYTHING, now_s)
+    return _OF_ROOT + access_tokens.sign_access_token(root.first.of_operators(), access_tokens.EVERYTHING, now_s)
 
 
 def claims_operator(text: str) -> bool:
@@ -61,6 +61,8 @@ def is_of_operator(root: Root, text: str, now_s: float) -> bool:
         return False
     for key in root.keys:
         with suppress(AccessDenied):
-            passes.require_pass(key.of_operators(), passes.EVERYTHING, text.removeprefix(_OF_ROOT), now_s)
+            access_tokens.require_access_token(
+                key.of_operators(), access_tokens.EVERYTHING, text.removeprefix(_OF_ROOT), now_s
+            )
             return True
     return False

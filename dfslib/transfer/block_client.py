@@ -17,7 +17,7 @@ from dfslib.errors import DfsError, InvalidArgument, Unavailable
 from dfslib.model import BlockId
 from dfslib.runtime.tls import ClientTls, why_no_tls
 from dfslib.transfer.block_connection import Buffer, Connection, DatanodeAnswer
-from dfslib.transfer.short_reads import PendingRead, ReadLine, error_of, range_of
+from dfslib.transfer.short_reads import PendingRead, ReadQueue, error_of, range_of
 from dfslib.wire import messages, routes
 from dfslib.wire.grants import encode_grant
 from dfslib.wire.messages import BlockBody, GrantedBody
@@ -72,7 +72,7 @@ class BlockClient:
         """The access token sent with block reads, or "" for none."""
         self._idle: dict[_Key, list[Connection]] = {}
         self._tls = tls or ClientTls()
-        self._lines: dict[str, ReadLine] = {}
+        self._lines: dict[str, ReadQueue] = {}
 
     async def read(self, url: str, block: BlockId, start: int, end: int) -> bytearray:
         """Read bytes [start, end) of a block, or fewer if the block ends earlier.
@@ -108,7 +108,7 @@ class BlockClient:
             def request(method: str, path: str, head: str) -> bytes:
                 return endpoint.request(method, path, head + self._auth_header())
 
-            line = self._lines[url] = ReadLine(url, partial(_take, idle), release, request)
+            line = self._lines[url] = ReadQueue(url, partial(_take, idle), release, request)
         return line.begin(wanted, done)
 
     def _auth_header(self) -> str:

@@ -72,7 +72,7 @@ def guard(names: HostNames, origins: Origins) -> Middleware:
                 f"{host!r} is not a known name of this server, and is refused to prevent DNS rebinding. If the name "
                 "is correct, add it to DFS_ALLOWED_HOSTS"
             )
-        if (permission := origins.permit(request)) is not None:
+        if (permission := origins.preflight(request)) is not None:
             return permission
         changes = request.method not in routes.SAFE_METHODS or request.path == routes.SESSION
         if changes and is_foreign(headers) and not origins.allow(request):

@@ -37,12 +37,12 @@ def _is_signed_read(request: web.Request) -> bool:
 class Origins:
     """A server's CORS policy. `given` lists allowed origins, such as `https://app.example.org`, or `*` for all.
 
-    `honours_passes` lets any origin read a signed URL; datanodes and exporters set it.
+    `allows_signed_reads` lets any origin read a signed URL; datanodes and exporters set it.
     """
 
-    def __init__(self, given: Collection[str], *, honours_passes: bool = False) -> None:
+    def __init__(self, given: Collection[str], *, allows_signed_reads: bool = False) -> None:
         self._given = given
-        self._honours_passes = honours_passes
+        self._honours_passes = allows_signed_reads
 
     def allow(self, request: web.Request) -> bool:
         """Return whether the request's origin may read responses and make changes."""
@@ -53,14 +53,14 @@ class Origins:
             "*" in self._given or origin.lower() in self._given or (self._honours_passes and _is_signed_read(request))
         )
 
-    async def tell(self, request: web.Request, response: web.StreamResponse) -> None:
+    async def add_headers(self, request: web.Request, response: web.StreamResponse) -> None:
         """Add CORS headers for an allowed origin. This is an `on_response_prepare` handler."""
         if self.allow(request):
             response.headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
             response.headers["Access-Control-Expose-Headers"] = _EXPOSED_HEADERS
             response.headers.add("Vary", "Origin")
 
-    def permit(self, request: web.Request) -> web.Response | None:
+    def preflight(self, request: web.Request) -> web.Response | None:
         """Return the response to a CORS preflight request, or None for any other request."""
         if request.method != "OPTIONS" or "Access-Control-Request-Method" not in request.headers:
             return None

@@ -53,7 +53,7 @@ def _is_never_gone(_: NodeId) -> bool:
     return False
 
 
-class Patience(NamedTuple):
+class WriteTimeouts(NamedTuple):
     """How long a write waits for datanodes.
 
     Once `enough` datanodes have stored the block, or are waiting for more data, the rest get only a short grace period.
@@ -75,12 +75,12 @@ class Delivery(NamedTuple):
     block: BlockId
     targets: Sequence[Recipient]
     origins: Sequence[Origin]
-    patience: Patience
+    timeouts: WriteTimeouts
     home: NodeId | None = None
     sync: bool = True
 
 
-class Here(NamedTuple):
+class LocalTarget(NamedTuple):
     """A target in this process. `store` consumes the block's chunks directly, without HTTP."""
 
     node: NodeId
@@ -111,19 +111,21 @@ async def fan_out(client: BlockClient, delivery: Delivery, data: bytes) -> FanOu
         target.node: asyncio.create_task(client.put(target.url, delivery.block, [data], headers | _auth_header(target)))
         for target in delivery.targets
     }
-    return await _gather(delivery.block, size, checksum, tasks, delivery.patience, asyncio.get_running_loop().time())
+    return await _gather(delivery.block, size, checksum, tasks, delivery.timeouts, asyncio.get_running_loop().time())
 
 
 class FanOut:
     """A streaming write of one block. Call `send` for each chunk in order, then `finish` or `abort`."""
 
-    def __init__(self, client: BlockClient, delivery: Delivery, size: int | None, here: Here | None = None) -> None:
+    def __init__(
+        self, client: BlockClient, delivery: Delivery, size: int | None, local: LocalTarget | None = None
+    ) -> None:
         """Start a request to each target. `size` is the block's length, or None if it is not known yet."""
         self.block = delivery.block
         self.size = 0
         self.crc32c = 0
         """The checksum of the bytes sent so far."""
-        self._patience = delivery.patience
+        self._timeouts = delivery.timeouts
         self._stalled: list[NodeId] = []
         self._left_behind: list[NodeId] = []
         self._began_s = asyncio.get_running_loop().time()
@@ -139,7 +141,7 @@ class FanOut:
                 | ({routes.HEADER_CACHED: "true"} if target.node == delivery.home else {})
             )
             put = partial(client.put_stream, target.url, self.block, size=size, headers=own)
-            store = here.store if here is not None and here.node == target.node else put
+            store = local.store if local is not None and local.node == target.node else put
             self._tasks[target.node] = asyncio.create_task(self._queues[target.node].feed(store))
 
     async def send(self, chunk: bytes) -> None:
@@ -164,12 +166,12 @@ class FanOut:
         while not queue.offer(chunk):
             await queue.wait_for_space(_POLL_INTERVAL_S)
             now_s = loop.time()
-            if sum(other.is_ahead for other in self._queues.values()) >= self._patience.enough:
+            if sum(other.is_ahead for other in self._queues.values()) >= self._timeouts.enough:
                 self._held_up_s[node] += now_s - seen_s
                 if self._held_up_s[node] > max(_LEAST_GRACE_S, self._took_s(node)):
                     self._left_behind.append(node)
                     return False
-            if now_s - began_s >= self._patience.stall_timeout_s or self._patience.is_gone(node):
+            if now_s - began_s >= self._timeouts.stall_timeout_s or self._timeouts.is_gone(node):
                 return False
             seen_s = now_s
         return True
@@ -183,7 +185,7 @@ class FanOut:
         for queue in self._queues.values():
             queue.close()
         began_s = self._began_s + max(self._held_up_s.values(), default=0.0)
-        result = await _gather(self.block, self.size, self.crc32c, self._tasks, self._patience, began_s)
+        result = await _gather(self.block, self.size, self.crc32c, self._tasks, self._timeouts, began_s)
         return result._replace(slow=(*result.slow, *self._stalled), left_behind=tuple(self._left_behind))
 
     async def abort(self) -> None:
@@ -270,13 +272,13 @@ async def _gather(
     size: int,
     checksum: int,
     tasks: dict[NodeId, asyncio.Task[BlockBody]],
-    patience: Patience,
+    timeouts: WriteTimeouts,
     began_s: float,
 ) -> FanOutResult:
     """Wait for the datanodes' confirmations, drop late ones and return the result. `began_s` is in loop time."""
     loop = asyncio.get_running_loop()
     started = loop.time()
-    deadline = started + patience.stall_timeout_s * _SYNC_TIMEOUT_FACTOR
+    deadline = started + timeouts.stall_timeout_s * _SYNC_TIMEOUT_FACTOR
     waiting = set(tasks.values())
     stored_count = 0
     try:
@@ -284,14 +286,14 @@ async def _gather(
             timeout_s = min(_POLL_INTERVAL_S, deadline - loop.time())
             done, waiting = await asyncio.wait(waiting, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
             for node, task in tasks.items():
-                if task in waiting and patience.is_gone(node):
+                if task in waiting and timeouts.is_gone(node):
                     task.cancel()
             if not done:
                 continue
             stored_count += sum(not task.cancelled() and task.exception() is None for task in done)
             if stored_count:
-                deadline = min(deadline, loop.time() + patience.stall_timeout_s)
-            if stored_count >= patience.enough:
+                deadline = min(deadline, loop.time() + timeouts.stall_timeout_s)
+            if stored_count >= timeouts.enough:
                 grace_s = min(_GRACE_FACTOR * (loop.time() - started), loop.time() - began_s)
                 deadline = min(deadline, loop.time() + max(_LEAST_GRACE_S, grace_s))
     finally:

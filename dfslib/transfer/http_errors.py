@@ -48,7 +48,7 @@ def in_doubt(text: str) -> web.Response:
     return web.Response(status=502, text=f"{text}\n")
 
 
-def answering(*listeners: Listener) -> Middleware:
+def error_middleware(*listeners: Listener) -> Middleware:
     """Return middleware that turns exceptions into JSON errors and calls `listeners` with every response.
 
     An unexpected exception is logged with its traceback and reported as EIO. If a long request body is still unread,
@@ -74,7 +74,7 @@ def answering(*listeners: Listener) -> Middleware:
     return answered
 
 
-errors_as_json: Final = answering()
+errors_as_json: Final = error_middleware()
 
 
 def _show_to_person(request: web.Request, response: web.StreamResponse) -> None:

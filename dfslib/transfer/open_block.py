@@ -36,7 +36,7 @@ _SCATTERED_BYTES: Final = 32 << 10
 _DIRECT_BYTES: Final = 512 << 10
 """Reads of this size or more may use O_DIRECT. They arrive several at a time, so they need no read-ahead."""
 _SECTOR_BYTES: Final = 4096
-ROTTEN: Final = frozenset({errno.EIO, errno.EUCLEAN})
+MEDIA_ERRNOS: Final = frozenset({errno.EIO, errno.EUCLEAN})
 """Errnos that mean the disk lost the data, as opposed to the process lacking a resource."""
 
 _local = threading.local()
@@ -59,7 +59,7 @@ class OpenBlock:
         try:
             self.file: Final = io.FileIO(file, "rb")
         except OSError as error:
-            if error.errno in ROTTEN:
+            if error.errno in MEDIA_ERRNOS:
                 raise BadBlock(f"the disk cannot open it: {error.strerror}") from error
             raise
         self.references = 0
@@ -209,7 +209,7 @@ class OpenBlock:
         return data
 
     def _read_error(self, error: OSError, position: int) -> BadBlock | InputOutput:
-        if error.errno in ROTTEN:
+        if error.errno in MEDIA_ERRNOS:
             return BadBlock(f"the disk cannot read it at {position}: {error.strerror}")
         return InputOutput(f"block {format_block(self.block)} cannot be read: {error}")
 

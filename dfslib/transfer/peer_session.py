@@ -82,7 +82,7 @@ def why_no_answer(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-async def short_answer(answer: aiohttp.ClientResponse, most: int) -> bytes:
+async def read_limited(answer: aiohttp.ClientResponse, most: int) -> bytes:
     """Read a whole response body. Raises aiohttp.ClientError if that fails or the body exceeds `most` bytes."""
     data = bytearray()
     async for piece in answer.content.iter_any():

@@ -13,7 +13,7 @@ from crc32c import crc32c
 
 from dfslib.errors import InvalidArgument
 from dfslib.model import BlockId
-from dfslib.transfer.peer_session import PeerSession, short_answer
+from dfslib.transfer.peer_session import PeerSession, read_limited
 from dfslib.wire import messages, routes
 from dfslib.wire.proofs import ProofsBody, proofs_url
 from dfslib.wire.reads import BlockRange
@@ -36,7 +36,7 @@ async def ask_for_proofs(
     timeout = aiohttp.ClientTimeout(total=_TIMEOUT_S + _RANGE_S * len(ranges), sock_connect=_CONNECT_S)
     try:
         async with session.get(url.rstrip("/") + proofs_url(nonce, ranges), timeout=timeout) as answer:
-            body = await short_answer(answer, _BODY_MAX) if answer.status == 200 else b""
+            body = await read_limited(answer, _BODY_MAX) if answer.status == 200 else b""
         proofs = messages.decode(body, ProofsBody).proofs
     except (InvalidArgument, aiohttp.ClientError, TimeoutError, OSError):
         return None

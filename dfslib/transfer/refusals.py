@@ -18,7 +18,7 @@ _CODES: Final = frozenset(error.code for error in (AccessDenied, NoToken, NotPer
 _AGAIN_S: Final = 60.0
 
 
-def telling_refusals(
+def audit_refusals(
     monotonic: Callable[[], float], name: Callable[[web.Request], str] = lambda _: NOBODY_KNOWN
 ) -> Listener:
     """Return a listener for the error middleware that audits denied requests. `name` identifies a request's client."""

@@ -27,7 +27,7 @@ class PendingRead(Protocol):
         """Start the stall timer: the read fails with Unavailable after STALL_TIMEOUT_S without progress."""
 
 
-class ReadLine:
+class ReadQueue:
     """The queue of short reads for one datanode.
 
     `take` returns an idle connection or None. `release` gets the connection back, with its response. `request` formats

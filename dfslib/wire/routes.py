@@ -165,7 +165,7 @@ HEADER_REQUEST_ID: Final = "X-DFS-Request-Id"
 HEADER_SERVER: Final = "X-DFS-Server"
 """In every answer: what the server is, and its version (servers.py)."""
 HEADER_PASS: Final = "X-DFS-Pass"
-"""To a datanode: a pass (security/passes.py) for what is asked; in URLs the parameter PASS."""
+"""To a datanode: a pass (security/access_tokens.py) for what is asked; in URLs the parameter PASS."""
 COUNTED_FOR: Final = "by"
 """In a download's URL: the id of the token for which the datanode counts the bytes. It grants nothing."""
 KEY_CLIENT: Final = "key"
@@ -204,7 +204,7 @@ def fs(path: bytes, route: str = FS) -> str:
 
 
 def tree(path: bytes, within: bytes = b"") -> str:
-    """A directory on a datanode, as an archive that is named like it. `within`: as in security.passes."""
+    """A directory on a datanode, as an archive that is named like it. `within`: as in security.access_tokens."""
     name = path.rpartition(b"/")[2] or b"files"
     bounds = f"&within={encode_path(within)}" if within else ""
     return f"{TREES}/{encode_name(name)}.tar?path={encode_path(path)}{bounds}"
@@ -256,7 +256,7 @@ def part(block_id: BlockId, start: int, end: int) -> str:
 
 
 def entries(path: bytes, within: bytes) -> str:
-    """What a directory has, for datanodes. `within`: as in security.passes."""
+    """What a directory has, for datanodes. `within`: as in security.access_tokens."""
     return f"{CLUSTER_ENTRIES}?path={encode_path(path)}" + (f"&within={encode_path(within)}" if within else "")
 
 

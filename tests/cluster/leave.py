@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.security.key_file import NAME, decode_keys
 from dfslib.security.keys import ROOT_FILE, root_key_of
 from dfslib.wire import routes
@@ -19,7 +19,7 @@ from tests.cluster.stranger import Stranger
 
 def leave(datanode: Server) -> str:
     """The pass for everything there."""
-    return passes.make_pass(key_of(datanode), passes.EVERYTHING, time.time())
+    return access_tokens.sign_access_token(key_of(datanode), access_tokens.EVERYTHING, time.time())
 
 
 def leaves(datanode: Server) -> dict[str, str]:
@@ -46,7 +46,9 @@ def granted(cluster: Cluster, grant: Grant) -> Grant:
     """With the passes that belong to it."""
     now = time.time()
     keys = {f"{datanode.url}/": key_of(datanode) for datanode in cluster.datanodes}
-    writing = passes.of_write(grant.block)
-    targets = [replace(one, writing=passes.make_pass(keys[one.url], writing, now)) for one in grant.targets]
-    what = passes.of_grant(grant.block, grant.required, [(target.node, target.url) for target in targets])
-    return replace(grant, targets=targets, sending=passes.make_pass(reading_key(cluster), what, now))
+    writing = access_tokens.of_write(grant.block)
+    targets = [
+        replace(one, writing=access_tokens.sign_access_token(keys[one.url], writing, now)) for one in grant.targets
+    ]
+    what = access_tokens.of_grant(grant.block, grant.required, [(target.node, target.url) for target in targets])
+    return replace(grant, targets=targets, sending=access_tokens.sign_access_token(reading_key(cluster), what, now))

@@ -17,7 +17,7 @@ import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import AccessDenied, Unavailable
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.security.key_file import NAME, decode_keys
 from dfslib.security.keys import ROOT_FILE
 from dfslib.wire import routes
@@ -140,9 +140,13 @@ def test_a_revoked_datanode_is_none_any_more(make_cluster: MakeCluster) -> None:
     old = reading_key(cluster)
     location = address_of(cluster.url, "/fs/f1")
     ino, version = location.split("/")[4:6]
-    passes.require_pass(old, passes.of_file(ino, version), shown.partition("pass=")[2], time.time())
+    access_tokens.require_access_token(
+        old, access_tokens.of_file(ino, version), shown.partition("pass=")[2], time.time()
+    )
     with pytest.raises(AccessDenied):
-        passes.require_pass(old, passes.of_file(ino, version), location.partition("pass=")[2], time.time())
+        access_tokens.require_access_token(
+            old, access_tokens.of_file(ino, version), location.partition("pass=")[2], time.time()
+        )
 
     wait_copied(cluster)
     cluster.namenode.stop()
@@ -230,7 +234,7 @@ def with_approved(make_cluster: MakeCluster, datanodes: int) -> Cluster:
 
 def opens(server: Server, key: bytes) -> bool:
     """Whether the copies of the metadata there are given to who has this key."""
-    shown = passes.make_pass(key, passes.EVERYTHING, time.time())
+    shown = access_tokens.sign_access_token(key, access_tokens.EVERYTHING, time.time())
     return call(server.url, "GET", routes.METADATA, X_DFS_Pass=shown).status == 200
 
 

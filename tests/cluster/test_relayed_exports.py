@@ -28,7 +28,7 @@ import requests
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from dfslib.model import ROOT
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import routes, session
 from dfslib.wire.exporters import LINES_MAX, ExporterAnswer, ExporterRequest
@@ -166,7 +166,7 @@ class Hostile:
 
     def path(self, name: bytes) -> str:
         """At the namenode."""
-        shown = passes.make_pass(self._evil.key, passes.of_exported(self._ino, name), time.time())
+        shown = access_tokens.sign_access_token(self._evil.key, access_tokens.of_exported(self._ino, name), time.time())
         return routes.with_pass(f"{routes.EXPORTS}/{self._ino}/{name.decode()}", shown)
 
     def get(self, name: bytes, **headers: str) -> Answer:

@@ -18,7 +18,7 @@ import pytest
 from dfslib.model import BlockId
 from dfslib.runtime import local_sockets
 from dfslib.runtime.linux_calls import memfd_create
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import local, routes
 from dfslib.wire.api import DATANODE, PEERS_ALONE, Endpoint, Who
@@ -78,21 +78,30 @@ def found_passes(cluster: Cluster, known: Known) -> Iterator[tuple[str, str]]:
     block, ino = int(known.block, 16), int(known.ino)
     yield "none", ""
     yield "nonsense", "1234.abc"
-    yield "of another datanode", passes.make_pass(other, passes.EVERYTHING, now)
-    yield "for everything, by the key of reading", passes.make_pass(reading, passes.EVERYTHING, now)
+    yield "of another datanode", access_tokens.sign_access_token(other, access_tokens.EVERYTHING, now)
+    yield (
+        "for everything, by the key of reading",
+        access_tokens.sign_access_token(reading, access_tokens.EVERYTHING, now),
+    )
     for name, key, what in (
-        ("everything", own, passes.EVERYTHING),
-        ("blocks", reading, passes.BLOCKS),
-        ("batch", reading, passes.of_batch()),
-        ("file", reading, passes.of_file(ino, int(known.version))),
-        ("tree", reading, passes.of_tree(b"/")),
-        ("write", own, passes.of_write(block)),
+        ("everything", own, access_tokens.EVERYTHING),
+        ("blocks", reading, access_tokens.BLOCKS),
+        ("batch", reading, access_tokens.of_batch()),
+        ("file", reading, access_tokens.of_file(ino, int(known.version))),
+        ("tree", reading, access_tokens.of_tree(b"/")),
+        ("write", own, access_tokens.of_write(block)),
     ):
-        yield f"expired, for {name}", passes.make_pass(key, what, now - 2 * passes.LASTS_S)
-    yield "for another file", passes.make_pass(reading, passes.of_file(ino + 1, int(known.version)), now)
-    yield "for another tree", passes.make_pass(reading, passes.of_tree(b"/other"), now)
-    yield "for another block", passes.make_pass(own, passes.of_write(block + 1), now)
-    yield "for this block at another datanode", passes.make_pass(other, passes.of_write(block), now)
+        yield f"expired, for {name}", access_tokens.sign_access_token(key, what, now - 2 * access_tokens.LASTS_S)
+    yield (
+        "for another file",
+        access_tokens.sign_access_token(reading, access_tokens.of_file(ino + 1, int(known.version)), now),
+    )
+    yield "for another tree", access_tokens.sign_access_token(reading, access_tokens.of_tree(b"/other"), now)
+    yield "for another block", access_tokens.sign_access_token(own, access_tokens.of_write(block + 1), now)
+    yield (
+        "for this block at another datanode",
+        access_tokens.sign_access_token(other, access_tokens.of_write(block), now),
+    )
 
 
 @pytest.mark.parametrize("endpoint", DATANODE, ids=lambda endpoint: f"{endpoint.method} {endpoint.path}")
@@ -206,7 +215,7 @@ def memory(data: bytes) -> Iterator[int]:
 
 
 def reading_pass(cluster: Cluster) -> str:
-    return passes.make_pass(reading_key(cluster), passes.BLOCKS, time.time())
+    return access_tokens.sign_access_token(reading_key(cluster), access_tokens.BLOCKS, time.time())
 
 
 def test_curl_follows_a_redirect_and_the_url_stays_the_same(cluster: Cluster, known: Known) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 from dfslib.errors import InputOutput
 from dfslib.model import BlockId, format_block
 from dfslib.transfer.block_file import BadBlock, Footer, check_slices, decode_footer, likely_ending
-from dfslib.transfer.open_block import ROTTEN
+from dfslib.transfer.open_block import MEDIA_ERRNOS
 
 PIECE_BYTES: Final = 1 << 20
 """Checked at a time; a multiple of the slices that have checksums."""
@@ -68,7 +68,7 @@ class BlockCheck:
         try:
             return os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_DIRECT)
         except OSError as error:
-            if error.errno in ROTTEN:
+            if error.errno in MEDIA_ERRNOS:
                 raise BadBlock(f"the disk cannot open it: {error.strerror}") from error
             if error.errno != errno.EINVAL:
                 raise
@@ -105,7 +105,7 @@ class BlockCheck:
             try:
                 return os.preadv(self._fd, [view], position)
             except OSError as error:
-                if error.errno in ROTTEN:
+                if error.errno in MEDIA_ERRNOS:
                     raise BadBlock(f"the disk cannot read it at {position}: {error.strerror}") from error
                 if error.errno != errno.EINVAL or not self._direct:
                     raise InputOutput(f"block {format_block(self.block)} cannot be read: {error}") from error

@@ -30,7 +30,7 @@ from dfslib.errors import ChecksumMismatch, InputOutput, InvalidArgument, NotFou
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.transfer.open_block import ROTTEN
+from dfslib.transfer.open_block import MEDIA_ERRNOS
 
 log = logging.getLogger("dfs.store")
 
@@ -179,7 +179,7 @@ class MetadataFiles:
             try:
                 yield
             except OSError as error:
-                if error.errno in ROTTEN:
+                if error.errno in MEDIA_ERRNOS:
                     raise _Damaged(f"the disk cannot read it: {error.strerror}") from error
                 raise InputOutput(f"cannot read the metadata archive file: {error}", name) from error
         except _Damaged as error:

@@ -11,7 +11,7 @@ from dfslib.datanode.services import SERVICES
 from dfslib.datanode.trust import Trust
 from dfslib.errors import AccessDenied
 from dfslib.model import BlockId
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.security.signatures import Message
 from dfslib.transfer.http_errors import Handler, error_response
 from dfslib.transfer.routing import declared_path
@@ -56,22 +56,26 @@ def _require_pass(trust: Trust, request: web.Request, path: str) -> None:
     if not shown and (found := _IN_URL.search(request.rel_url.raw_query_string)):
         shown = found[1]
     if request.method != "PUT":
-        trust.require_pass(_what(request, path), shown)
+        trust.require_access_token(_what(request, path), shown)
     elif routes.HEADER_GRANT not in request.headers and not trust.may_write(_block(request), shown):
         raise AccessDenied("a block is stored with a pass of the namenode for it")  # a grant has its own (relaying.py)
 
 
-def _what(request: web.Request, path: str) -> passes.What:
+def _what(request: web.Request, path: str) -> access_tokens.Scope:
     """What is to be read."""
     if path.startswith(routes.FILES):
-        return passes.of_file(request.match_info["ino"], request.match_info["version"])
+        return access_tokens.of_file(request.match_info["ino"], request.match_info["version"])
     if "part" in request.match_info:
-        return passes.of_part(request.path)
+        return access_tokens.of_part(request.path)
     if path != routes.BATCH and not path.startswith(routes.TREES):
-        return passes.BLOCKS
+        return access_tokens.BLOCKS
     values = parse_query(request.rel_url.raw_query_string)
     within = values.get("within", b"")
-    return passes.of_batch(within) if path == routes.BATCH else passes.of_tree(values.get("path", b""), within)
+    return (
+        access_tokens.of_batch(within)
+        if path == routes.BATCH
+        else access_tokens.of_tree(values.get("path", b""), within)
+    )
 
 
 def _block(request: web.Request) -> BlockId:

@@ -12,8 +12,8 @@ from dfslib.datanode.store.block_writer import NewBlock
 from dfslib.datanode.web.receiving import receive_block
 from dfslib.errors import AccessDenied, ChecksumMismatch, InvalidArgument, NoSpace, NotEnoughDatanodes, Unavailable
 from dfslib.model import format_block
-from dfslib.security.passes import of_grant
-from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Here, Patience, Recipient
+from dfslib.security.access_tokens import of_grant
+from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, LocalTarget, Recipient, WriteTimeouts
 from dfslib.wire.messages import BlockBody, GrantedBody
 from dfslib.wire.session import Grant
 
@@ -32,7 +32,7 @@ async def relay_block(
     if grant.block != new.block:
         raise InvalidArgument(f"the grant is for block {format_block(grant.block)}")
     targets = [(target.node, target.url) for target in grant.targets]
-    services.trust.require_pass(of_grant(grant.block, grant.required, targets), grant.sending)
+    services.trust.require_access_token(of_grant(grant.block, grant.required, targets), grant.sending)
 
     writing = {target.node: target.writing for target in grant.targets}
 
@@ -46,12 +46,12 @@ async def relay_block(
         new.block,
         [Recipient(*msgspec.structs.astuple(target)) for target in grant.targets],
         new.origins,
-        Patience(_STALL_TIMEOUT_S, grant.required),
+        WriteTimeouts(_STALL_TIMEOUT_S, grant.required),
         home=grant.targets[0].node,
         sync=new.sync,
     )
     # A process that is none of the cluster yet may have a copy of the volume of the one that is meant.
-    here = Here(services.node_id, store) if services.is_member() else None
+    here = LocalTarget(services.node_id, store) if services.is_member() else None
     fan = FanOut(services.block_client, delivery, length, here)
     finished = False
     try:

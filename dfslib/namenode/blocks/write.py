@@ -18,7 +18,7 @@ from dfslib.runtime.tasks import Tasks
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.block_client import BlockClient
 from dfslib.transfer.block_source import read_block
-from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Patience, Recipient, fan_out
+from dfslib.transfer.fan_out import Delivery, FanOut, FanOutResult, Recipient, WriteTimeouts, fan_out
 from dfslib.transfer.peer_session import PeerSession
 
 _DEFAULT_MIN_REPLICAS: Final = 2
@@ -326,8 +326,8 @@ class BlockWriter:
             )
         return result
 
-    def _timeouts(self, copies: int) -> Patience:
-        return Patience(self._stall_timeout_s, self.required(copies), self._is_gone)
+    def _timeouts(self, copies: int) -> WriteTimeouts:
+        return WriteTimeouts(self._stall_timeout_s, self.required(copies), self._is_gone)
 
     def _is_gone(self, node: NodeId) -> bool:
         """Return whether a datanode is unreachable. One that is stopping or drained still finishes its writes."""

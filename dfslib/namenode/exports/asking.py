@@ -19,7 +19,7 @@ from dfslib.namenode.metadata.engine import MetadataEngine
 from dfslib.namenode.namespace.exports import find_export
 from dfslib.namenode.operations.operation import Done
 from dfslib.namenode.operations.principal import Principal
-from dfslib.transfer.peer_session import PeerSession, short_answer, why_no_answer
+from dfslib.transfer.peer_session import PeerSession, read_limited, why_no_answer
 from dfslib.wire import exports as wire
 from dfslib.wire import routes
 from dfslib.wire.messages import decode_error
@@ -135,7 +135,7 @@ class ExportedFiles:
             async with response:
                 if response.status != 200:
                     with answering():
-                        raise decode_error(await short_answer(response, wire.FRAME_MAX), response.status)
+                        raise decode_error(await read_limited(response, wire.FRAME_MAX), response.status)
                 yield _pieces(response)
 
     async def change(self, place: Elsewhere, asked: wire.Change, who: Principal, request: str) -> Attr | None:
@@ -151,7 +151,7 @@ class ExportedFiles:
         url = URL(f"{way.url}{address}{'&' if '?' in address else '?'}{query}", encoded=True)
         with answering():
             async with way.session.put(url, data=body, headers=headers, timeout=READING) as response:
-                data = await short_answer(response, wire.FRAME_MAX)
+                data = await read_limited(response, wire.FRAME_MAX)
         if response.status not in (200, 201):
             raise decode_error(data, response.status)
         return Done(_expected(wire.Found, _decoded(data)).attr, created=response.status == 201)
@@ -178,7 +178,7 @@ class ExportedFiles:
         way = self.way(place)
         with answering():
             async with way.session.request(method, URL(way.url + address, encoded=True), timeout=_TIMEOUT) as response:
-                data = await short_answer(response, wire.FRAME_MAX)
+                data = await read_limited(response, wire.FRAME_MAX)
         if response.status != 200:
             raise decode_error(data, response.status)
         return _decoded(data)

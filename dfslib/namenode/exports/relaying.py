@@ -19,7 +19,7 @@ from dfslib.model import FIRST_EXPORT_INODE, InodeId
 from dfslib.namenode.access.admission import payer_of
 from dfslib.namenode.exports.asking import READING, ExportedFiles, Way, answering
 from dfslib.namenode.membership.trust import Trust
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.transfer.websockets import carry_frames, hang_up
 from dfslib.wire import routes
 from dfslib.wire.content_types import sent_headers
@@ -53,7 +53,9 @@ class RelayRoutes:
     async def converse(self, request: web.Request) -> web.StreamResponse:
         """A mount's WebSocket. Its pings go from end to end, so each side notices by itself that the other has gone."""
         ino, user = request.match_info["ino"], parse_query(request.rel_url.raw_query_string).get(routes.USER, b"")
-        way, shown = self._admit(request, passes.of_export(ino, user, writes=True), passes.of_export(ino, user))
+        way, shown = self._admit(
+            request, access_tokens.of_export(ino, user, writes=True), access_tokens.of_export(ino, user)
+        )
         async with self._exported.turn(way, payer_of(request)):
             return await self._carry_conversation(request, way, shown)
 
@@ -82,7 +84,7 @@ class RelayRoutes:
         """GET and HEAD of a file, or of a directory as an archive. It breaks off where the exporter's answer does."""
         path = decode_component(request.rel_url.raw_path.split("/", 3)[3])
         query = parse_query(request.rel_url.raw_query_string)
-        what = passes.of_exported(request.match_info["ino"], path, query.get(routes.USER, b""))
+        what = access_tokens.of_exported(request.match_info["ino"], path, query.get(routes.USER, b""))
         way, shown = self._admit(request, what)
         name = path.rstrip(b"/").rpartition(b"/")[2]
         if routes.ARCHIVE in query:
@@ -112,7 +114,7 @@ class RelayRoutes:
         await response.write_eof()
         return response
 
-    def _admit(self, request: web.Request, *whats: passes.What) -> tuple[Way, dict[str, str]]:
+    def _admit(self, request: web.Request, *whats: access_tokens.Scope) -> tuple[Way, dict[str, str]]:
         """The way to the exporter, and the client's pass as a header: with that the namenode signs nothing in its own
         name (Trust.headers). Raises AccessDenied unless the pass is for one of `whats` and the exporter is relayed;
         ExporterAway."""

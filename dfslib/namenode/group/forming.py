@@ -29,7 +29,7 @@ from dfslib.runtime.tls import ClientTls
 from dfslib.security.keys import mac
 from dfslib.transfer.body import whole_body
 from dfslib.transfer.http_errors import Handler
-from dfslib.transfer.peer_session import short_answer, why_no_answer
+from dfslib.transfer.peer_session import read_limited, why_no_answer
 from dfslib.wire import routes
 from dfslib.wire.messages import decode_error
 from dfslib.wire.namenodes import InvitationBody, PeerBody, PresenceBody
@@ -227,7 +227,7 @@ class Forming:
             async with session.post(
                 peer.url.rstrip("/") + path, data=body, headers={_HEADER_PROOF: proof}, allow_redirects=False
             ) as answer:
-                data = await short_answer(answer, _BODY_MAX)
+                data = await read_limited(answer, _BODY_MAX)
                 if answer.status != 200:
                     raise decode_error(data, answer.status)
                 said = answer.headers.get(_HEADER_PROOF, "")

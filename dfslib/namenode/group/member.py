@@ -49,8 +49,8 @@ from dfslib.security.tokens import is_of_operator
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import Handler, answering, error_response, errors_as_json
-from dfslib.transfer.refusals import telling_refusals
+from dfslib.transfer.http_errors import Handler, error_middleware, error_response, errors_as_json
+from dfslib.transfer.refusals import audit_refusals
 from dfslib.transfer.routing import decide_later
 from dfslib.wire import messages, routes
 from dfslib.wire.group import GroupBody
@@ -161,7 +161,7 @@ class GroupMember:
         self._leads = asyncio.Event()
         self._root: Root | None = None
         names = HostNames(settings["DFS_ALLOWED_HOSTS"] or ())
-        self._in_front = answering(telling_refusals(ports.clock.monotonic_s, name_of)), guard(names, Origins(()))
+        self._in_front = error_middleware(audit_refusals(ports.clock.monotonic_s, name_of)), guard(names, Origins(()))
         """Of what is for members, and for operators while nobody leads."""
         self._handover = Handover(settings["DFS_STOP_TIMEOUT"])
         self._disk_watch = DiskWatch(self._folder, self._handover, credentials.tls, ports)

@@ -12,8 +12,8 @@ from typing import Final
 
 from dfslib.model import NodeId
 from dfslib.namenode.namespace.standing import GenerationRecord
+from dfslib.security.access_tokens import LONGEST_S, ReadingKey
 from dfslib.security.keys import Root, RootKey, derived
-from dfslib.security.passes import LONGEST_S, ReadingKey
 
 
 class ReadingKeys:

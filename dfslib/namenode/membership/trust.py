@@ -15,12 +15,12 @@ from dfslib.errors import AccessDenied, Unproven
 from dfslib.model import Attr, BlockId, InodeId, NodeId, is_exporter
 from dfslib.namenode.membership.reading_keys import ReadingKeys
 from dfslib.runtime.clocks import Clock
-from dfslib.security import passes
-from dfslib.security.keys import OF_SECRET, Root, RootKey, hidden
+from dfslib.security import access_tokens
+from dfslib.security.keys import OF_SECRET, Root, RootKey, mask_key
 from dfslib.security.signatures import (
     LIFE_BYTES,
-    Heard,
     Message,
+    ReplayWindow,
     Signature,
     answer_mac,
     is_signed,
@@ -85,7 +85,7 @@ class Trust:
         self._newcomer = self._life[:8]
         """The salt prefix of keys that this process issued to datanodes that were not in the metadata."""
         self.readings: Final = ReadingKeys(root, lambda: self.now_s)
-        self._heard = Heard()
+        self._heard = ReplayWindow()
         self._numbers = count(1)
         self._latest: dict[NodeId, _Process] = {}
         """The latest process of each node that has connected."""
@@ -173,7 +173,7 @@ class Trust:
             return []
         return [
             ReadingKeyBody(
-                key.name, hidden(key.key, by.key, f"{by.signature.mac} {key.name}".encode()).hex(), key.until_s
+                key.name, mask_key(key.key, by.key, f"{by.signature.mac} {key.name}".encode()).hex(), key.until_s
             )
             for key in keys
         ]
@@ -187,7 +187,7 @@ class Trust:
         root, salt = self.root.first, by.signature.salt
         if by.root == root.name or salt == OF_SECRET:
             return None
-        key = hidden(root.of_datanode(by.node, salt), by.key, f"{by.signature.mac} own".encode())
+        key = mask_key(root.of_datanode(by.node, salt), by.key, f"{by.signature.mac} own".encode())
         return OwnKeyBody(root.name, salt, key.hex())
 
     # Requests to datanodes
@@ -217,58 +217,62 @@ class Trust:
 
     def reading(self) -> str:
         """Return an access token to read any block from any datanode."""
-        return passes.make_pass(self.readings.used.key, passes.BLOCKS, self.now_s)
+        return access_tokens.sign_access_token(self.readings.used.key, access_tokens.BLOCKS, self.now_s)
 
     def part(self, block: BlockId, start: int, end: int) -> str:
         """Return an access token to read bytes [start, end) of a block from any datanode."""
-        return passes.make_pass(self.readings.used.key, passes.of_part(routes.part(block, start, end)), self.now_s)
+        return access_tokens.sign_access_token(
+            self.readings.used.key, access_tokens.of_part(routes.part(block, start, end)), self.now_s
+        )
 
     def writing(self, node: NodeId, block: BlockId) -> str:
         """Return an access token to write a new block to one datanode, or "" if its key is unknown."""
-        return self._pass_of(node, passes.of_write(block))
+        return self._pass_of(node, access_tokens.of_write(block))
 
-    def _pass_of(self, node: NodeId, what: passes.What) -> str:
+    def _pass_of(self, node: NodeId, what: access_tokens.Scope) -> str:
         """Return an access token that only `node` accepts, or "" if its key is unknown."""
         known = self._latest.get(node)
-        return "" if known is None else passes.make_pass(known.key, what, self.now_s)
+        return "" if known is None else access_tokens.sign_access_token(known.key, what, self.now_s)
 
-    def has_given(self, node: NodeId, what: passes.What, text: str) -> bool:
+    def has_given(self, node: NodeId, what: access_tokens.Scope, text: str) -> bool:
         """Return whether `text` is an unexpired access token for `what` that was issued for `node` alone."""
         known = self._latest.get(node)
         if known is None:
             return False
         try:
-            passes.require_pass(known.key, what, text, self.now_s)
+            access_tokens.require_access_token(known.key, what, text, self.now_s)
         except AccessDenied:
             return False
         return True
 
     def sending(self, block: BlockId, required: int, targets: Sequence[Recipient]) -> str:
         """Return an access token that lets a client have a datanode forward a new block to `targets`."""
-        what = passes.of_grant(block, required, [(target.node, target.url) for target in targets])
-        return passes.make_pass(self.readings.used.key, what, self.now_s)
+        what = access_tokens.of_grant(block, required, [(target.node, target.url) for target in targets])
+        return access_tokens.sign_access_token(self.readings.used.key, what, self.now_s)
 
     def exported(self, exporter: NodeId, export: InodeId, path: bytes, user: bytes) -> str:
         """Return the signed URL path of an exported file on its exporter. For `user`, see Principal.numbers."""
-        shown = self._pass_of(exporter, passes.of_exported(export, path, user))
+        shown = self._pass_of(exporter, access_tokens.of_exported(export, path, user))
         return routes.with_pass(routes.exported(export, path, user), shown)
 
     def export(self, exporter: NodeId, export: InodeId, user: bytes, *, writes: bool) -> str:
         """Return the signed URL path of a whole export on its exporter. With `writes`, it also permits changes."""
-        shown = self._pass_of(exporter, passes.of_export(export, user, writes=writes))
+        shown = self._pass_of(exporter, access_tokens.of_export(export, user, writes=writes))
         return routes.with_pass(routes.export(export, user), shown)
 
     def file(self, attr: Attr, name: bytes, path: bytes) -> str:
         """Return the signed URL path of a file, valid on any datanode. `path` is the path that led to the file."""
-        shown = passes.make_pass(self.readings.used.key, passes.of_file(attr.ino, attr.version), self.now_s)
+        shown = access_tokens.sign_access_token(
+            self.readings.used.key, access_tokens.of_file(attr.ino, attr.version), self.now_s
+        )
         return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns), shown)
 
     def tree(self, path: bytes, within: bytes) -> str:
         """Return the signed URL path of a directory's tar archive. `within` is the client's Principal.bounds."""
-        shown = passes.make_pass(self.readings.used.key, passes.of_tree(path, within), self.now_s)
+        shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_tree(path, within), self.now_s)
         return routes.with_pass(routes.tree(path, within), shown)
 
     def batch(self, within: bytes) -> str:
         """Return the signed URL path for reading many files at once. `within` is the client's Principal.bounds."""
-        shown = passes.make_pass(self.readings.used.key, passes.of_batch(within), self.now_s)
+        shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_batch(within), self.now_s)
         return routes.with_pass(routes.batch(within), shown)

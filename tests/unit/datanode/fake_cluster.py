@@ -19,8 +19,8 @@ from dfslib.datanode.node import DataNode
 from dfslib.datanode.scrub import CURSOR_FILE, ScrubCursor
 from dfslib.errors import DfsError, NotFound, Unproven
 from dfslib.model import BlockId, Extent, InodeId, format_block, parse_block
-from dfslib.security.keys import hidden
-from dfslib.security.passes import ReadingKey
+from dfslib.security.access_tokens import ReadingKey
+from dfslib.security.keys import mask_key
 from dfslib.security.signatures import LIFE_BYTES, answer_mac, parse_signature
 from dfslib.transfer.block_file import Checksums, encode_footer
 from dfslib.wire import messages, routes
@@ -121,7 +121,7 @@ class FakeNamenode:
         if self.join_error:
             return _error(self.join_error)
         once = f"{parse_signature(request.headers[routes.HEADER_SIGNATURE]).mac} {READING.name}"
-        reading = ReadingKeyBody(READING.name, hidden(READING.key, KEY.bytes, once.encode()).hex(), READING.until_s)
+        reading = ReadingKeyBody(READING.name, mask_key(READING.key, KEY.bytes, once.encode()).hex(), READING.until_s)
         return _body(JoinAnswer(self.cluster_id, self.joins[-1].url or "http://seen/", self.epoch, 0.0, [reading]))
 
     async def _report(self, request: web.Request) -> web.Response:

@@ -11,8 +11,8 @@ from dfslib.datanode.store.key_ring import KeyRing
 from dfslib.datanode.trust import Trust
 from dfslib.model import BlockId
 from dfslib.runtime.system import DISK
-from dfslib.security import passes
-from dfslib.security.keys import Root, RootKey, hidden, root_key_of
+from dfslib.security import access_tokens
+from dfslib.security.keys import Root, RootKey, mask_key, root_key_of
 from dfslib.security.signatures import Message
 from dfslib.wire.given_keys import OwnKeyBody
 from dfslib.wire.messages import EnrolAnswer
@@ -40,9 +40,11 @@ def test_passes_of_before_are_good_for_a_while(tmp_path: Path) -> None:
     signed = trust.sign(Message("POST", "/"))
     assert signed is not None
     trust.is_root(NEW.name)
-    key = hidden(NEW.of_datanode(NODE, SALT), signed.key, f"{signed.signature.mac} own".encode())
+    key = mask_key(NEW.of_datanode(NODE, SALT), signed.key, f"{signed.signature.mac} own".encode())
     trust.take_key(OwnKeyBody(NEW.name, SALT, key.hex()), signed)
-    assert trust.may_write(BlockId(5), passes.make_pass(OLD_KEY, passes.of_write(BlockId(5)), NOW_S))
+    assert trust.may_write(
+        BlockId(5), access_tokens.sign_access_token(OLD_KEY, access_tokens.of_write(BlockId(5)), NOW_S)
+    )
 
 
 def test_who_has_the_old_secret_is_a_stranger_once_it_is_removed(tmp_path: Path) -> None:
@@ -51,4 +53,4 @@ def test_who_has_the_old_secret_is_a_stranger_once_it_is_removed(tmp_path: Path)
     trust.challenged(f"impostor {OLD.name}")
     assert trust.is_stranger
     assert trust.sign(Message("POST", "/")) is None
-    assert not trust.has_key(passes.make_pass(OLD_KEY, passes.EVERYTHING, NOW_S))
+    assert not trust.has_key(access_tokens.sign_access_token(OLD_KEY, access_tokens.EVERYTHING, NOW_S))

@@ -29,7 +29,7 @@ from dfslib.mount.local_writes import LocalWrites
 from dfslib.runtime import local_sockets
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.runtime.system import DISK, EXECUTOR
-from dfslib.security import passes
+from dfslib.security import access_tokens
 from dfslib.transfer.open_block import OpenBlock
 from dfslib.wire import local
 from dfslib.wire.session import Grant, Node, Target
@@ -413,8 +413,8 @@ def test_one_user_has_half_of_the_places_at_most(tmp_path: Path) -> None:
 
 
 def granted(made: Cluster, here: Here, block: int) -> Grant:
-    what = passes.of_grant(BlockId(block), 1, [(here.holders[0], made.urls[0])])
-    sending = passes.make_pass(READING.key, what, time.monotonic())
+    what = access_tokens.of_grant(BlockId(block), 1, [(here.holders[0], made.urls[0])])
+    sending = access_tokens.sign_access_token(READING.key, what, time.monotonic())
     return Grant(BlockId(block), [Target(here.holders[0], made.urls[0], PASS)], 1, sending)
 
 

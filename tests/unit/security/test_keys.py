@@ -7,7 +7,7 @@ import hmac
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfslib.security.keys import KEY_BYTES, derived, hidden, joined, root_key_of, root_of
+from dfslib.security.keys import KEY_BYTES, derived, joined, mask_key, root_key_of, root_of
 
 SECRET = b"a secret of an operator"
 FIELDS = st.lists(st.text() | st.binary(), max_size=4)
@@ -45,7 +45,7 @@ def test_other_fields_are_another_text(some: list[str | bytes], others: list[str
 
 @given(st.binary(min_size=32, max_size=32), st.binary(min_size=32, max_size=32), st.binary())
 def test_a_hidden_key_is_found_by_who_has_the_other_one(given_key: bytes, key: bytes, once: bytes) -> None:
-    sent = hidden(given_key, key, once)
+    sent = mask_key(given_key, key, once)
     assert sent != given_key
-    assert hidden(sent, key, once) == given_key
-    assert hidden(sent, key, once + b".") != given_key
+    assert mask_key(sent, key, once) == given_key
+    assert mask_key(sent, key, once + b".") != given_key

@@ -7,7 +7,7 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfslib.security.signatures import Heard, Message, Signature, answer_mac, is_signed, parse_signature, sign
+from dfslib.security.signatures import Message, ReplayWindow, Signature, answer_mac, is_signed, parse_signature, sign
 
 KEY, OTHER = b"k" * 32, b"o" * 32
 UNSIGNED = Signature("a" * 32, "b" * 16, "c" * 16, "d" * 16, 7, "")
@@ -58,7 +58,7 @@ def test_an_answer_belongs_to_its_request() -> None:
 def test_each_number_is_new_once_in_any_order(seed: int, count: int) -> None:
     numbers = list(range(1, count + 1)) * 2
     Random(seed).shuffle(numbers)
-    heard, seen = Heard(), set[int]()
+    heard, seen = ReplayWindow(), set[int]()
     for number in numbers:
         assert heard.is_new("a", number) == (number not in seen)
         seen.add(number)
@@ -66,7 +66,7 @@ def test_each_number_is_new_once_in_any_order(seed: int, count: int) -> None:
 
 
 def test_what_is_far_behind_counts_as_heard() -> None:
-    heard = Heard()
+    heard = ReplayWindow()
     assert heard.is_new("a", 10**17)
     assert not heard.is_new("a", 1)
     assert heard.is_new("a", 10**17 - 1)

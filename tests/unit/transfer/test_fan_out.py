@@ -11,7 +11,7 @@ from crc32c import crc32c
 
 from dfslib.model import BlockId, NodeId, format_block
 from dfslib.transfer.block_client import BlockClient
-from dfslib.transfer.fan_out import Delivery, FanOut, Patience, Recipient
+from dfslib.transfer.fan_out import Delivery, FanOut, Recipient, WriteTimeouts
 from dfslib.wire import messages, routes
 from tests.deadline import DEADLINE_S
 
@@ -50,7 +50,7 @@ async def send(chunks: int, pauses_s: list[float], enough: int) -> tuple[set[Nod
         client = BlockClient()
         stack.push_async_callback(client.close)
         targets = [Recipient(NodeId(str(number)), url) for number, url in enumerate(urls)]
-        fan = FanOut(client, Delivery(BLOCK, targets, [], Patience(FOR_EVER_S, enough)), chunks << 20)
+        fan = FanOut(client, Delivery(BLOCK, targets, [], WriteTimeouts(FOR_EVER_S, enough)), chunks << 20)
         for _ in range(chunks):
             await fan.send(bytes(1 << 20))
         result = await fan.finish()

@@ -24,35 +24,35 @@ _MAC_BYTES: Final = 18
 PASS: Final = r"[0-9a-f]{1,12}\.[A-Za-z0-9_-]{24}"
 _PASS: Final = re.compile(PASS)
 
-What = bytes
+Scope = bytes
 """The scope of an access token: one of the values below, whose encodings never collide."""
-BLOCKS: Final[What] = b"blocks"
+BLOCKS: Final[Scope] = b"blocks"
 """The scope for reading any block by its id."""
-EVERYTHING: Final[What] = b"everything"
+EVERYTHING: Final[Scope] = b"everything"
 """The scope for full access to a datanode, used by local tools that can read its key."""
 
 
-def of_file(ino: int | str, version: int | str) -> What:
+def of_file(ino: int | str, version: int | str) -> Scope:
     """Return the scope for reading one version of a file. Strings must be exactly as in the URL."""
     return f"file/{ino}/{version}".encode("utf-8", "surrogateescape")
 
 
-def of_part(part: str) -> What:
+def of_part(part: str) -> Scope:
     """Return the scope for reading a block range. `part` is its URL path (see `routes.part`)."""
     return f"part{part}".encode("utf-8", "surrogateescape")
 
 
-def of_batch(within: bytes = b"") -> What:
+def of_batch(within: bytes = b"") -> Scope:
     """Return the scope for batch reads, limited to `within` (see `Principal.bounds`) unless that is empty."""
     return b"batch" + within
 
 
-def of_tree(path: bytes, within: bytes = b"") -> What:
+def of_tree(path: bytes, within: bytes = b"") -> Scope:
     """Return the scope for reading the tree at the absolute `path`, limited to `within` as in `of_batch`."""
     return b"tree" + path + (b"\0" + within if within else b"")
 
 
-def of_export(ino: int | str, user: bytes = b"", *, writes: bool = False) -> What:
+def of_export(ino: int | str, user: bytes = b"", *, writes: bool = False) -> Scope:
     """Return the scope for accessing the export `ino` as `user` (see `Principal.numbers`; empty means root).
 
     `writes` also allows changes, if the exporter permits them.
@@ -60,17 +60,17 @@ def of_export(ino: int | str, user: bytes = b"", *, writes: bool = False) -> Wha
     return (b"exportrw/" if writes else b"export/") + joined(str(ino), user)
 
 
-def of_exported(ino: int | str, path: bytes, user: bytes = b"") -> What:
+def of_exported(ino: int | str, path: bytes, user: bytes = b"") -> Scope:
     """Return the scope for reading one file of an export as `user`; see `of_export`."""
     return b"exported/" + joined(str(ino), path, user)
 
 
-def of_write(block: int) -> What:
+def of_write(block: int) -> Scope:
     """Return the scope for storing a new block on one datanode."""
     return b"write/%d" % block
 
 
-def of_grant(block: int, required: int, targets: Iterable[tuple[str, str]]) -> What:
+def of_grant(block: int, required: int, targets: Iterable[tuple[str, str]]) -> Scope:
     """Return the scope for having any datanode forward a new block to `targets`, given as (id, URL) pairs."""
     return b"grant/" + joined(str(block), str(required), *(field for target in targets for field in target))
 
@@ -86,21 +86,21 @@ class ReadingKey(NamedTuple):
     until_s: float = 0.0
 
 
-def make_pass(key: bytes, what: What, now_s: float) -> str:
+def sign_access_token(key: bytes, scope: Scope, now_s: float) -> str:
     end = int(now_s + LASTS_S) // STEP_S + 1
-    return f"{end:x}.{_mac(key, what, end)}"
+    return f"{end:x}.{_mac(key, scope, end)}"
 
 
-def require_pass(key: bytes, what: What, text: str, now_s: float) -> float:
-    """Verify the access token `text` for scope `what` and return its expiry time. Raises AccessDenied."""
+def require_access_token(key: bytes, scope: Scope, text: str, now_s: float) -> float:
+    """Verify the access token `text` for scope `scope` and return its expiry time. Raises AccessDenied."""
     end = int(text.partition(".")[0], 16) if _PASS.fullmatch(text) else -1
-    if end < 0 or not hmac.compare_digest(text, f"{end:x}.{_mac(key, what, end)}"):
+    if end < 0 or not hmac.compare_digest(text, f"{end:x}.{_mac(key, scope, end)}"):
         raise AccessDenied("the request has no valid signature: get a signed URL from the namenode")
     if now_s >= end * STEP_S:
         raise AccessDenied("the signature has expired: get a new signed URL from the namenode")
     return end * STEP_S
 
 
-def _mac(key: bytes, what: What, end: int) -> str:
+def _mac(key: bytes, scope: Scope, end: int) -> str:
     """Sign with keyed BLAKE2b (RFC 7693). Every small read and write needs this, and HMAC is four times slower."""
-    return urlsafe_b64encode(blake2b(b"%d/%b" % (end, what), key=key, digest_size=_MAC_BYTES).digest()).decode()
+    return urlsafe_b64encode(blake2b(b"%d/%b" % (end, scope), key=key, digest_size=_MAC_BYTES).digest()).decode()
