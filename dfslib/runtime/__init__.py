@@ -1,1 +1,1 @@
-"""What a process needs around its work: logs, clock and ids, its interpreter, serving until told to stop."""
+"""Process infrastructure: logging, clocks, ids, disk and thread interfaces, TLS, logins, and the HTTP server."""

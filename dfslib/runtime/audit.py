@@ -1,4 +1,4 @@
-"""The audit: who was refused something, and who ran the cluster, as lines of `dfs.audit`."""
+"""Writes refused and administrative HTTP requests to the `dfs.audit` log."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ NOBODY_KNOWN: Final = "anybody"
 _PATH_MAX: Final = 300
 _ID_MAX: Final = 64
 _PASS: Final = re.compile(rf"(?<=[?&]{routes.PASS}=)[^&]*")
-"""It may open something else."""
+"""Matches the access token in a URL. It is never logged, because it may grant other requests too."""
 
 
 def tell(what: str, request: web.Request, who: str = NOBODY_KNOWN, **more: object) -> None:
-    """Who did what, and from where. `who`: as far as he has shown it."""
+    """Log an audit event with the request's method, path, address and id. `who` is the authenticated client."""
     path = redacted(_PASS.sub("...", request.raw_path))  # before it is truncated
-    told = event(
+    line = event(
         what,
         who=who,
         method=request.method,
@@ -33,4 +33,4 @@ def tell(what: str, request: web.Request, who: str = NOBODY_KNOWN, **more: objec
         request=redacted(request.headers.get(routes.HEADER_REQUEST_ID, ""))[:_ID_MAX],
         **more,
     )
-    audit.info(told)
+    audit.info(line)

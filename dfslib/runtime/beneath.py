@@ -1,7 +1,7 @@
-"""Files below a directory, opened so that nothing leads out of it: openat2(2), by its number.
+"""Opens files without ever leaving a given directory, using the openat2(2) system call.
 
-The kernel walks the whole path and refuses each step that would leave: `..`, a symbolic link, a directory that somebody
-moves away meanwhile, another file system that is mounted below.
+The kernel walks the whole path and refuses any step that would escape: through `..`, a symbolic link, a directory that
+is moved away concurrently, or another file system mounted below.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from typing import Final
 from dfslib.errors import NotSupported
 
 _OPENAT2: Final = 437
-"""On all machines but Alpha."""
+"""The system call number on every architecture except Alpha."""
 _NO_XDEV: Final = 0x01
 _BENEATH: Final = 0x08
 _CACHED: Final = 0x20
 _NOREPLACE: Final = 1
-_TURNS: Final = 100
-"""The kernel gives up where directories are renamed under it, and one is to ask again."""
+_ATTEMPTS_MAX: Final = 100
+"""The most attempts. The kernel returns EAGAIN if directories are renamed during the walk."""
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
@@ -31,23 +31,25 @@ class _OpenHow(ctypes.Structure):
 
 
 def require_beneath(root: int) -> None:
-    """Raises NotSupported where the system does not keep anybody below a directory."""
+    """Raise NotSupported if openat2(2) is unavailable, so that access cannot be confined to a directory."""
     try:
         os.close(open_beneath(root, b"", os.O_PATH))
     except OSError as error:
         if error.errno not in (errno.ENOSYS, errno.EPERM):
             raise
-        raise NotSupported("this needs Linux 5.6, and in a container one that allows openat2") from None
+        raise NotSupported(
+            "openat2 is unavailable: use Linux 5.6 or later, and allow the call in the container"
+        ) from None
 
 
 def open_beneath(root: int, path: bytes, flags: int, *, cached: bool = False) -> int:
-    """A descriptor of what `path` leads to from the directory `root`; b"" is that itself. `cached`: if the kernel has
-    it in memory.
+    """Open `path` relative to the directory descriptor `root`, and return the descriptor. b"" opens `root` itself.
 
-    Raises OSError: with EXDEV where it leads out, with EAGAIN where it is not in memory, and EINVAL before Linux 5.12.
+    Raises OSError, with EXDEV if the path leads outside. With `cached`, fails with EAGAIN unless the kernel can resolve
+    the path from memory, and with EINVAL before Linux 5.12.
     """
     how = _OpenHow(flags | os.O_CLOEXEC, 0, _BENEATH | _NO_XDEV | _CACHED * cached)
-    for _ in range(1 if cached else _TURNS):
+    for _ in range(1 if cached else _ATTEMPTS_MAX):
         descriptor = _LIBC.syscall(
             ctypes.c_long(_OPENAT2),
             ctypes.c_int(root),
@@ -64,8 +66,10 @@ def open_beneath(root: int, path: bytes, flags: int, *, cached: bool = False) ->
 
 
 def rename_unless_taken(source: int, name: bytes, target: int, new: bytes) -> None:
-    """Move an entry from one open directory to another; in one step where the system can (renameat2(2); NFS cannot).
-    Raises FileExistsError where the new name is taken, and as rename(2)."""
+    """Rename an entry from one open directory to another. Raises FileExistsError if the new name exists, or OSError.
+
+    The check is atomic if the file system supports renameat2(2), which NFS does not.
+    """
     if hasattr(_LIBC, "renameat2"):
         if _LIBC.renameat2(source, name, target, new, _NOREPLACE) == 0:
             return

@@ -1,4 +1,4 @@
-"""Which start of the machine this is: what was written since is in its memory, if not on the disk."""
+"""Identifies the current boot. Data written during it is still in the page cache, even if it is not on disk."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ from pathlib import Path
 
 
 def boot_id() -> str:
-    """The same in all containers of a host (random(4)). Raises OSError."""
+    """Return the kernel's boot id, which all containers of a host share (random(4)). Raises OSError."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

@@ -11,7 +11,7 @@ _VALID_S: Final = 600.0
 
 
 class ClockOffset:
-    """A delayed message makes a clock look slow, so the smallest of the last few offsets counts."""
+    """One peer's clock offset. A delayed message makes a clock look slow, so the smallest recent sample is used."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, float]] = deque(maxlen=_SAMPLES)

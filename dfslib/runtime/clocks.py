@@ -1,4 +1,4 @@
-"""The clocks that the parts of servers and mounts are given, so that tests can give them others."""
+"""The clocks that are injected into servers and mounts, so that tests can replace them."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from dfslib.runtime.stamps import Stamps
 
 
 class Clock(NamedTuple):
-    """`wall_ns`: for people, nanoseconds since the epoch; it may jump. `monotonic_s`: for intervals."""
+    """A wall clock in nanoseconds since the epoch, which may jump, and a monotonic clock for intervals."""
 
     wall_ns: Callable[[], int]
     monotonic_s: Callable[[], float]
 
 
 class Clocks(NamedTuple):
-    """Those of a Clock, and `stamps`: for the age of what outlives the process."""
+    """The two clocks of `Clock`, plus `stamps` for the age of records that outlive the process."""
 
     wall_ns: Callable[[], int]
     monotonic_s: Callable[[], float]
@@ -25,5 +25,5 @@ class Clocks(NamedTuple):
 
 
 def format_utc(time_ns: int) -> str:
-    """A time of the wall clock, in whole seconds (RFC 3339)."""
+    """Format a wall clock time as RFC 3339 in UTC, in whole seconds."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ns // 10**9))

@@ -1,7 +1,7 @@
-"""The connections of a server: as many as it has descriptors for, beside its files and what it asks others.
+"""Limits a server's connections to the descriptors left after its files and outgoing requests.
 
-Where one more comes, the one that has asked for nothing for longest gives way: so neither clients that keep connections
-without use, nor heads of requests that never end, keep a server from those who want something.
+At the limit, a new connection replaces the one that has been idle longest. So neither unused connections nor request
+headers that never end can lock out active clients.
 """
 
 from __future__ import annotations
@@ -22,15 +22,16 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.server")
 
 _FILES_WANTED: Final = 1 << 16
-"""Descriptors that a server asks for: of thousands of mounts, each of which has some connections."""
+"""The descriptor limit that a server requests: enough for thousands of mounts with a few connections each."""
 _RESERVE: Final = 2048
-"""Half of all where there are few. For files, of which a datanode keeps 256 open beside those that it writes, for
-connections to others, and for as many new ones as are taken in one turn before any is closed for them."""
-_TELL_EVERY_S: Final = 60.0
+"""Descriptors not used for incoming connections, or half of a small limit. They cover files (a datanode keeps 256 open,
+plus those it is writing), outgoing connections, and new connections accepted before idle ones are closed.
+"""
+_LOG_EVERY_S: Final = 60.0
 
 
 def descriptors() -> int:
-    """How many the process may have, after it has asked for what it is allowed."""
+    """Raise the process's descriptor limit as far as wanted and allowed, and return it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = _FILES_WANTED if hard == resource.RLIM_INFINITY else min(_FILES_WANTED, hard)
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -39,30 +40,30 @@ def descriptors() -> int:
 
 
 def tell_seldom_of_failed_accepts(loop: asyncio.AbstractEventLoop) -> None:
-    """Without a free descriptor asyncio logs a traceback for each place of the backlog, and more in each second."""
-    told_s = -_TELL_EVERY_S
+    """Log failed accepts at most once a minute. Out of descriptors, asyncio logs a traceback per backlog slot."""
+    logged_s = -_LOG_EVERY_S
 
-    def tell(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        nonlocal told_s
+    def handle(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        nonlocal logged_s
         if not context["message"].startswith("socket.accept()"):
             loop.default_exception_handler(context)
-        elif loop.time() - told_s > _TELL_EVERY_S:
-            told_s = loop.time()
-            log.warning(event("no connection can be taken", reason=context["exception"].strerror))
+        elif loop.time() - logged_s > _LOG_EVERY_S:
+            logged_s = loop.time()
+            log.warning(event("cannot accept connections", reason=context["exception"].strerror))
 
-    loop.set_exception_handler(tell)
+    loop.set_exception_handler(handle)
 
 
 class Connections:
     def __init__(self, most: int) -> None:
-        """`most`: see `for_descriptors`."""
+        """Allow at most `most` connections. `for_descriptors` derives that from the descriptor limit."""
         self.most = most
         self._idle: OrderedDict[asyncio.Transport, None] = OrderedDict()
-        """Those without a request under way, as far as the framework knows, the one heard of last at the end."""
+        """Connections with no running aiohttp handler, least recently active first."""
         self.busy: set[asyncio.Transport] = set()
         self._others = 0
-        """Descriptors that count as connections."""
-        self._told_s = -_TELL_EVERY_S
+        """Other descriptors that count towards the limit."""
+        self._logged_s = -_LOG_EVERY_S
 
     @classmethod
     def for_descriptors(cls, count: int) -> Connections:
@@ -72,15 +73,15 @@ class Connections:
         return len(self._idle) + len(self.busy) + self._others
 
     def front(self, inner: asyncio.Protocol) -> asyncio.Protocol:
-        """What stands before a connection's protocol."""
+        """Wrap a connection's protocol so that the connection is tracked."""
         return _Counted(inner, self)
 
     @property
     def middleware(self) -> Callable[..., Awaitable[web.StreamResponse]]:
-        """Tells of requests that are under way; to be the first of an application."""
+        """The middleware that marks a connection busy during a request. It must be the application's first."""
 
         @web.middleware
-        async def under_way(
+        async def track_request(
             request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
         ) -> web.StreamResponse:
             transport = request.transport
@@ -95,43 +96,43 @@ class Connections:
                     self.busy.remove(transport)
                     self._idle[transport] = None
 
-        return under_way
+        return track_request
 
     def opened(self, transport: asyncio.Transport) -> None:
-        if self._make_room(1):
+        if self._evict_idle(1):
             self._idle[transport] = None
         else:
             transport.abort()
 
     @contextmanager
     def counting(self, count: int) -> Iterator[None]:
-        """Inside, a request has so many descriptors beside its connection's. Raises Unavailable without room."""
-        if not self._make_room(count):
-            raise Unavailable("the server has too many connections")
+        """Reserve `count` extra descriptors during the block. Raises Unavailable if the limit is reached."""
+        if not self._evict_idle(count):
+            raise Unavailable("the server has too many connections: try again later")
         self._others += count
         try:
             yield
         finally:
             self._others -= count
 
-    def _make_room(self, count: int) -> bool:
-        """Whether there is room for so many more, once those without a request have given way."""
+    def _evict_idle(self, count: int) -> bool:
+        """Close idle connections until `count` more fit, and return whether they do."""
         while len(self) + count > self.most:
-            given_up = next(iter(self._idle), None)
-            self._tell()
-            if given_up is None:
+            oldest = next(iter(self._idle), None)
+            self._log_limit()
+            if oldest is None:
                 return False
-            self.closed(given_up)
-            given_up.abort()
+            self.closed(oldest)
+            oldest.abort()
         return True
 
-    def _tell(self) -> None:
+    def _log_limit(self) -> None:
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._told_s > _TELL_EVERY_S:
-            self._told_s = now_s
-            log.warning(event("too many connections", open=len(self), action="those without a request are closed"))
+        if now_s - self._logged_s > _LOG_EVERY_S:
+            self._logged_s = now_s
+            log.warning(event("too many connections", open=len(self), action="closing idle connections"))
 
-    def heard(self, transport: asyncio.Transport) -> None:
+    def mark_active(self, transport: asyncio.Transport) -> None:
         if transport in self._idle:
             self._idle.move_to_end(transport)
 
@@ -141,7 +142,7 @@ class Connections:
 
 
 CONNECTIONS: Final = web.AppKey("connections", Connections)
-"""Of the server that runs an application."""
+"""The key under which an application finds its server's `Connections`."""
 
 
 class _Counted(asyncio.Protocol):
@@ -150,12 +151,12 @@ class _Counted(asyncio.Protocol):
         self._connections = connections
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is none by its class
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._inner.connection_made(transport)
         self._connections.opened(self._transport)
 
     def data_received(self, data: bytes) -> None:
-        self._connections.heard(self._transport)
+        self._connections.mark_active(self._transport)
         self._inner.data_received(data)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from docker import APIClient
 
 LIMIT_S: Final = 30.0
-"""For the whole lookup. A namenode that has just been deployed needs some seconds to open its store."""
+"""The timeout of the whole lookup. A newly deployed namenode needs a few seconds to open its store."""
 _CREATE: Final = ("dfs", "token", "create", "--admin", "--quiet", "--timeout", "20", "--name")
 _NAMENODE_CLASSES: Final = ("name_node.NameNode", "dfslib.namenode.node.NameNode")
 _STACK_LABELS: Final = ("com.docker.stack.namespace", "com.docker.compose.project")

@@ -1,7 +1,7 @@
-"""Coroutines that begin at once, and become tasks only when they have to wait.
+"""Runs coroutines immediately, and turns them into tasks only if they have to wait.
 
-A task costs two more turns of the event loop, which is more than most requests to a mount take themselves. Python 3.12
-has `eager_start` for this; 3.11 has the hooks that it takes (the documentation's "Extending asyncio").
+A task costs two extra iterations of the event loop, which is more than most FUSE requests take. Python 3.12 has
+`eager_start` for this; 3.11 has the hooks to build it ("Extending asyncio" in the documentation).
 """
 
 from __future__ import annotations
@@ -14,20 +14,22 @@ _Work = Coroutine[Any, Any, None]
 
 
 class _Spare(_Work):
-    """What a task runs that is made before its work is known. The work finds it as the current task, as
-    `asyncio.timeout` demands, and is handed to it at its first wait."""
+    """The coroutine of a task that is created before its work is known.
+
+    The work sees this task as the current one, as `asyncio.timeout` requires, and is handed to it at its first wait.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._handed: asyncio.Future[None] = loop.create_future()
         self._work: _Work | None = None
         self._awaited: asyncio.Future[Any] | None = None
-        """What the work waits for, until the task knows of it."""
+        """The future that the work is waiting for, until it has been passed to the task."""
         self.task = loop.create_task(self)
 
     def hand(self, work: _Work, awaited: asyncio.Future[Any] | None) -> None:
         self._work, self._awaited = work, awaited
         if awaited is not None:
-            awaited._asyncio_future_blocking = False  # as a task leaves it, for others who wait for the same
+            awaited._asyncio_future_blocking = False  # as a task would, so that others can await it too
         self._handed.set_result(None)
 
     def send(self, value: Any) -> Any:
@@ -55,16 +57,21 @@ class _Spare(_Work):
 
 
 class EagerTasks:
-    """To be made and closed in the event loop. The work must not set context variables: its first step runs in the
-    caller's context."""
+    """Starts coroutines eagerly. Create and close it in the event loop.
+
+    A coroutine must not set context variables, because its first step runs in the caller's context.
+    """
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._spare = _Spare(self._loop)
 
     def start(self, work: _Work) -> asyncio.Task[None] | None:
-        """Run it until it waits, and give the task that goes on with it, which the caller owns. None where it has ended
-        before; then this raises what it has raised. Within another task it makes an ordinary one."""
+        """Run `work` until it waits, and return the task that continues it. The caller owns that task.
+
+        If it finishes without waiting, return None or raise its exception. Inside another task, create an ordinary
+        task.
+        """
         loop, spare = self._loop, self._spare
         if asyncio.current_task(loop) is not None:
             return loop.create_task(work)

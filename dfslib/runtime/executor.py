@@ -1,6 +1,6 @@
-"""The port to a host's threads: what starts them, and makes what they wait for.
+"""The interface that creates threads and synchronization primitives, so that the simulator can replace them.
 
-`asyncio.to_thread` needs none: its threads are those of the event loop.
+`asyncio.to_thread` does not need it, because those threads belong to the event loop.
 """
 
 from __future__ import annotations
@@ -14,36 +14,36 @@ from typing import Any
 
 
 class Executor(ABC):
-    """What it makes behaves as the standard library's class does, and is for its own threads and the event loop's."""
+    """Creates objects that behave like the standard library's. Use them only in its threads and the event loop."""
 
     @abstractmethod
     def thread(self, run: Callable[[], object], name: str, *, daemon: bool) -> threading.Thread:
-        """One that is yet to be started. `daemon`: the process ends without waiting for it."""
+        """Return a thread that is not started yet. If `daemon`, the process exits without waiting for it."""
 
     @abstractmethod
     def pool(self, threads: int, name: str) -> ThreadPoolExecutor:
-        """So many at most, whose names begin with this one."""
+        """Return a pool of at most `threads` threads, whose names start with `name`."""
 
     @abstractmethod
     def lock(self) -> threading.Lock:
-        """One that nobody holds."""
+        """Return a new lock."""
 
     @abstractmethod
     def reentrant_lock(self) -> threading.RLock:
-        """One that its holder may take again."""
+        """Return a new reentrant lock."""
 
     @abstractmethod
     def condition(self, lock: threading.RLock | None = None) -> threading.Condition:
-        """Under that lock, or under a reentrant one of its own."""
+        """Return a condition variable that uses `lock`, or a reentrant lock of its own."""
 
     @abstractmethod
     def event(self) -> threading.Event:
-        """One that is not set."""
+        """Return an event that is not set."""
 
     @abstractmethod
     def semaphore(self, holders: int) -> threading.BoundedSemaphore:
-        """For so many at a time."""
+        """Return a semaphore that admits `holders` threads at a time."""
 
     @abstractmethod
     def queue(self) -> SimpleQueue[Any]:
-        """An empty one, without a bound."""
+        """Return an empty, unbounded queue."""

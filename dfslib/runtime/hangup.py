@@ -1,4 +1,4 @@
-"""SIGHUP: a server reads files again that it has in memory, and goes on."""
+"""Reloads a running server's files, such as secrets and certificates, on SIGHUP."""
 
 from __future__ import annotations
 
@@ -11,16 +11,15 @@ from dfslib.runtime.logs import event
 log = logging.getLogger("dfs.server")
 
 Rereads = Mapping[str, Callable[[], None]]
-"""By what it is for the log, how it is read again. That raises ConfigError where the file is no good, and has changed
-nothing then."""
+"""Reload functions by the name used in the log. If its file is invalid, one raises ConfigError and changes nothing."""
 
 
 def read_again(files: Rereads) -> None:
-    """The log tells how each has fared."""
+    """Call each reload function and log the outcome."""
     for what, read in files.items():
         try:
             read()
         except ConfigError as error:
-            log.error(event("not read again", what=what, reason=error, action="what was read before holds"))  # noqa: TRY400
+            log.error(event("not read again", what=what, reason=error, action="keeping the previous content"))  # noqa: TRY400
         else:
             log.info(event("read again", what=what))

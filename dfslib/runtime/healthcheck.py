@@ -1,10 +1,11 @@
-"""Docker's health check: asks the server of this container for `/healthz?ready`. A script; imports nothing of DFS.
+"""Docker's health check: a script that requests `/healthz?ready` from this container's server.
 
-A namenode is healthy as soon as it answers, whatever that is: before that no datanode can resolve its name in a swarm,
-and without datanodes it is not ready.
+It exits with 0 for status 200, and otherwise with 1 and a reason for `docker inspect`. A namenode counts as healthy as
+soon as it responds with any status: in a swarm, datanodes cannot resolve its name until it is healthy, and it cannot be
+ready without them.
 
-Exit status 0 when it answers 200, else 1 with the reason as `docker inspect` shows it. It runs every few seconds, also
-on a host that has too much to do; so it is a socket and no HTTP client, which would take longer to load than to ask.
+It runs every few seconds, even on an overloaded host. So it imports nothing from DFS and uses a plain socket; an HTTP
+client would take longer to import than the request takes.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import socket
 import sys
 
 _TIMEOUT_S = 25
-"""Below the time limit of the health check, so that the reason is seen."""
+"""Shorter than Docker's timeout for the check, so that the reason is reported."""
 _ANSWER_MAX = 4096
 
 
@@ -29,7 +30,7 @@ def main() -> int:
             while len(answer) < _ANSWER_MAX and (piece := connection.recv(_ANSWER_MAX)):
                 answer += piece
     except OSError as error:
-        print(f"no answer: {error}")  # noqa: T201
+        print(f"no response: {error}")  # noqa: T201
         return 1
     head, _, body = answer.partition(b"\r\n\r\n")
     print(body.decode("utf-8", "replace"))  # noqa: T201
@@ -37,11 +38,14 @@ def main() -> int:
 
 
 def _connect(host: str, port: int) -> socket.socket:
-    """As the server speaks. Its certificate need not be for this address: nobody else listens here. Raises OSError."""
+    """Connect to the local server, with TLS if it uses that. Raises OSError.
+
+    The certificate is not verified: it need not name this address, and nothing else listens here.
+    """
     connection = socket.create_connection((host, port), _TIMEOUT_S)
     if not os.environ.get("DFS_TLS_CERT"):
         return connection
-    import ssl  # twice as long as all the rest
+    import ssl  # takes twice as long as the rest of the script
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

@@ -1,4 +1,4 @@
-"""Signals, kept back while one interpreter replaces another and imports, or while a process forks."""
+"""Blocks signals while a process forks, or while it executes a new interpreter and imports its modules."""
 
 import signal
 
@@ -6,11 +6,14 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 def hold(*others: signal.Signals) -> None:
-    """Keep Ctrl-C, SIGTERM and those others back, also in the program that replaces this one. There a command lets
-    them in by `interruption.exit_on_signal`, and a server by `ServerSignals`."""
+    """Block SIGINT, SIGTERM and `others`.
+
+    They stay blocked across exec, until a command calls `interruption.exit_on_signal` or a server enters
+    `ServerSignals`.
+    """
     signal.pthread_sigmask(signal.SIG_BLOCK, (*SIGNALS, *others))
 
 
 def release() -> None:
-    """Let Ctrl-C and SIGTERM in, also one that has come meanwhile."""
+    """Unblock SIGINT and SIGTERM. A pending one is delivered now."""
     signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)

@@ -23,15 +23,18 @@ log = logging.getLogger("dfs.server")
 LAST_S: Final = 2.0
 """Time left for short requests when earlier steps have used up the stop timeout."""
 _GRACE_S: Final = 1.0
-"""At a stop: for a cancelled handler to clean up, and for a client to read that its request was refused."""
+"""During shutdown, the time for a cancelled handler to clean up and for a client to read a refusal."""
 _BACKLOG: Final = 1024
 _REASON_MAX: Final = 200
-"""Characters of aiohttp's message about a malformed request, which quotes that request."""
+"""The most characters kept of aiohttp's message about a malformed request, which quotes that request."""
 
 
 class HttpServer:
-    """`front` wraps the protocol of each connection. `headers` go into error responses that the application never
-    sees. `options` are those of `web.RequestHandler`."""
+    """Serves one aiohttp application on any number of listening sockets.
+
+    `front` wraps the protocol of each connection. `headers` go into error responses that the application never sees.
+    `options` are passed to `web.RequestHandler`.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Memory for O_DIRECT. A disk takes a huge page as one piece, and else each 4 KiB as one, at half of the speed."""
+"""Buffers for O_DIRECT. A huge page goes to the disk as one segment; with 4 KiB pages, throughput is halved."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ HUGE_PAGE_BYTES: Final = 2 << 20
 
 
 def huge_page() -> mmap.mmap:
-    """HUGE_PAGE_BYTES of aligned memory; of ordinary pages where the kernel has no other (madvise(2))."""
+    """Return HUGE_PAGE_BYTES of aligned memory, backed by a huge page if the kernel has one (madvise(2))."""
     memory = mmap.mmap(-1, HUGE_PAGE_BYTES, flags=mmap.MAP_PRIVATE)
     with suppress(OSError):
         memory.madvise(mmap.MADV_HUGEPAGE)

@@ -1,4 +1,4 @@
-"""Ids that grow with time and never repeat, made of a clock and of chance."""
+"""Generates unique, increasing block ids from the time and random bits."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _RANDOM_BITS = 20
 
 
 class BlockIds:
-    """Makes block ids: 44 bits of milliseconds, 20 random bits, always above the last one made.
+    """Generates block ids: 44 bits of milliseconds and 20 random bits, always greater than the previous id.
 
-    Time in front keeps neighbours in time neighbours in the metadata. The random bits keep ids apart that
-    are made after a restart with the clock set back, or after metadata was restored from a copy.
+    The time comes first so that blocks written together are adjacent in the metadata. The random bits prevent
+    collisions after a restart with the clock set back, or after a metadata restore.
     """
 
     def __init__(self, clock: Clock, chance: Random) -> None:
-        """`chance`: the system's, where ids of several processes meet."""
+        """Create a generator. `chance` must be the system's random source if several processes generate ids."""
         self._clock = clock
         self._chance = chance
         self._last = 0

@@ -1,4 +1,4 @@
-"""What happens to the names in directories of this machine: inotify(7), which Python does not have."""
+"""A binding for inotify(7), which reports changes in local directories and is missing from Python."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 _MODIFY: Final = 0x2
 _ATTRIB: Final = 0x4
 _CLOSE_WRITE: Final = 0x8
-"""What was written through mmap(2) is told by this alone."""
+"""The only event that reports writes through mmap(2)."""
 _MOVED_FROM: Final = 0x40
 _MOVED_TO: Final = 0x80
 _CREATE: Final = 0x100
@@ -28,8 +28,11 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
 class Event(NamedTuple):
-    """`watch`: -1 where events were lost, of whatever watch. `name`: b"" of the directory itself. `is_last`: the watch
-    has ended."""
+    """An inotify event.
+
+    `watch` is -1 if the queue overflowed and events were lost. `name` is b"" for the directory itself. `is_last` means
+    that the watch has ended.
+    """
 
     watch: int
     name: bytes
@@ -37,7 +40,7 @@ class Event(NamedTuple):
 
 
 class Inotify:
-    """`add` and `remove` are for any thread."""
+    """An inotify instance. `add` and `remove` may be called from any thread."""
 
     def __init__(self) -> None:
         """Raises OSError."""
@@ -47,16 +50,18 @@ class Inotify:
         os.close(self.descriptor)
 
     def add(self, directory: int) -> int:
-        """The number of the watch, the same one for the same directory. Raises OSError, with ENOSPC where the user has
-        no more. `directory`: open."""
+        """Watch the open directory, and return the watch descriptor, which is the same for the same directory.
+
+        Raises OSError, with ENOSPC if the user's limit on watches is reached.
+        """
         return _checked(_LIBC.inotify_add_watch(self.descriptor, b"/proc/self/fd/%d" % directory, _WHAT))
 
     def remove(self, watch: int) -> None:
-        """Its last event comes later. One that has ended may be removed."""
+        """Remove a watch, even one that has already ended. Its last event arrives later."""
         _LIBC.inotify_rm_watch(self.descriptor, watch)
 
     def read(self) -> list[Event]:
-        """What has happened since the last time, up to now."""
+        """Return all queued events without blocking."""
         waiting = array("i", [0])
         fcntl.ioctl(self.descriptor, termios.FIONREAD, waiting)
         if not waiting[0]:

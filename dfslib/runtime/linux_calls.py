@@ -1,7 +1,7 @@
-"""Calls of Linux that not every Python has.
+"""Linux system calls that some Python builds lack.
 
-The `os` module has what the C library had where Python was built, and conda's is built for a very old one. The C
-library of this host makes the call then. Each raises OSError as its man page says; with ENOSYS before glibc 2.27.
+The `os` module has only what the C library had at build time, and conda's Python is built against a very old one. These
+functions then call the host's C library. Each raises OSError as its man page says, or ENOSYS before glibc 2.27.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import os
 from typing import Final
 
 F_GET_SEALS: Final = 1034
-"""Of fcntl(2)."""
+"""A command of fcntl(2)."""
 _RWF_NOWAIT: Final = 8
 _MFD_CLOEXEC: Final = 1
 _MFD_ALLOW_SEALING: Final = 2
@@ -26,7 +26,7 @@ class _Vector(ctypes.Structure):
 
 
 def read_without_waiting(descriptor: int, buffer: bytearray | memoryview, position: int) -> int:
-    """How many bytes were read into the buffer: preadv2(2) with RWF_NOWAIT."""
+    """Read cached data into the buffer, and return the byte count: preadv2(2) with RWF_NOWAIT."""
     if hasattr(os, "RWF_NOWAIT"):
         return os.preadv(descriptor, [buffer], position, _RWF_NOWAIT)
     if not buffer:
@@ -36,7 +36,7 @@ def read_without_waiting(descriptor: int, buffer: bytearray | memoryview, positi
 
 
 def copy_file_range(source: int, target: int, count: int, source_at: int, target_at: int) -> int:
-    """How many bytes were copied from one descriptor to the other: copy_file_range(2)."""
+    """Copy bytes from one descriptor to another, and return the byte count: copy_file_range(2)."""
     if hasattr(os, "copy_file_range"):
         return os.copy_file_range(source, target, count, source_at, target_at)
     read_at, write_at = (ctypes.byref(ctypes.c_int64(at)) for at in (source_at, target_at))
@@ -44,7 +44,7 @@ def copy_file_range(source: int, target: int, count: int, source_at: int, target
 
 
 def memfd_create(name: str) -> int:
-    """The descriptor of a new file in memory, which can be sealed and which no child inherits: memfd_create(2)."""
+    """Create a sealable in-memory file that is closed on exec, and return its descriptor: memfd_create(2)."""
     flags = _MFD_CLOEXEC | _MFD_ALLOW_SEALING
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, flags)
@@ -59,7 +59,7 @@ def filesystem_type(descriptor: int) -> int:
 
 
 def _call(name: str, *arguments: object) -> int:
-    """The result has to fit a C int; Linux reads less than 2 GiB at a time (read(2))."""
+    """Call a C library function, retrying on EINTR. The result must fit a C int; Linux reads under 2 GiB per call."""
     function = getattr(_LIBC, name, None)
     if function is None:
         raise OSError(errno.ENOSYS, f"neither this Python nor the C library has {name}")

@@ -81,7 +81,7 @@ def _confine(listener: socket.socket, address: str) -> None:
 def is_neighbour(address: str) -> bool:
     """Whether an IPv4 address is on a directly attached network and is not a gateway. Linux only.
 
-    In a container, this tells the other containers of its networks from the host, which is their gateway.
+    In a container, this distinguishes the other containers on its networks from the host, which is their gateway.
     """
     peer = ipaddress.ip_address(address)
     if peer.version != 4:

@@ -1,7 +1,7 @@
-"""Where the datanodes and the mounts of a host find each other: a folder of unix sockets, named by the datanodes' ids.
+"""The directory of Unix sockets, named by datanode id, through which mounts reach the datanodes on their host.
 
-Who may reach the folder may connect. A mount believes what root or its own user says there; of others only who owns the
-folder, where nobody else could have made it.
+Anyone who can enter the directory may connect. A mount trusts a listener that runs as root or as its own user. It also
+trusts the directory's owner if no other user could have created the socket or the directory.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from typing import Final
 
 from dfslib.config import NO_SOCKET, load
 
-_OF_SYSTEM: Final = Path("/run/dfs")
-_OF_DOCKER: Final = Path("/var/lib/docker/volumes/dfs-local/_data")
-"""What the volume of docker-compose.yml is to the host."""
+_SYSTEM_FOLDER: Final = Path("/run/dfs")
+_DOCKER_FOLDER: Final = Path("/var/lib/docker/volumes/dfs-local/_data")
+"""The host's path to the `dfs-local` volume of docker-compose.yml."""
 _SETTING: Final = "DFS_LOCAL_SOCKET"
 _CREDENTIALS: Final = struct.Struct("=iII")
 """pid, uid, gid: unix(7), SO_PEERCRED"""
@@ -27,35 +27,35 @@ _WRITTEN_BY_OTHERS: Final = stat.S_IWGRP | stat.S_IWOTH
 
 
 def folder_of_datanode(env: Mapping[str, str]) -> Path | None:
-    """Where a datanode's socket belongs; None where it is to have none. Raises ConfigError."""
+    """Return the directory for a datanode's socket, or None if it should have none. Raises ConfigError."""
     chosen: str | None = load(env, _SETTING)[_SETTING]
     if chosen is not None:
         return None if chosen == NO_SOCKET else Path(chosen)
-    return _OF_SYSTEM if os.geteuid() == 0 else _of_user(env)
+    return _SYSTEM_FOLDER if os.geteuid() == 0 else _user_folder(env)
 
 
 def folders_of_mount(env: Mapping[str, str]) -> tuple[Path, ...]:
-    """Where a mount looks for datanodes. Raises ConfigError."""
+    """Return the directories in which a mount looks for datanodes. Raises ConfigError."""
     chosen: str | None = load(env, _SETTING)[_SETTING]
     if chosen is not None:
         return () if chosen == NO_SOCKET else (Path(chosen).absolute(),)
-    own = _OF_DOCKER if os.geteuid() == 0 else _of_user(env)
-    return (_OF_SYSTEM, own) if own is not None else (_OF_SYSTEM,)
+    own = _DOCKER_FOLDER if os.geteuid() == 0 else _user_folder(env)
+    return (_SYSTEM_FOLDER, own) if own is not None else (_SYSTEM_FOLDER,)
 
 
-def _of_user(env: Mapping[str, str]) -> Path | None:
+def _user_folder(env: Mapping[str, str]) -> Path | None:
     return Path(env["XDG_RUNTIME_DIR"]) / "dfs" if env.get("XDG_RUNTIME_DIR") else None
 
 
 @contextlib.contextmanager
 def listening(folder: Path, name: str) -> Iterator[socket.socket]:
-    """A socket of that name until the end; whoever reaches the folder may connect. Raises OSError."""
+    """Listen on a socket `name` in `folder` during the block, open to anyone who can reach it. Raises OSError."""
     with contextlib.suppress(FileExistsError):
         folder.mkdir()
         folder.chmod(0o755)
     with _opened(folder) as inside, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         path = inside / name
-        path.unlink(missing_ok=True)  # of a process that was killed
+        path.unlink(missing_ok=True)  # left by a killed process
         listener.bind(str(path))
         path.chmod(0o666)
         own = path.stat().st_ino
@@ -65,12 +65,12 @@ def listening(folder: Path, name: str) -> Iterator[socket.socket]:
             yield listener
         finally:
             with contextlib.suppress(OSError):
-                if path.stat().st_ino == own:  # else a successor has taken its place
+                if path.stat().st_ino == own:  # otherwise a newer process has replaced it
                     path.unlink()
 
 
 def names(folder: Path) -> list[str]:
-    """Of the sockets there, also of those where nobody listens any more."""
+    """Return the names of the sockets in a directory, including stale ones."""
     try:
         return [path.name for path in folder.iterdir()]
     except OSError:
@@ -78,26 +78,26 @@ def names(folder: Path) -> list[str]:
 
 
 def connect(folder: Path, name: str) -> socket.socket:
-    """Raises OSError where nobody listens, or somebody who is not to be believed."""
+    """Connect to a datanode's socket. Raises OSError if nothing listens or the listener's user is not trusted."""
     with _opened(folder) as inside, contextlib.ExitStack() as undo:
         connection = undo.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
         connection.setblocking(False)
         connection.connect(str(inside / name))
         user = peer_user(connection)
         if user not in (0, os.geteuid()) and user != _sole_owner(folder):
-            raise PermissionError(f"{folder / name} belongs to user {user}")
+            raise PermissionError(f"{folder / name} belongs to the untrusted user {user}")
         undo.pop_all()
         return connection
 
 
 def peer_user(connection: socket.socket) -> int:
-    """Who is at the other end, as the kernel noted it when the two were connected."""
+    """Return the uid that the peer had when the connection was made."""
     data = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     return int(_CREDENTIALS.unpack(data)[1])
 
 
 def _sole_owner(folder: Path) -> int | None:
-    """To whom the folder belongs, unless others may write there, or could have put it there."""
+    """Return the directory's owner, or None if other users can write to it or to an ancestor."""
     folder = folder.resolve()
     if any(one.stat().st_mode & _WRITTEN_BY_OTHERS for one in (folder, *folder.parents)):
         return None
@@ -106,7 +106,7 @@ def _sole_owner(folder: Path) -> int | None:
 
 @contextlib.contextmanager
 def _opened(folder: Path) -> Iterator[Path]:
-    """The folder by a short path: a socket's has 107 bytes at most."""
+    """Yield a short path to the directory, because a socket's path is limited to 107 bytes."""
     descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield Path(f"/proc/self/fd/{descriptor}")

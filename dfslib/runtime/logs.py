@@ -1,4 +1,4 @@
-"""Logs for operators: one line an event on standard error, `time level logger message key=value ...`, or as JSON."""
+"""Logging for operators: one line per event on standard error, as `time level logger event key=value` or JSON."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _TIME: Final = "%Y-%m-%dT%H:%M:%S"
 
 
 class Event(str):
-    """As people read it, with its `values` for programs."""
+    """A formatted log message that also keeps its event name (`what`) and `values` for JSON output."""
 
     __slots__ = ("values", "what")
 
@@ -26,16 +26,20 @@ class Event(str):
 
 
 class _AsJson(logging.Formatter):
-    """An object a line: `time`, `severity`, `logger`, `event`, the event's values as text, and `traceback`."""
+    """Formats one JSON object per line: `time`, `severity`, `logger`, `event`, the event's values, and `traceback`."""
 
     def format(self, record: logging.LogRecord) -> str:
-        said = record.msg if isinstance(record.msg, Event) else None
-        fields = {name: with_real_names(str(value)) for name, value in said.values.items()} if said is not None else {}
+        structured = record.msg if isinstance(record.msg, Event) else None
+        fields = (
+            {name: with_real_names(str(value)) for name, value in structured.values.items()}
+            if structured is not None
+            else {}
+        )
         fixed = {
             "time": f"{self.formatTime(record, _TIME)}.{int(record.msecs):03d}Z",
             "severity": record.levelname,
             "logger": record.name,
-            "event": said.what if said is not None else record.getMessage(),
+            "event": structured.what if structured is not None else record.getMessage(),
         }
         if record.exc_info:
             fixed["traceback"] = self.formatException(record.exc_info)
@@ -43,7 +47,7 @@ class _AsJson(logging.Formatter):
 
 
 def configure_logging(level: str, *, as_json: bool = False) -> None:
-    """Log to standard error from `level` (DEBUG, INFO, WARNING, ERROR) on, times in UTC."""
+    """Log to standard error at `level` (DEBUG, INFO, WARNING, ERROR) and above, with times in UTC."""
     handler = logging.StreamHandler(sys.stderr)
     text = "%(asctime)s.%(msecs)03dZ %(levelname)-7s %(name)s %(message)s"
     formatter = _AsJson() if as_json else RedactingFormatter(text, _TIME)
@@ -54,13 +58,15 @@ def configure_logging(level: str, *, as_json: bool = False) -> None:
 
 
 def traceback_of(error: BaseException) -> BaseException | None:
-    """For `exc_info`: an error that nobody has foreseen; nothing for what users, disks and networks do, since its text
-    says all of that."""
+    """Return the `exc_info` for logging an error: the error if unexpected, None for a DfsError or OSError.
+
+    The messages of those two explain them, so they need no traceback.
+    """
     return None if isinstance(error, (DfsError, OSError)) else error
 
 
 def event(what: str, /, **values: object) -> Event:
-    """One event as `what key=value ...`; values with spaces, quotes or control characters are quoted."""
+    """Format an event as `what key=value ...`, quoting values that contain spaces, quotes or control characters."""
     parts = [what]
     for key, value in values.items():
         text = with_real_names(str(value))

@@ -1,7 +1,7 @@
-"""Where others reach this server: as its settings say, or at the address of this machine by which the namenode is
-reached: peers on the same network reach it there, too.
+"""Determines the URL that a server advertises: the configured one, or its local address on the route to the namenode.
 
-Asked here rather than seen by the namenode: behind a swarm service's virtual IP every caller seems to be the balancer.
+Peers on the same network can reach that address too. The namenode cannot determine it, because behind a swarm service's
+virtual IP every caller appears to be the load balancer.
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ _WILDCARDS: Final = frozenset({"", "0.0.0.0", "::", "[::]", "*"})
 
 @dataclass(frozen=True)
 class Addresses:
-    """What to advertise: `url` is "" where it is made of this machine's address towards the namenode, `port` and
-    `scheme`."""
+    """The addresses that a server advertises. If `url` is "", it is built from the local address, port and scheme."""
 
     port: int
     url: str
@@ -30,7 +29,7 @@ class Addresses:
 
     @classmethod
     def of(cls, values: Mapping[str, Any], env: Mapping[str, str], scheme: str) -> Addresses:
-        """`values`: the settings in `env`, parsed. A public address without a scheme has that of the server."""
+        """Build the addresses from the settings `values`, parsed from `env`. `scheme` is the public URL's default."""
         port: int = values["DFS_PORT"]
         public_url: str = values["DFS_PUBLIC_URL"] or ""
         if public_url and "://" not in env["DFS_PUBLIC_URL"]:
@@ -39,23 +38,25 @@ class Addresses:
         return cls(port, url, public_url, scheme)
 
     async def url_towards(self, namenode_url: str) -> str:
-        """`url`, or the one that holds now: this machine may have moved to another network. "" where no route leads
-        to the namenode."""
+        """Return `url` if set, and otherwise a URL with the current local address, or "" without a route.
+
+        The address is looked up on every call, because the machine may have moved to another network.
+        """
         if self.url or not (address := await own_address(namenode_url)):
             return self.url
         return server_url(address, self.port, self.scheme)
 
 
 def advertised_url(advertise_host: str | None, host: str, port: int, scheme: str = "http") -> str:
-    """Where peers reach this server, or "" where that depends on where the namenode is."""
+    """Return the configured URL for peers, or "" if it depends on the route to the namenode."""
     chosen = advertise_host or ("" if host in _WILDCARDS else host)
     return server_url(chosen, port, scheme) if chosen else ""
 
 
 async def own_address(namenode_url: str) -> str:
-    """An address of this machine, IPv4 where the namenode's name has one, or "" where no route leads there.
+    """Return this machine's address on the route to the namenode, preferring IPv4, or "" if there is no route.
 
-    Nothing is sent: the kernel chooses the address as it would for a connection.
+    No packet is sent: the kernel chooses the address as it would for a connection.
     """
     parts = urlsplit(namenode_url)
     for family in (socket.AF_INET, socket.AF_INET6):
@@ -66,6 +67,6 @@ async def own_address(namenode_url: str) -> str:
             with socket.socket(family, socket.SOCK_DGRAM) as probe:
                 probe.connect(found[0][4])
                 return str(probe.getsockname()[0])
-        except OSError:  # joining fails of the same reason, and says so
+        except OSError:  # the join fails for the same reason, and reports it
             continue
     return ""

@@ -1,4 +1,4 @@
-"""What a checkout says where a package that it needs is not installed."""
+"""Explains how to install a missing dependency when DFS runs from a checkout."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from dfslib.runtime.checkout import OURS
 
 @contextlib.contextmanager
 def packages_needed(script: str) -> Iterator[None]:
-    """End the process with one line where a package that is imported meanwhile is not installed: `make setup` has not
-    run yet, did not finish, or ran for a Python that an upgrade of the system has replaced."""
+    """Exit with a one-line remedy if an import in the block fails because a dependency is missing.
+
+    That happens if `make setup` has not run, did not finish, or ran for a Python that a system upgrade has replaced.
+    """
     try:
         yield
     except ModuleNotFoundError as error:

@@ -1,4 +1,4 @@
-"""A child process that does not outlive its parent."""
+"""Makes a child process end when its parent does."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from typing import Final
 
 _PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
 _prctl: Final = ctypes.CDLL(None).prctl if sys.platform == "linux" else None
-"""Looked up here, since the loader's lock may be held for ever between fork and exec."""
+"""Resolved at import, because between fork and exec the dynamic loader's lock may be held forever."""
 
 
 def die_with_parent(*, gracefully: bool = False) -> None:
-    """From now on the kernel kills this process when the thread that started it ends (prctl(2); Linux only).
+    """Have the kernel kill this process when the thread that started it ends (prctl(2); Linux only).
 
-    The parent may have gone before: the caller looks for that afterwards. SIGKILL, because what is acknowledged is on
-    disk, and a process that stops in its own time may not stop. `gracefully`: SIGTERM, for one that has to clean up.
+    The caller must then check that the parent has not already exited. The default signal is SIGKILL, because
+    acknowledged data is on disk and a graceful stop may hang. `gracefully` selects SIGTERM, for a process that must
+    clean up.
     """
     if _prctl is not None:
         _prctl(_PR_SET_PDEATHSIG, int(signal.SIGTERM if gracefully else signal.SIGKILL), 0, 0, 0)

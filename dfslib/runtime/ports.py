@@ -1,4 +1,4 @@
-"""All that a process takes from its host, but for files and the event loop."""
+"""The host services that a process uses besides files and the event loop, bundled so that tests can replace them."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from dfslib.runtime.executor import Executor
 
 
 class Ports(NamedTuple):
-    """For who puts parts together. A part that needs one or two of them is given those."""
+    """The clocks, randomness, disk and threads of a process. A component that needs one or two gets only those."""
 
     clock: Clock
     lease_clock: Clock
-    """For who must not believe in a lease that has ended while the machine slept."""
+    """Keeps running while the machine is suspended, so that a lease that expired meanwhile is not trusted."""
     chance: Random
-    """For ids that have to be unique among all processes, and that nobody may guess."""
+    """For ids that must be unguessable and unique across processes."""
     disk: Disk
     executor: Executor

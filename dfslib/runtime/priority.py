@@ -1,4 +1,4 @@
-"""Background threads let others go first at the disk."""
+"""Lowers the I/O priority of background threads."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ import sys
 from typing import Final
 
 _IOPRIO_SET: Final = {"x86_64": 251, "aarch64": 30, "arm64": 30}.get(platform.machine())
-"""Numbers of the system call, for which the C library has no function."""
+"""The system call's number. The C library has no wrapper for it."""
 _WHO_THREAD: Final = 1
-_LAST: Final = 2 << 13 | 7
-"""The last level of those that get a share (ioprio_set(2)). Not the idle class: the thread may hold a lock while
-it waits for the disk. For the same reason its share of the processor stays: it holds the interpreter's lock."""
+_LOWEST_PRIORITY: Final = 2 << 13 | 7
+"""The lowest best-effort priority (ioprio_set(2)). The idle class could starve a thread that holds a lock. The CPU
+priority stays unchanged for the same reason: the thread may hold the GIL.
+"""
 
 
 def give_way_at_disk() -> None:
-    """Put the calling thread behind all others for the disk, where the system's scheduler has priorities."""
+    """Give the calling thread the lowest best-effort I/O priority, if the system supports that."""
     if sys.platform == "linux" and _IOPRIO_SET is not None:
-        ctypes.CDLL(None).syscall(_IOPRIO_SET, _WHO_THREAD, 0, _LAST)
+        ctypes.CDLL(None).syscall(_IOPRIO_SET, _WHO_THREAD, 0, _LOWEST_PRIORITY)

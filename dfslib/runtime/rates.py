@@ -1,4 +1,4 @@
-"""So much a second for each who pays, such as an address. Whoever asks decides what happens to who is over it."""
+"""Per-client rate limiting. The caller decides whether to delay or refuse a client that exceeds its rate."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from ipaddress import IPv6Address
 from typing import Final
 
 _BURST_S: Final = 1.0
-"""Who has asked for nothing for a while may have so much at once."""
+"""A client that has been idle may use this many seconds of its rate at once."""
 _KNOWN_MIN: Final = 1 << 12
 
 
 class Rate:
-    """So much a second for each who pays, and a burst after a pause.
+    """A rate limiter with a separate budget for each client, which allows a burst after a pause.
 
-    Kept is the time until which each has used his share. Who may have a whole burst again is forgotten, so no more are
-    known than have paid in the last seconds.
+    It stores the time up to which each client has used its budget. Clients whose full burst is available again are
+    dropped, so memory grows only with those active in the last few seconds.
     """
 
     def __init__(self, most: float, monotonic: Callable[[], float], burst_s: float = _BURST_S) -> None:
-        """`most`: in a second; 0: as much as they like."""
+        """Allow each client `most` units per second; 0 means no limit."""
         self.most = most
         self._monotonic = monotonic
         self._burst_s = burst_s
@@ -30,14 +30,17 @@ class Rate:
     def __len__(self) -> int:
         return len(self._used_until_s)
 
-    def take(self, payer: str, amount: float, patience_s: float) -> float:
-        """The seconds that he has to wait first, if above 0. Where that is over `patience_s`, nothing is taken."""
+    def take(self, payer: str, amount: float, max_wait_s: float) -> float:
+        """Charge `amount` to a client, and return the seconds it must wait first (none if 0 or less).
+
+        If the wait exceeds `max_wait_s`, nothing is charged.
+        """
         if not payer or not self.most:
             return 0.0
         now_s = self._monotonic()
         used_until_s = max(self._used_until_s.get(payer, -math.inf), now_s - self._burst_s)
         wait_s = used_until_s - now_s
-        if wait_s <= patience_s:
+        if wait_s <= max_wait_s:
             self._used_until_s[payer] = used_until_s + amount / self.most
             if len(self._used_until_s) > self._known_max:
                 self._forget(now_s - self._burst_s)
@@ -49,7 +52,7 @@ class Rate:
 
 
 def payer_at(address: str) -> str:
-    """Who has one address of IPv6 has 2^64 of them."""
+    """Return the rate limit key for an IP address. For IPv6 it is the /64 network, which one client usually owns."""
     if ":" not in address:
         return address
     found = IPv6Address(address)

@@ -1,4 +1,4 @@
-"""The operator's secrets, read again while a server runs (DFS_SECRET_FILE)."""
+"""Reloads the cluster secrets (DFS_SECRET_FILE) while a server runs."""
 
 from __future__ import annotations
 
@@ -12,5 +12,5 @@ _NAME: Final = "DFS_SECRET_FILE"
 
 
 def read_secrets(path: str) -> Sequence[RootKey]:
-    """The keys that come from what the file has now. Raises ConfigError."""
+    """Read the secret file, and return the root keys derived from it. Raises ConfigError."""
     return root_of(*load({_NAME: path}, _NAME)[_NAME]).keys

@@ -1,9 +1,9 @@
-"""`server.py`: runs the node that `DFS_NODE_CLASS` names, with the settings in its `DFS_*` variables.
+"""Run the node that DFS_NODE_CLASS names, configured by the DFS_* environment variables.
 
-`--new-cluster` is `DFS_NEW_CLUSTER=true`.
+--new-cluster is the same as DFS_NEW_CLUSTER=true.
 
-Any importable class with `from_env(env)` and `app()` will do; see dfslib.runtime.serving.Node.
-Exit status: 0 after SIGTERM or Ctrl-C, 1 when the node cannot start, 2 for a wrong variable.
+The node can be any importable class with from_env(env) and app(); see dfslib.runtime.serving.Node.
+Exit status: 0 after SIGTERM or Ctrl-C, 1 if the node cannot start, 2 for an invalid variable.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from dfslib.runtime.server_signals import ServerSignals
 from dfslib.runtime.serving import StartAgain, serve
 from dfslib.runtime.tls import ServerTls, TlsFiles
 
-_GREETING: Final = 20
-"""To agree on keys costs a server as much as so many requests."""
+_HANDSHAKE_COST: Final = 20
+"""A TLS handshake costs a server as much as this many requests."""
 
 
 def load_class(name: str) -> type:
-    """The class that `module.Class` names; the module may lie beside server.py. Raises ConfigError."""
+    """Import the class named `module.Class`. The module may be next to server.py. Raises ConfigError."""
     module, _, attribute = name.rpartition(".")
     import_also(module.partition(".")[0])
     try:
@@ -42,10 +42,12 @@ def load_class(name: str) -> type:
 
 
 def main() -> int:
-    """The exit status."""
+    """Run `server.py` and return its exit status."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument(
-        "--new-cluster", action="store_true", help="a namenode without metadata begins a new cluster, and restores none"
+        "--new-cluster",
+        action="store_true",
+        help="if the namenode has no metadata, start a new cluster instead of restoring one",
     )
     if parser.parse_args().new_cluster:
         os.environ["DFS_NEW_CLUSTER"] = "true"
@@ -53,8 +55,11 @@ def main() -> int:
 
 
 def run(env: Mapping[str, str], name: str, on_serving: Callable[[], None] = lambda: None) -> int:
-    """Serve as the variables in `env` say until SIGTERM or SIGINT; the exit status. `name` stands before messages."""
-    os.umask(0o077)  # what is stored is for nobody else on this machine
+    """Serve the node that `env` configures until SIGTERM or SIGINT, and return the exit status.
+
+    `name` is the prefix of error messages.
+    """
+    os.umask(0o077)  # other users must not read stored data
     with ServerSignals() as signals:
         return _run(env, name, on_serving, signals)
 
@@ -64,7 +69,7 @@ def _run(env: Mapping[str, str], name: str, on_serving: Callable[[], None], sign
         settings = load_for("server", env)
         configure_logging(settings["DFS_LOG_LEVEL"], as_json=settings["DFS_LOG_FORMAT"] == "json")
         files = TlsFiles.of(settings)
-        most = settings["DFS_LIMIT_REQUESTS"] / _GREETING
+        most = settings["DFS_LIMIT_REQUESTS"] / _HANDSHAKE_COST
         tls = None if files.certificate is None else ServerTls(files, most)
         node = load_class(settings["DFS_NODE_CLASS"]).from_env(env)  # type: ignore[attr-defined]
     except ConfigError as error:
@@ -73,7 +78,7 @@ def _run(env: Mapping[str, str], name: str, on_serving: Callable[[], None], sign
     try:
         serve(node, settings["DFS_HOST"], settings["DFS_PORT"], settings["DFS_STOP_TIMEOUT"], on_serving, tls, signals)
     except StartAgain:
-        # The same process to whoever watches it, and nothing that is out of date left in memory.
+        # exec keeps the pid for supervisors, and discards all outdated state in memory.
         signals.begin_anew()
     except (DfsError, OSError) as error:
         print(f"{name}: {error}", file=sys.stderr)  # noqa: T201

@@ -1,6 +1,6 @@
-"""Where servers of a cluster know one another by certificates: what is for them alone is answered to nobody else.
+"""With mutual TLS, restricts server-to-server routes to peers that present a server certificate of the cluster.
 
-That comes beside what they sign.
+This check is in addition to request signatures.
 """
 
 from __future__ import annotations
@@ -21,29 +21,33 @@ from dfslib.wire.versions import Role
 
 
 def servers_alone(role: Role) -> Middleware:
-    """The middleware for a server of this role. It is to come before all that answers, or passes something on."""
+    """Return middleware that enforces the check for this role. It must precede all that responds or relays."""
 
     @web.middleware
     async def certified(
         request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
-        is_theirs = is_for_servers(role, request.method, request.rel_url.raw_path)
-        if is_theirs and not _is_own(request) and not is_of_server(request.get_extra_info("peercert")):
-            said = f"this is for servers of the cluster, which show a certificate of its CA for {SERVER_NAME}"
-            return _refusal(request, AccessDenied(f"{said} (DFS_TLS_CERT)"))
+        is_internal = is_for_servers(role, request.method, request.rel_url.raw_path)
+        if is_internal and not _is_own(request) and not is_of_server(request.get_extra_info("peercert")):
+            message = (
+                f"this route is for cluster servers: present a certificate from the cluster's CA for {SERVER_NAME}"
+            )
+            return _refusal(request, AccessDenied(f"{message} (DFS_TLS_CERT)"))
         return await handler(request)
 
     return certified
 
 
 def _is_own(request: web.Request) -> bool:
-    """Whether the node has made the connection itself, to a server whose certificate it has checked: then a pair of
-    sockets leads here (Node.serve_own_connections)."""
+    """Return whether the request came over a connection that this node opened to a server it has verified.
+
+    Such a connection arrives through a socket pair (`Node.serve_own_connections`).
+    """
     return getattr(request.get_extra_info("socket"), "family", None) == socket.AF_UNIX
 
 
 def _refusal(request: web.Request, error: AccessDenied) -> web.Response:
-    """Nothing more is read of the request."""
+    """Log the refusal, and return a response that closes the connection without reading the rest of the request."""
     tell("refused", request, reason=error)
     response = web.Response(
         status=error.http_status,

@@ -1,7 +1,7 @@
-"""By what servers of a cluster know one another's certificates.
+"""The name by which the servers of a cluster recognize each other's certificates.
 
-They reach one another at addresses that no certificate can name, such as those of containers. So the certificates that
-`dfs ca` makes for them have a name in common. To clients a server is its host.
+Servers reach each other at addresses that no certificate can list, such as those of containers. So the certificates
+from `dfs ca` all contain one common name. Clients verify the host name as usual.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 SERVER_NAME: Final = "server.dfs.internal"
-"""No public CA signs what ends so."""
+"""No public CA signs names under `.internal`."""
 
 Certificate = Mapping[str, Any] | None
-"""As `ssl` tells what the other side has shown, once it is verified; empty or None where that is nothing."""
+"""A verified peer certificate as `ssl` returns it; empty or None if the peer presented none."""
 
 
 def is_of_server(certificate: Certificate) -> bool:
-    """Whether the CA says that who shows it is a server of the cluster."""
+    """Return whether the certificate identifies a server of the cluster."""
     return SERVER_NAME in _names(certificate, "DNS")
 
 
 def is_of_host(certificate: Certificate, host: str) -> bool:
-    """Whether it is for this name, which may be one of `*.example.org`, or address (RFC 9525, 6)."""
+    """Return whether the certificate is valid for this host name or IP address, including wildcards (RFC 9525, 6)."""
     with contextlib.suppress(ValueError):
         address = ipaddress.ip_address(host)
         return address in map(ipaddress.ip_address, _names(certificate, "IP Address"))

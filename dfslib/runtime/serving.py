@@ -1,4 +1,4 @@
-"""Runs one node: its application on a socket, until SIGTERM or SIGINT, then a graceful stop."""
+"""Serves one node's application until SIGTERM or SIGINT, and then stops it gracefully."""
 
 from __future__ import annotations
 
@@ -31,26 +31,33 @@ from dfslib.wire.versions import Role
 log = logging.getLogger("dfs.server")
 
 READ_BUFFER_BYTES = 1 << 20
-"""How much of a body may wait in memory; at aiohttp's 64 KiB a fast upload stops and starts all the time."""
+"""How much of a request body is buffered. With aiohttp's 64 KiB, a fast upload is paused constantly."""
 _SWITCH_S = 0.0005
-"""A thread that computes gives the interpreter back to the event loop after so long, several times in each request:
-with Python's 5 ms, a HEAD took 20 ms while the metadata's thread was busy."""
+"""How long a busy thread keeps the GIL from the event loop, which needs it several times per request. With Python's 5
+ms, a HEAD took 20 ms while the metadata thread was busy.
+"""
 _YOUNG_OBJECTS = 5000
-"""Cycles are looked for when there are so many more objects. With Python's 700, some requests under way are enough for
-that: it took 4 % of a busy namenode's time, and found next to none."""
-_HEAD_S = 75.0
-"""A connection without a request under way is closed behind this time, also where a head is on its way. Not where a
-node's own protocol stands before the framework, which then does not know of all requests."""
-_MOMENT_S: Final = 0.1
-"""For requests to end that have been asked to."""
+"""The garbage collector's first threshold. A few concurrent requests exceed Python's 700, and collection then took 4%
+of a busy namenode's time and found almost nothing.
+"""
+_IDLE_TIMEOUT_S = 75.0
+"""How long a connection may be idle or incomplete in its request headers. It does not apply if the node wraps aiohttp's
+protocol in its own, because aiohttp then does not see every request.
+"""
+_RESTART_GRACE_S: Final = 0.1
+"""How long running requests get to finish before an immediate restart."""
 _DISCARD_S = 30.0
-"""What a refused request still sends is read for so long, and dropped: a client that sends all before it reads would
-find its connection reset, and never see the answer (RFC 9112, 9.6)."""
+"""How long the body of a refused request is read and discarded. Otherwise a client that sends everything before it
+reads would get a connection reset instead of the response (RFC 9112, 9.6).
+"""
 
 
 class StartAgain(Exception):
-    """Raised by `run_while_serving`: the process is to stop, and then to begin anew. Requests that run are not waited
-    for, since what they would answer is not true any more, unless it `is_in_order`: then it stops as at SIGTERM."""
+    """Raised by `run_while_serving` to restart the process.
+
+    By default, running requests are not awaited, because their responses would be outdated. With `is_in_order`, the
+    server stops gracefully as on SIGTERM.
+    """
 
     def __init__(self, reason: str, *, is_in_order: bool = False) -> None:
         super().__init__(reason)
@@ -58,63 +65,68 @@ class StartAgain(Exception):
 
 
 class Node(Protocol):
-    """What `DFS_NODE_CLASS` names. All but `from_env` and `app` may be left out."""
+    """The interface of the class that `DFS_NODE_CLASS` names. Only `from_env` and `app` are required."""
 
     role: ClassVar[Role]
-    """What its answers say that it is (wire/servers.py)."""
+    """The role that its responses announce (wire/servers.py)."""
     event_loop: ClassVar[str]
-    """`uvloop`, or `asyncio` (the default) whose `sendfile` is real."""
+    """`uvloop`, or `asyncio` (the default), which has a native `sendfile`."""
     extra_ports: Sequence[tuple[str | None, int]]
     """Further hosts and ports on which the same application is served. A port with a host accepts connections only on
     that host's network interfaces; None stands for the server's own host, without that limit."""
 
     @classmethod
     def from_env(cls, env: Mapping[str, str]) -> Node:
-        """The node as its variables say. Raises ConfigError; touches nothing."""
+        """Create the node from its environment variables, without side effects. Raises ConfigError."""
         ...
 
     def app(self) -> web.Application:
-        """The application, made in the event loop. What runs beside it starts and stops in its cleanup_ctx."""
+        """Create the application, in the event loop. Background work starts and stops in its `cleanup_ctx`."""
         ...
 
     async def run_while_serving(self) -> None:
-        """Runs from when the socket accepts until it is cancelled at SIGTERM. Whatever it raises ends the
-        process: DfsError and OSError with one line, anything else with its traceback, both with status 1; StartAgain
-        has it begin anew, with the same arguments and variables."""
+        """Run from when the socket accepts connections until cancelled at SIGTERM.
+
+        An exception ends the process with status 1: DfsError and OSError with a one-line message, others with a
+        traceback. `StartAgain` restarts it with the same arguments and environment.
+        """
         ...
 
     async def until_ready(self) -> None:
-        """Return when it is of use, where that takes more than a socket that accepts."""
+        """Wait until the node is usable, if that takes more than a listening socket."""
         ...
 
     async def successor(self) -> web.Application:
-        """Return, once, the application that takes the place of the first one: connections that are made from then on
-        are its. What it raises ends the process, as with `run_while_serving`."""
+        """Wait for the application that replaces the first one for all new connections, and return it.
+
+        This is called once. An exception ends the process, as in `run_while_serving`.
+        """
         ...
 
     def connection(self, inner: asyncio.Protocol) -> asyncio.Protocol:
-        """The protocol for a connection, of which `inner` is the framework's."""
+        """Return the protocol for a new connection, wrapping aiohttp's protocol `inner`."""
         ...
 
     def serve_own_connections(self, protocol: Callable[[], asyncio.Protocol]) -> None:
-        """Called before the application starts: `protocol` serves a socket that the node has made itself as one that
-        was accepted, without TLS."""
+        """Receive a protocol factory that serves a socket the node has opened as if it had been accepted, without TLS.
+
+        This is called before the application starts.
+        """
         ...
 
     async def before_stop(self) -> None:
-        """Called at SIGTERM while the socket still accepts: tell others to go elsewhere. What it takes is a part of
-        the time to stop."""
+        """Direct clients elsewhere at SIGTERM, while the socket still accepts. This counts towards the stop timeout."""
         ...
 
     def rereads(self) -> Rereads:
-        """The files that it reads again at SIGHUP; asked for behind `app`."""
+        """Return the functions that reload the node's files on SIGHUP. This is called after `app`."""
         ...
 
 
 def tune_malloc() -> None:
-    """Tell glibc to keep freed buffers rather than map and unmap one for each chunk of a body.
+    """Make glibc keep freed buffers instead of mapping and unmapping one for each chunk of a body.
 
-    Untuned, receiving a body costs three times the CPU time, in page faults (mallopt(3)).
+    Without this, page faults triple the CPU time for receiving a body (mallopt(3)).
     """
     with contextlib.suppress(OSError, AttributeError):  # not glibc
         mallopt = ctypes.CDLL("libc.so.6").mallopt
@@ -123,7 +135,7 @@ def tune_malloc() -> None:
 
 
 def tune_interpreter() -> None:
-    """For a process that serves requests: its memory, the turns of its threads, and its collector of cycles."""
+    """Tune the allocator, the thread switch interval and the garbage collector for serving requests."""
     tune_malloc()
     sys.setswitchinterval(_SWITCH_S)
     gc.set_threshold(_YOUNG_OBJECTS)
@@ -138,13 +150,15 @@ def serve(
     tls: ServerTls | None,
     signals: ServerSignals,
 ) -> None:
-    """Serve until SIGTERM or SIGINT; `on_serving` is called when the socket accepts, and the node is ready. `tls`: None
-    for plain HTTP. Raises OSError where the address cannot be had, DfsError where the node cannot start, StartAgain
-    where the process is to begin anew."""
+    """Serve a node until SIGTERM or SIGINT, over plain HTTP if `tls` is None.
+
+    `on_serving` is called once the socket accepts and the node is ready. Raises OSError if the address cannot be bound,
+    DfsError if the node cannot start, and `StartAgain` if the process must restart.
+    """
     tune_interpreter()
     factory = None
     if getattr(node, "event_loop", "asyncio") == "uvloop":
-        import uvloop  # only the nodes that ask for it need it installed
+        import uvloop  # only nodes that use it need it installed
 
         factory = uvloop.new_event_loop
 
@@ -158,7 +172,7 @@ def serve(
 
 
 def _freeze() -> None:
-    """What is there now stays: looking at it again and again would stop everybody for some 40 ms."""
+    """Exclude all current objects from garbage collection. Each scan of them would pause the server for 40 ms."""
     gc.collect()
     gc.freeze()
 
@@ -174,7 +188,7 @@ async def serve_in_loop(
     stop: asyncio.Event,
     signals: ServerSignals | None = None,
 ) -> None:
-    """As `serve`, within the event loop that runs, until `stop` is set. `signals`: None where they are for others."""
+    """Serve a node like `serve`, in the running loop, until `stop` is set. Without `signals`, handle none."""
     if signals is not None:
         await signals.at_stop(stop.set)
     app = node.app()
@@ -183,14 +197,14 @@ async def serve_in_loop(
         signals.at_hangup(partial(read_again, files) if files else None)
     headers = {routes.HEADER_SERVER: identity(node.role)} if hasattr(node, "role") else {}
 
-    async def say_who_it_is(_: web.Request, response: web.StreamResponse) -> None:
+    async def add_server_header(_: web.Request, response: web.StreamResponse) -> None:
         response.headers.update(headers)
 
     connections = Connections.for_descriptors(descriptors())
     own = getattr(node, "connection", None)
 
     def runner_of(app: web.Application) -> HttpServer:
-        app.on_response_prepare.append(say_who_it_is)
+        app.on_response_prepare.append(add_server_header)
         if tls is not None and tls.files.mutual and hasattr(node, "role"):
             app.middlewares.insert(0, servers_alone(node.role))
         app.middlewares.insert(0, connections.middleware)
@@ -200,7 +214,7 @@ async def serve_in_loop(
             lambda inner: connections.front(own(inner) if own else inner),
             headers,
             stop_timeout_s,
-            **({} if own else {"keepalive_timeout": _HEAD_S}),
+            **({} if own else {"keepalive_timeout": _IDLE_TIMEOUT_S}),
             access_log=None,
             read_bufsize=READ_BUFFER_BYTES,
             auto_decompress=False,
@@ -222,7 +236,7 @@ async def serve_in_loop(
             raise
         runner.next = following
 
-    async def tell_when_ready() -> None:
+    async def report_ready() -> None:
         await node.until_ready()
         on_serving()
 
@@ -233,7 +247,7 @@ async def serve_in_loop(
         await runner.listen(host, port, tls)
         work = [node.run_while_serving] if hasattr(node, "run_while_serving") else []
         if hasattr(node, "until_ready"):
-            work.append(tell_when_ready)
+            work.append(report_ready)
         else:
             on_serving()
         log.info(event("serving", node=type(node).__name__, host=host, port=port, tls=tls is not None))
@@ -245,13 +259,13 @@ async def serve_in_loop(
             runner.hurry(max(end_s - asyncio.get_running_loop().time(), LAST_S))
     except StartAgain as again:
         if not again.is_in_order:
-            runner.hurry(_MOMENT_S)
+            runner.hurry(_RESTART_GRACE_S)
         try:
             await runner.cleanup()
         except Exception as error:
-            told = event("stopped badly", reason=error, action="the process begins anew all the same")
-            log.exception(told, exc_info=not isinstance(error, DfsError | OSError))  # a traceback is for a bug
-        if not stop.is_set():  # SIGTERM may have come while requests were waited for
+            line = event("shutdown failed", reason=error, action="restarting anyway")
+            log.exception(line, exc_info=not isinstance(error, DfsError | OSError))  # only bugs need a traceback
+        if not stop.is_set():  # SIGTERM may have arrived during the cleanup
             raise
     except BaseException:
         await runner.cleanup()
@@ -262,7 +276,7 @@ async def serve_in_loop(
 
 
 async def _run_until(stop: asyncio.Event, work: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
-    """Wait for `stop`, with the node's own work beside; raise what that raises. It may also end by itself."""
+    """Run the `work` functions until `stop` is set, and propagate their exceptions. They may finish earlier."""
     stopped = asyncio.create_task(stop.wait())
     running: set[asyncio.Task[None]] = {asyncio.create_task(one()) for one in work}
     try:
@@ -281,14 +295,14 @@ async def _run_until(stop: asyncio.Event, work: Sequence[Callable[[], Coroutine[
 
 
 async def serve_unix(app: web.Application, path: Path, stop_signals: Sequence[signal.Signals]) -> None:
-    """Serve an application on a unix socket, for root alone, until one of the signals comes. Raises OSError."""
+    """Serve an application on a Unix socket that only its owner can use, until a stop signal. Raises OSError."""
     stop = asyncio.Event()
     for number in stop_signals:
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     try:
-        path.unlink(missing_ok=True)  # of a process that was killed
+        path.unlink(missing_ok=True)  # left by a killed process
         await web.UnixSite(runner, str(path)).start()
         path.chmod(0o600)
         await stop.wait()

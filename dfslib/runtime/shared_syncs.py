@@ -1,4 +1,4 @@
-"""Syncs that serve many writers at a time: of a file system, and of a directory. None is tried again (disk.py)."""
+"""File system and directory syncs that many writers share. A failed sync is never retried (see disk.py)."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from dfslib.runtime.executor import Executor
 
 
 class FilesystemSync:
-    """Makes all that was written to a file system durable: syncfs(2), whose errors are told since Linux 5.8.
+    """Makes all writes to a file system durable with syncfs(2), which reports errors since Linux 5.8.
 
-    They are told to each open file description once, so one is kept: what fails between two calls is told by the
-    second one. Not for several threads at once.
+    An error is reported once to each open file description. So one descriptor stays open, and a failure between two
+    calls is reported by the second. Not thread-safe.
     """
 
     def __init__(self, folder: Path, disk: Disk) -> None:
-        """`folder` is on it, and this may make files there. Raises OSError."""
+        """Prepare to sync the file system of `folder`, in which a probe file is created. Raises OSError."""
         self._disk = disk
         self._probe = folder / "sync-probe"
         self._fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -26,50 +26,50 @@ class FilesystemSync:
         """False if `sync` may succeed without making anything durable."""
 
     def sync(self) -> None:
-        """Raises OSError where not all that was written before is surely on disk."""
+        """Make all earlier writes durable. Raises OSError if any may not be on disk."""
         try:
             self._disk.sync_filesystem(self._fd)
-        except OSError as error:  # it names no file
+        except OSError as error:  # the error has no file name
             raise OSError(error.errno, error.strerror, str(self._probe.parent)) from error
-        # ext4 answers 0 although nothing was written once its journal has failed. A change of names tells.
+        # After its journal has failed, ext4 reports success without writing. Creating a file reveals that.
         self._probe.unlink(missing_ok=True)
         os.close(os.open(self._probe, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
         self._probe.unlink()
 
     def close(self) -> None:
-        """Does nothing the second time."""
+        """Close the descriptor. Further calls do nothing."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
 
 class DirectorySync:
-    """Makes names in a directory durable, those of several writers together. For any thread.
+    """Makes changes to a directory's entries durable, with one fsync for several writers. Thread-safe.
 
-    A failure is one of all names that were given before it: who comes later with one of these is not told that it
-    is durable because the next fsync finds nothing left to write.
+    A failure applies to all changes made before it. A later fsync would succeed with nothing left to write, so it must
+    not confirm them.
     """
 
     def __init__(self, path: Path, disk: Disk, executor: Executor) -> None:
         self._path = path
         self._disk = disk
-        self._turn = executor.lock()
-        self._counting = executor.lock()
+        self._sync_lock = executor.lock()
+        self._counter_lock = executor.lock()
         self._changes = 0
         self._synced = 0
-        """Changes behind `_failed`, up to this one, are durable."""
+        """Changes after `_failed`, up to this number, are durable."""
         self._failed = 0
-        """Those up to this one are not known to be, whatever sync succeeds later."""
+        """Changes up to this number may not be durable, even if a later sync succeeds."""
 
     def changed(self) -> int:
-        """A name has been given or taken away; the number by which `sync` knows it."""
-        with self._counting:
+        """Record that an entry was added or removed, and return the change's number for `sync`."""
+        with self._counter_lock:
             self._changes += 1
             return self._changes
 
     def sync(self, change: int) -> None:
-        """Raises OSError where the change is not surely on disk; it has to be made anew then."""
-        with self._turn:
+        """Make the change with this number durable. After an OSError, the caller must redo the change."""
+        with self._sync_lock:
             if change <= self._failed:
                 raise OSError(errno.EIO, "a sync of the directory has failed", str(self._path))
             if change <= self._synced:
@@ -79,7 +79,7 @@ class DirectorySync:
                 self._disk.sync_directory(self._path)
             except OSError as error:
                 if error.errno not in NO_DESCRIPTORS:
-                    with self._counting:
+                    with self._counter_lock:
                         self._failed = self._changes
                 raise
             self._synced = before

@@ -34,7 +34,7 @@ TokenSource = str | Callable[[], str]
 _READ_BYTES: Final = 16384
 """More than any token has, even in UTF-16: the file may be a device without an end."""
 _ENGINE_PAUSE_S: Final = 60.0
-"""Between two lookups of one client. A refused mount keeps retrying, and each lookup may create a token."""
+"""The least time between two lookups by one client. A refused mount keeps retrying, and each may create a token."""
 
 
 class ShownToken:
@@ -184,12 +184,12 @@ def token_of_file(path: Path) -> str:
         with path.open("rb") as file:
             text = decode_text(file.read(_READ_BYTES))
     except OSError as error:
-        raise NoToken(f"the token's file {path} cannot be read: {error.strerror}") from error
+        raise NoToken(f"cannot read the token file {path}: {error.strerror}") from error
     try:
         return check_token(text)
     except ValueError:
         found = "more than one word, or characters that are not ASCII" if text else "nothing"
-        raise NoToken(f"the token's file {path} holds no token: it contains {found}") from None
+        raise NoToken(f"the token file {path} holds no token: it contains {found}") from None
 
 
 def authorization(token: str) -> dict[str, str]:

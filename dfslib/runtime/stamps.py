@@ -1,8 +1,8 @@
-"""Stamps that always grow, and how old they are, whatever happens to the wall clock.
+"""Strictly increasing timestamps whose age can be measured even if the wall clock jumps.
 
-The wall clock may jump by an hour in either direction; the monotonic clock does not, but means nothing to the
-next process. So stamps are the wall clock's time, or one above the last stamp where that is greater, and their age is
-told by samples of both clocks that this process has taken. What lies from before its start counts as new then.
+The wall clock may jump in either direction. The monotonic clock does not, but means nothing to the next process. So a
+stamp is the wall clock time, or the last stamp plus one if that is greater, and its age comes from this process's
+samples of both clocks. Stamps from before the process started count as new at its start.
 """
 
 from __future__ import annotations
@@ -17,35 +17,35 @@ SAMPLE_EVERY_S: Final = 1.0
 
 
 class Stamps:
-    """For any thread: they are given in transactions, and asked for beside them."""
+    """Issues stamps and measures their age. Thread-safe, because transactions and the event loop both use it."""
 
     def __init__(
         self, wall_ns: Callable[[], int], monotonic_s: Callable[[], float], longest_s: float, executor: Executor
     ) -> None:
-        """`longest_s`: the greatest age that is going to be asked for."""
+        """Create a source of stamps. `longest_s` is the greatest age that `older_than` will be called with."""
         self._wall_ns = wall_ns
         self._monotonic_s = monotonic_s
         self._longest_s = longest_s
         self._lock = executor.lock()
         self._last = wall_ns()
         self._samples: deque[tuple[float, int]] = deque([(monotonic_s(), self._last)])
-        """At that time, no greater stamp had been given."""
+        """Pairs of a monotonic time and the highest stamp issued by then."""
 
     def go_on_from(self, stamp: int) -> None:
-        """None in the store is greater than this one: all to come are."""
+        """Make all future stamps greater than `stamp`, the highest one in the store."""
         with self._lock:
             self._last = max(self._last, stamp)
             self._samples.append((self._monotonic_s(), self._last))
 
     def now(self) -> int:
-        """A stamp: nanoseconds, about those since the epoch, and greater than all before, also those sampled."""
+        """Return a new stamp, greater than all earlier ones and close to the nanoseconds since the epoch."""
         with self._lock:
             self._sample()
             self._last = max(self._last + 1, self._wall_ns())
             return self._last
 
     def older_than(self, age_s: float) -> int:
-        """The greatest stamp that is known to be at least so old; -1 where none is."""
+        """Return the highest stamp known to be at least `age_s` old, or -1 if there is none."""
         with self._lock:
             self._sample()
             limit = self._monotonic_s() - age_s
@@ -57,7 +57,7 @@ class Stamps:
             return found
 
     def _sample(self) -> None:
-        """Under the lock."""
+        """Record a sample if one is due, and drop old ones. The caller must hold the lock."""
         now_s = self._monotonic_s()
         if now_s - self._samples[-1][0] < SAMPLE_EVERY_S:
             return

@@ -1,6 +1,7 @@
-"""The system's ports. Who puts a process together hands them on; nothing else takes them from here.
+"""The real implementations of the interfaces in ports.py.
 
-So a test gives others, and a simulated cluster its own (tests/arch/test_ports.py).
+Only the code that assembles a process imports them, and passes them on. So tests and the simulator can substitute their
+own (enforced by tests/arch/test_ports.py).
 """
 
 from __future__ import annotations
@@ -28,19 +29,20 @@ _HONOUR_SYNCFS: Final = {
     0xEF53: "ext4", 0x58465342: "xfs", 0x9123683E: "btrfs", 0xF2F52010: "f2fs", 0x2FC12FC1: "zfs",
     0x794C7630: "overlay", 0x01021994: "tmpfs",
 }  # fmt: skip
-"""By their magic numbers in statfs(2). On others syncfs(2) may succeed and do nothing: FUSE file systems such as
-mergerfs never receive it."""
+"""File systems that honour syncfs(2), by their statfs(2) magic numbers. On others it may succeed and do nothing: FUSE
+file systems such as mergerfs never receive it.
+"""
 _CLOCK_REALTIME_COARSE: Final = 5
-"""Of Linux, which gives files their times by it."""
+"""The Linux clock from which files get their timestamps."""
 
 
 def _since_boot_s() -> float:
-    """CLOCK_MONOTONIC of Linux stands still while the machine sleeps (clock_gettime(2))."""
+    """Return monotonic seconds that include time suspended, which CLOCK_MONOTONIC omits (clock_gettime(2))."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic()
 
 
 class SystemDisk(Disk):
-    """What the kernel does."""
+    """The `Disk` that makes real system calls."""
 
     def sync_file(self, fd: int) -> None:
         os.fsync(fd)
@@ -75,7 +77,7 @@ class SystemDisk(Disk):
 
 
 class SystemExecutor(Executor):
-    """The standard library's own objects: nothing stands between them and who uses them."""
+    """The `Executor` that returns the standard library's objects, without wrappers."""
 
     def thread(self, run: Callable[[], object], name: str, *, daemon: bool) -> threading.Thread:
         return threading.Thread(target=run, name=name, daemon=daemon)

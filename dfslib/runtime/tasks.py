@@ -1,4 +1,4 @@
-"""Background work of a process: each task has an owner, and its failure is heard of."""
+"""Background tasks: each has an owner, and its failure is logged."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ T = TypeVar("T")
 
 
 class Tasks:
-    """Owns tasks that outlive the call that started them; they end when it is closed."""
+    """Owns tasks that outlive the call that started them, and cancels them on `close`."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def spawn(self, coroutine: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
-        """The task, for who also wants to know its outcome."""
+        """Start a task and return it. If it fails, the error is logged."""
         task = asyncio.create_task(coroutine, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._ended)
@@ -35,8 +35,8 @@ class Tasks:
             log.error(event("task failed", name=task.get_name(), reason=repr(error)), exc_info=traceback_of(error))
 
     async def close(self) -> None:
-        """End all of them, and those that they begin at their ends."""
-        # From Python 3.12 on `gather` returns at once where all are done: `_ended` would never get its turn.
+        """Cancel and await all tasks, including any that they spawn while ending."""
+        # Since Python 3.12, `gather` does not yield if all tasks are done, so `_ended` might never run.
         while tasks := [task for task in self._tasks if not task.done()]:
             for task in tasks:
                 task.cancel()
@@ -44,30 +44,32 @@ class Tasks:
 
 
 class HeldRequest:
-    """A node's request that the namenode holds until it has something to say. The end of its connection tells that the
-    node is lost, so the request outlives the cancellation of who waits for it, until the node has said good-bye."""
+    """A node's long-poll request to the namenode, which survives the cancellation of its caller.
+
+    The namenode takes a closed connection to mean that the node is lost, so the request must stay open until the node
+    has announced that it is leaving.
+    """
 
     def __init__(self) -> None:
         self._last: asyncio.Task[Any] | None = None
 
     async def answer(self, request: Coroutine[Any, Any, T]) -> T:
-        """One at a time. Raises what the request does."""
+        """Run `request` and return its result or raise its error. Only one may run at a time."""
         self._last = last = asyncio.create_task(request)
-        # Not `asyncio.shield`: from Python 3.14 on that logs an error where the request fails behind its caller's end.
+        # Not `asyncio.shield`: since Python 3.14 it logs an error if the request fails after its caller is cancelled.
         last.add_done_callback(lambda _: last.cancelled() or last.exception())
         await asyncio.wait([last])
         return last.result()
 
     async def close(self) -> None:
-        """End the one that is under way."""
+        """Cancel and await the running request, if any."""
         if self._last is not None:
             self._last.cancel()
             await asyncio.gather(self._last, return_exceptions=True)
 
 
 def settle(future: asyncio.Future[T], result: T, error: BaseException | None = None) -> None:
-    """Give a future its error, or without one its result; nothing where it has ended, as by its waiter's cancellation.
-    In the future's event loop."""
+    """Complete a future with `error` if given, else with `result`, unless it is done. Call this in its event loop."""
     if future.done():
         return
     if error is None:
@@ -78,9 +80,12 @@ def settle(future: asyncio.Future[T], result: T, error: BaseException | None = N
 
 @contextlib.contextmanager
 def staying_cancelled() -> Iterator[None]:
-    """Raise CancelledError where the task was cancelled within, whatever became of that: else a loop that goes on
-    behind errors would be waited for for ever. An error in a `finally` takes a cancellation's place, and before Python
-    3.12 `asyncio.wait_for` drops one that comes as the wait ends (CPython issue 86296)."""
+    """Raise CancelledError on exit if the task was cancelled inside the block, even if the cancellation was swallowed.
+
+    Otherwise a loop that continues after errors would never stop. An error in a `finally` replaces a cancellation, and
+    before Python 3.12 `asyncio.wait_for` drops one that arrives as the wait ends
+    (https://github.com/python/cpython/issues/86296).
+    """
     task = asyncio.current_task()
     assert task is not None
     cancelled = task.cancelling()
@@ -92,11 +97,14 @@ def staying_cancelled() -> Iterator[None]:
 
 
 async def for_each(items: Generator[T, None, None], take: Callable[[T], Awaitable[None]]) -> None:
-    """Have a thread make the items, none of which is None, and `take` each before the next one is made. They are closed
-    however this ends; behind a cancellation, once the thread is out of them. Raises what they and `take` do."""
+    """Advance a blocking generator in a thread, and await `take` on each item before producing the next.
+
+    No item may be None. The generator is always closed; after a cancellation, once the thread has left it. Errors of
+    the generator and of `take` propagate.
+    """
 
     def close(made: asyncio.Future[T | None]) -> None:
-        made.exception()  # nobody waits for it any more
+        made.exception()  # mark it as retrieved
         items.close()
 
     while True:
@@ -115,19 +123,20 @@ async def for_each(items: Generator[T, None, None], take: Callable[[T], Awaitabl
 
 
 async def run_forever(run_once: Callable[[], Awaitable[object]], interval_s: float, what: str) -> None:
-    """Call `run_once` every `interval_s` seconds; a round that fails is logged and the next one tried. What they go on
-    failing with is told once."""
-    told = ""
+    """Call `run_once` every `interval_s` seconds. Log a failure and continue; log a repeated error only once."""
+    last_error = ""
     while True:
         await asyncio.sleep(interval_s)
         try:
             with staying_cancelled():
                 await run_once()
         except Exception as error:
-            if told != repr(error):
+            if last_error != repr(error):
                 reason = event("background round failed", what=what, reason=repr(error), again_in_s=interval_s)
-                passes = isinstance(error, Unavailable)  # another namenode may lead, or the datanodes are away
-                log.log(logging.WARNING if passes else logging.ERROR, reason, exc_info=traceback_of(error))
-            told = repr(error)
+                is_transient = isinstance(
+                    error, Unavailable
+                )  # another namenode may be the leader, or datanodes are down
+                log.log(logging.WARNING if is_transient else logging.ERROR, reason, exc_info=traceback_of(error))
+            last_error = repr(error)
         else:
-            told = ""
+            last_error = ""

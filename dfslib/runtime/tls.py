@@ -1,6 +1,6 @@
-"""TLS: the certificate that a process shows, and whose certificates it believes.
+"""TLS contexts: the certificate that a process presents, and the CAs that it trusts.
 
-A context lives as long as its process; what its files hold by now, it is given at SIGHUP, for new connections.
+A context lives as long as its process. SIGHUP reloads its files, which affects new connections.
 """
 
 from __future__ import annotations
@@ -18,19 +18,24 @@ from dfslib.runtime.server_name import SERVER_NAME, is_of_host, is_of_server
 if TYPE_CHECKING:
     from dfslib.runtime.hangup import Rereads
 
-NO_TLS: Final = "speaks no TLS: its URL may begin with http://"
-_FOREIGN: Final = frozenset(
+NO_TLS: Final = "does not use TLS: try its URL with http://"
+_NOT_TLS: Final = frozenset(
     {"WRONG_VERSION_NUMBER", "HTTP_REQUEST", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE"}
 )
-"""How OpenSSL calls an answer that is not TLS, by its version."""
+"""The reasons that various OpenSSL versions give for a response that is not TLS."""
 _NOT_YET, _EXPIRED, _OTHER_HOST, _OTHER_ADDRESS = 9, 10, 62, 64
 """X509_V_ERR_* of openssl/x509_vfy.h."""
 
 
 class TlsFiles(NamedTuple):
-    """PEM files. `certificate`: None where none is shown. `key`: None where it is in the same file. `ca`: None for the
-    CAs of the system. `mutual`: servers of the cluster are to show a certificate of `ca`. `knows_servers`: who connects
-    is a server, and knows others by what `ca` says that they are, whatever their hosts are called."""
+    """The TLS settings of a process. The files are PEM.
+
+    - `certificate`: None if the process presents none.
+    - `key`: None if it is in the certificate's file.
+    - `ca`: None for the system's CAs.
+    - `mutual`: other servers of the cluster must present a certificate from `ca`.
+    - `knows_servers`: this is a server, which accepts other servers by `SERVER_NAME` as well as by host name.
+    """
 
     certificate: Path | None = None
     key: Path | None = None
@@ -40,18 +45,18 @@ class TlsFiles(NamedTuple):
 
     @classmethod
     def of(cls, settings: Mapping[str, Any]) -> TlsFiles:
-        """A server's, as DFS_TLS_* say. Raises ConfigError where they do not go together."""
+        """Return a server's settings from DFS_TLS_*. Raises ConfigError if they are inconsistent."""
         certificate, key, ca, mutual = (settings[f"DFS_TLS_{name}"] for name in ("CERT", "KEY", "CA", "MUTUAL"))
         files = cls(certificate, key, ca, mutual, knows_servers=ca is not None)
         if files.certificate is None and files.key is not None:
-            raise ConfigError("DFS_TLS_KEY is set, and DFS_TLS_CERT is not")
+            raise ConfigError("DFS_TLS_KEY needs DFS_TLS_CERT")
         if files.mutual and (files.certificate is None or files.ca is None):
             raise ConfigError("DFS_TLS_MUTUAL=1 needs DFS_TLS_CERT and DFS_TLS_CA")
         return files
 
     @property
     def scheme(self) -> str:
-        """Of the server's own URL."""
+        """The scheme of the server's own URL."""
         return "http" if self.certificate is None else "https"
 
 
@@ -59,16 +64,16 @@ NO_FILES: Final = TlsFiles()
 
 
 class ServerTls:
-    """For who is connected to. Raises ConfigError where the files are no good."""
+    """The TLS context for incoming connections. Raises ConfigError if the files are invalid."""
 
     def __init__(self, files: TlsFiles, most: float = 0.0) -> None:
-        """`most`: see TlsSite."""
+        """Load the files. `most` limits new connections per second and address; 0 means no limit."""
         self.files: Final = files
         self.most: Final = most
         self.context: Final = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         if files.mutual:
-            self.context.verify_mode = ssl.CERT_OPTIONAL  # clients show none
-        self._load = partial(_load, self.context, files, believes=files.mutual)
+            self.context.verify_mode = ssl.CERT_OPTIONAL  # clients present none
+        self._load = partial(_load, self.context, files, with_ca=files.mutual)
         self._load()
 
     def rereads(self) -> Rereads:
@@ -76,8 +81,10 @@ class ServerTls:
 
 
 class ClientTls:
-    """For who connects: whom he believes, and what he shows where he is asked for a certificate. Raises ConfigError
-    where the files are no good."""
+    """The TLS context for outgoing connections: the trusted CAs and an optional client certificate.
+
+    Raises ConfigError if the files are invalid.
+    """
 
     def __init__(self, files: TlsFiles = NO_FILES) -> None:
         self._files = files
@@ -87,7 +94,7 @@ class ClientTls:
 
     @classmethod
     def of_environment(cls, env: Mapping[str, str] = os.environ, *, is_of_server: bool = False) -> ClientTls:
-        """A client's. `is_of_server`: it has the files of a server, and shows the certificate. Raises ValueError."""
+        """Create it from DFS_TLS_CA, and with `is_of_server` also DFS_TLS_CERT and DFS_TLS_KEY. Raises ValueError."""
         try:
             found = load(env, "DFS_TLS_CA", *(("DFS_TLS_CERT", "DFS_TLS_KEY") if is_of_server else ()))
             return cls(TlsFiles(found.get("DFS_TLS_CERT"), found.get("DFS_TLS_KEY"), found["DFS_TLS_CA"]))
@@ -96,14 +103,14 @@ class ClientTls:
 
     @cached_property
     def context(self) -> ssl.SSLContext:
-        """Without files it is made when it is needed: the system has some hundred CAs."""
+        """The context. Without files it is created on first use, because loading the system's CAs is slow."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self._files.ca is None:
             context.load_default_certs()
         if self._files.knows_servers:
             context.check_hostname = False
             context.sslobject_class = _ToServer
-        _load(context, self._files, believes=True)
+        _load(context, self._files, with_ca=True)
         return context
 
     @property
@@ -113,74 +120,70 @@ class ClientTls:
 
     @property
     def for_aiohttp(self) -> ssl.SSLContext | bool:
-        """It has a context of its own where no files are given."""
+        """The value for aiohttp's `ssl` argument: True, for aiohttp's own context, if no files are configured."""
         return self.context if self._is_given else True
 
     def rereads(self) -> Rereads:
-        """CAs that are in their file no more are believed until the process ends."""
+        """Return the reload function for SIGHUP. A CA removed from its file stays trusted until the process ends."""
         if not self._is_given:
             return {}
-        return {"certificates for connecting": partial(_load, self.context, self._files, believes=True)}
+        return {"certificates for connecting": partial(_load, self.context, self._files, with_ca=True)}
 
 
 class _ToServer(ssl.SSLObject):
-    """The connection of a server to another one."""
+    """A server-to-server connection, which accepts a certificate for either the host or `SERVER_NAME`."""
 
     def do_handshake(self) -> None:
         super().do_handshake()
         certificate, host = self.getpeercert(), self.server_hostname or ""
         if not is_of_server(certificate) and not is_of_host(certificate, host):
-            error = ssl.SSLCertVerificationError(1, f"{host} shows a certificate for other names")
-            error.verify_code, error.verify_message = _OTHER_HOST, f"neither for {host} nor for {SERVER_NAME}"
+            error = ssl.SSLCertVerificationError(1, f"{host} presents a certificate for other names")
+            error.verify_code, error.verify_message = _OTHER_HOST, f"valid for neither {host} nor {SERVER_NAME}"
             raise error
 
 
-def _load(context: ssl.SSLContext, files: TlsFiles, *, believes: bool) -> None:
-    """Raises ConfigError, and then the context is as it was. `believes`: those whom the CAs have signed."""
-    # What is no good is found out when the context has a part of it already: so another one is given it first.
+def _load(context: ssl.SSLContext, files: TlsFiles, *, with_ca: bool) -> None:
+    """Load the certificate into a context, and the CAs if `with_ca`. A ConfigError leaves the context unchanged."""
+    # A bad file is detected only after part of it is loaded, so load everything into a scratch context first.
     for one in (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), context):
         if files.certificate is not None:
             try:
                 one.load_cert_chain(files.certificate, files.key, _no_password)
             except (OSError, ValueError) as error:
-                raise ConfigError(f"DFS_TLS_CERT={str(files.certificate)!r} {_why_not(error)}") from None
-        if believes and files.ca is not None:
+                raise ConfigError(f"DFS_TLS_CERT={str(files.certificate)!r} {_describe_load_error(error)}") from None
+        if with_ca and files.ca is not None:
             try:
                 one.load_verify_locations(files.ca)
             except OSError as error:
-                raise ConfigError(f"DFS_TLS_CA={str(files.ca)!r} {_why_not(error)}") from None
+                raise ConfigError(f"DFS_TLS_CA={str(files.ca)!r} {_describe_load_error(error)}") from None
 
 
 def _no_password() -> str:
-    raise ValueError("has an encrypted key, and nobody can be asked for its password")
+    raise ValueError("has an encrypted key: remove its password")
 
 
-def _why_not(error: Exception) -> str:
+def _describe_load_error(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
         if error.reason == "KEY_VALUES_MISMATCH":
-            return "does not belong to the key"
-        return "does not hold what it should, in PEM"
+            return "does not match the private key"
+        return "is not a PEM file with the required certificate or key"
     return f"cannot be read: {error.strerror}" if isinstance(error, OSError) else str(error)
 
 
 def why_no_tls(error: ssl.SSLError) -> str:
-    """What is wrong with a server, as the rest of a sentence that begins with its URL; "" where that may pass."""
+    """Describe a TLS failure as the rest of a sentence that starts with the server's URL; "" if it may be transient."""
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code == _EXPIRED:
-            return "shows a certificate that has expired"
+            return "presents a certificate that has expired"
         if error.verify_code == _NOT_YET:
-            return "shows a certificate that is not valid yet: is the clock right?"
+            return "presents a certificate that is not valid yet: check the clocks"
         if error.verify_code in (_OTHER_HOST, _OTHER_ADDRESS):
-            return f"shows a certificate for other names: {error.verify_message.rstrip('.')}"
-        cas = (
-            "of DFS_TLS_CA"
-            if os.environ.get("DFS_TLS_CA")
-            else "that the system knows: DFS_TLS_CA names the file of others"
-        )
-        return f"shows a certificate that is not signed by a CA {cas}"
-    if error.reason in _FOREIGN:
+            return f"presents a certificate for other names: {error.verify_message.rstrip('.')}"
+        cas = "in DFS_TLS_CA" if os.environ.get("DFS_TLS_CA") else "that the system trusts: set DFS_TLS_CA to its file"
+        return f"presents a certificate that is not signed by a CA {cas}"
+    if error.reason in _NOT_TLS:
         return NO_TLS
     reason = error.reason or ""
     if "ALERT" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason):
-        return "does not believe the certificate that it is shown: that of DFS_TLS_CERT"
+        return "does not trust the certificate in DFS_TLS_CERT"
     return ""

@@ -1,7 +1,7 @@
-"""A port on which a server speaks HTTPS, and nothing else: who sends plain HTTP there is told so.
+"""An HTTPS listener that answers plain HTTP with an explanation, and limits handshakes.
 
-The event loop's own servers would end his connection without a word, and give everybody a minute for the greeting, in
-which nobody counts the connection (connections.py).
+The event loop's own servers would close such a connection silently. They also allow a minute for the handshake, during
+which the connection does not count towards the limit (connections.py).
 """
 
 from __future__ import annotations
@@ -21,29 +21,29 @@ from dfslib.wire.servers import NEEDS_TLS, SPEAKS_HTTPS
 log = logging.getLogger("dfs.server")
 audit = logging.getLogger("dfs.audit")
 
-_GREETING_S: Final = 10.0
-"""Until both sides have agreed on their keys: two ways over the network, and some milliseconds of work."""
-_GREETINGS_MAX: Final = 512
-"""Where more are under way, the one that has begun first gives way."""
+_HANDSHAKE_TIMEOUT_S: Final = 10.0
+"""The timeout of a handshake, which takes two round trips and a few milliseconds of CPU."""
+_HANDSHAKES_MAX: Final = 512
+"""The most concurrent handshakes. Beyond that, the oldest is cancelled."""
 _WAITING_MAX: Final = 64
-"""Connections of one address that wait for their turn, so that they leave room for others'. A browser has six."""
+"""The most rate-limited connections of one address that may wait, so that others still fit. A browser opens six."""
 _WAIT_S: Final = 5.0
-_TELL_EVERY_S: Final = 60.0
+_LOG_EVERY_S: Final = 60.0
 _PAUSE_S: Final = 1.0
-"""Where the process has no descriptor left for a connection."""
+"""The pause after a failed accept, as when the process is out of descriptors."""
 _HANDSHAKE: Final = b"\x16"
-"""What TLS begins with (RFC 8446, 5.1)."""
+"""The first byte of a TLS connection (RFC 8446, 5.1)."""
 _HEAD: Final = b"H"
-"""The one method that begins so has no body in its answer."""
-_SAID: Final = f"This server {SPEAKS_HTTPS}\n".encode()
+"""The first byte of HEAD, whose response has no body."""
+_BODY: Final = f"This server {SPEAKS_HTTPS}\n".encode()
 _ANSWER: Final = (
     f"HTTP/1.1 {NEEDS_TLS} {NEEDS_TLS.phrase}\r\nUpgrade: TLS/1.2, HTTP/1.1\r\nConnection: close\r\n"
-    f"Content-Type: text/plain\r\nContent-Length: {len(_SAID)}\r\n\r\n"
+    f"Content-Type: text/plain\r\nContent-Length: {len(_BODY)}\r\n\r\n"
 ).encode()
 
 
 class TlsSite:
-    """Accepts TLS connections, and gives each to a new `protocol`."""
+    """Accepts TLS connections, and passes each to a new `protocol` instance."""
 
     def __init__(
         self,
@@ -54,22 +54,22 @@ class TlsSite:
         backlog: int,
         most: float = 0.0,
     ) -> None:
-        """`most`: new connections per second and address; 0 for no limit."""
+        """Prepare the listener. `most` limits new connections per second and address; 0 means no limit."""
         self._protocol = protocol
         self._host, self._port, self._context, self._size = host, port, context, backlog
         monotonic = asyncio.get_running_loop().time
-        self._rate, self._lines = Rate(most, monotonic), Rate(1 / _TELL_EVERY_S, monotonic, burst_s=0.0)
-        self._patience_s = min(_WAIT_S, _WAITING_MAX / most) if most else 0.0
+        self._rate, self._log_rate = Rate(most, monotonic), Rate(1 / _LOG_EVERY_S, monotonic, burst_s=0.0)
+        self._max_wait_s = min(_WAIT_S, _WAITING_MAX / most) if most else 0.0
         self._listening: list[asyncio.Task[None]] = []
-        self._greetings: dict[asyncio.Task[None], None] = {}
+        self._handshakes: dict[asyncio.Task[None], None] = {}
 
     async def start(self, *, is_confined: bool = False) -> None:
-        """Raises OSError. `is_confined`: see `open_listeners`."""
+        """Start listening. Raises OSError. `is_confined` is passed to `open_listeners`."""
         listeners = await open_listeners(self._host, self._port, self._size, is_confined=is_confined)
         self._listening = [asyncio.create_task(self._accept(listener), name="accept") for listener in listeners]
 
     async def stop(self) -> None:
-        tasks = [*self._listening, *self._greetings]
+        tasks = [*self._listening, *self._handshakes]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -80,44 +80,45 @@ class TlsSite:
             while True:
                 try:
                     connection, address = await loop.sock_accept(listener)
-                except ConnectionError:  # it has gone already
+                except ConnectionError:  # the client has already disconnected
                     continue
                 except OSError as error:
-                    log.warning(event("no connection can be taken", reason=error.strerror))
+                    log.warning(event("cannot accept connections", reason=error.strerror))
                     await asyncio.sleep(_PAUSE_S)
                     continue
                 payer = payer_at(address[0])
-                wait_s = self._rate.take(payer, 1, self._patience_s)
-                if wait_s > self._patience_s:
+                wait_s = self._rate.take(payer, 1, self._max_wait_s)
+                if wait_s > self._max_wait_s:
                     connection.close()
-                    if self._lines.take(payer, 1, 0.0) <= 0:
+                    if self._log_rate.take(payer, 1, 0.0) <= 0:
                         audit.info(event("limit reached", who=payer, limit="connections"))
                     await asyncio.sleep(0)
                     continue
                 connection.setblocking(False)
-                if len(self._greetings) >= _GREETINGS_MAX:
-                    oldest = next(iter(self._greetings))
-                    del self._greetings[oldest]
+                if len(self._handshakes) >= _HANDSHAKES_MAX:
+                    oldest = next(iter(self._handshakes))
+                    del self._handshakes[oldest]
                     oldest.cancel()
-                greeting = loop.create_task(self._greet(connection, wait_s), name="greeting")
-                self._greetings[greeting] = None
-                greeting.add_done_callback(lambda done: self._greetings.pop(done, None))
-                await asyncio.sleep(0)  # else nobody else has a turn as long as more are waiting
+                handshake = loop.create_task(self._handshake(connection, wait_s), name="handshake")
+                self._handshakes[handshake] = None
+                handshake.add_done_callback(lambda done: self._handshakes.pop(done, None))
+                await asyncio.sleep(0)  # otherwise a full backlog would starve other tasks
 
-    async def _greet(self, connection: socket.socket, wait_s: float) -> None:
-        """Until the connection is the server's, or is closed. It has to wait first if `wait_s` is above 0."""
+    async def _handshake(self, connection: socket.socket, wait_s: float) -> None:
+        """Wait `wait_s` if positive, then complete the handshake and hand the connection over, or close it."""
         try:
-            async with asyncio.timeout(_GREETING_S):
+            async with asyncio.timeout(_HANDSHAKE_TIMEOUT_S):
                 if await _speaks_tls(connection, wait_s):
-                    # From here on it belongs to the event loop, which closes it where this fails.
+                    # The event loop now owns the socket, and closes it if this fails.
                     loop = asyncio.get_running_loop()
                     await loop.connect_accepted_socket(self._protocol, connection, ssl=self._context)
-        except OSError as error:  # also TimeoutError and ssl.SSLError: strangers, and clients that do not believe us
-            log.debug(event("no TLS", reason=str(error) or type(error).__name__))
+        # includes timeouts and TLS errors, as from scanners or clients that distrust our certificate
+        except OSError as error:
+            log.debug(event("TLS handshake failed", reason=str(error) or type(error).__name__))
 
 
 async def _speaks_tls(connection: socket.socket, wait_s: float) -> bool:
-    """Else the connection was answered, and is closed, as it is where this raises anything."""
+    """Return whether the client starts a TLS handshake. If not, answer and close it. An error also closes it."""
     try:
         if wait_s > 0:
             await asyncio.sleep(wait_s)
@@ -125,7 +126,7 @@ async def _speaks_tls(connection: socket.socket, wait_s: float) -> bool:
         if first == _HANDSHAKE:
             return True
         if first:
-            await _answer(connection, _ANSWER if first == _HEAD else _ANSWER + _SAID)
+            await _answer(connection, _ANSWER if first == _HEAD else _ANSWER + _BODY)
     except BaseException:
         connection.close()
         raise
@@ -134,7 +135,7 @@ async def _speaks_tls(connection: socket.socket, wait_s: float) -> bool:
 
 
 async def _first_byte(connection: socket.socket) -> bytes:
-    """What the other side begins with, left where it is; nothing where it says nothing."""
+    """Wait for the first byte and return it without consuming it; b"" if the peer has closed the connection."""
     loop = asyncio.get_running_loop()
     arrived = asyncio.Event()
     loop.add_reader(connection, arrived.set)
@@ -146,7 +147,7 @@ async def _first_byte(connection: socket.socket) -> bytes:
 
 
 async def _answer(connection: socket.socket, answer: bytes) -> None:
-    """What he still sends is read: else his system would drop the answer with the connection."""
+    """Send a response and drain the input. Closing with unread input would reset the connection and lose it."""
     loop = asyncio.get_running_loop()
     await loop.sock_sendall(connection, answer)
     connection.shutdown(socket.SHUT_WR)

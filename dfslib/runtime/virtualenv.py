@@ -1,6 +1,6 @@
 """Lets `./dfs.py` and `./server.py` run from a checkout without activating `.venv` first.
 
-All that is imported here is imported twice, since another interpreter follows: so it is what each has loaded by then.
+Any import here is paid twice, because a second interpreter follows. So it uses only modules that are already loaded.
 """
 
 import os
@@ -8,10 +8,10 @@ import sys
 
 
 def use_project_virtualenv(script: str) -> None:
-    """Replace this process by the same command under the `.venv` beside `script`, where there is one.
+    """Re-execute this command with the Python of the `.venv` next to `script`, if there is one.
 
-    Does nothing inside of any virtual environment already: the user chose that one. Ends the process with one line
-    where this user may not reach its Python, such as one in the home of who made it.
+    Do nothing inside a virtual environment, which the user has chosen. Exit with a one-line message if this user cannot
+    access that Python, for example because it is in another user's home directory.
     """
     if sys.prefix != sys.base_prefix:
         return
@@ -19,7 +19,7 @@ def use_project_virtualenv(script: str) -> None:
     try:
         os.stat(interpreter)
     except PermissionError:
-        reason = "leads to a Python that you may not use; make .venv with one for all users"
+        reason = "links to a Python that you cannot access: recreate .venv with a system-wide Python"
         sys.exit(f"{os.path.basename(script)}: {interpreter} {reason}")
     except (FileNotFoundError, NotADirectoryError):
         return

@@ -1,7 +1,7 @@
-"""One thread that waits for a disk in place of an event loop, for calls that come one by one and are in a hurry.
+"""A single thread that runs blocking disk calls for an event loop, with low latency.
 
-A pool of one thread does the same with two futures, a condition and a semaphore for each call, and still holds the
-interpreter's lock for them when it has woken the loop.
+A one-thread pool does the same with two futures, a condition and a semaphore per call, and still holds the GIL for them
+after it has woken the loop.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ T = TypeVar("T")
 
 
 class WorkerThread:
-    """To be made and used in one event loop, and closed before that is. The thread begins with the first call."""
+    """Runs functions in order in one thread, which starts on first use.
+
+    Create and use it in one event loop, and close it before that loop.
+    """
 
     def __init__(self, executor: Executor, name: str) -> None:
         self._loop = asyncio.get_running_loop()
@@ -28,8 +31,10 @@ class WorkerThread:
         self._is_closed = False
 
     def call(self, function: Callable[[], T]) -> asyncio.Future[T]:
-        """What it returns or raises. It is run behind those before it, also where nobody waits for it any more. Raises
-        RuntimeError behind `close`."""
+        """Queue `function`, and return a future for its outcome. Raises RuntimeError after `close`.
+
+        The function runs even if the future is cancelled.
+        """
         if self._is_closed:
             raise RuntimeError("the thread has ended")
         if not self._has_begun:
@@ -40,7 +45,7 @@ class WorkerThread:
         return outcome
 
     def close(self) -> None:
-        """Return when all that was asked for is done."""
+        """Wait for all queued calls and end the thread."""
         self._is_closed = True
         if self._has_begun:
             self._calls.put(None)
@@ -51,7 +56,7 @@ class WorkerThread:
             function, outcome = call
             try:
                 result = function()
-            except Exception as error:  # noqa: BLE001 - for whoever waits
+            except Exception as error:  # noqa: BLE001  # passed to the caller
                 self._loop.call_soon_threadsafe(settle, outcome, None, error)
             else:
                 self._loop.call_soon_threadsafe(settle, outcome, result)

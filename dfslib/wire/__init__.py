@@ -1,1 +1,1 @@
-"""The protocol between all parts: routes, messages, codecs, its version. No I/O. docs/protocol.md tells it."""
+"""The messages, routes and encodings that clients, mounts and servers exchange. The package does no network I/O."""

@@ -1,4 +1,4 @@
-"""What the namenode answers to the requests of a mount's session (session.py)."""
+"""The results that the namenode sends to a mount in reply to session requests (session.py)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,12 @@ from dfslib.model import Attr, BlockId, Entry, Extent, InodeId, NodeId
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """`directories`: those whose entries were changed, as they are then. `generation`, after `SetLock`: of the locks
-    that the session then has on the inode, 0 without any. `receipt`, after `SetLock`: proves the grant in a reclaim."""
+    """Namenode to mount: the request succeeded.
+
+    `directories` holds the new attributes of directories whose entries changed. After `SetLock`, `generation`
+    identifies the locks that the session now holds on the inode (0 for none), and `receipt` is the token for reclaiming
+    the lock.
+    """
 
     directories: list[Attr] = []
     generation: int = 0
@@ -17,11 +21,16 @@ class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """`extents`: all of the file's, with `holders` of their blocks, where they were asked for and are few.
-    `directories`: those whose entries were changed, as they are then. `deferred`, `passes`: as in `Layout`. `synced`:
-    what was written is on disk, even if that was not asked for. `receipt`: that a mount that is bound to a directory
-    has the file open by right; for the next `Open` of it where the session is lost. `direct`, after an open with
-    `OpenMode.MAP`: another mount may have the file mapped, so this open gets `OpenMode.DIRECT`."""
+    """Namenode to mount: an inode's attributes, after a lookup, open or change.
+
+    - `created`: `Create` made a new inode.
+    - `offset`: where the first byte of a write went.
+    - `extents`, `holders`, `deferred`, `passes`: the file's whole `Layout`, if it was requested and is small.
+    - `directories`: the new attributes of directories whose entries changed.
+    - `synced`: the written data is on disk, even if that was not requested.
+    - `receipt`: proves that a path-scoped mount opened the file legitimately, so it can reopen it in a new session.
+    - `direct`: an open with `OpenMode.MAP` got `OpenMode.DIRECT`, because another mount may have the file mapped.
+    """
 
     attr: Attr
     created: bool = False
@@ -37,7 +46,7 @@ class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Content(msgspec.Struct, frozen=True, array_like=True):
-    """Of a file: as in `Layout`."""
+    """The layout of one small file in `Entries`. The fields are those of `Layout`."""
 
     extents: list[Extent]
     holders: dict[BlockId, list[NodeId]]
@@ -45,8 +54,11 @@ class Content(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Sorted by name. `more`: ask again after the last one. `files`: the contents of small ones, where they were asked
-    for, and as far as they fit into the frame."""
+    """Namenode to mount: a page of a directory listing, sorted by name.
+
+    If `more`, request the next page after the last name. `files` holds the layouts of small files, if they were
+    requested and as far as they fit in the frame.
+    """
 
     entries: list[Entry]
     more: bool
@@ -54,10 +66,13 @@ class Entries(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Layout(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Of the file as it is in this `version`. What lies between extents is zeros. `deferred`: blocks that no
-    datanode has yet, with their bytes, b"" where ReadDeferred is to be asked for them. `passes`: for a mount that is
-    bound to a directory, one for each extent: it reads no more of a block than these (routes.part). `cut_at`:
-    nothing is told of the bytes from here on, which is behind the start of the range; only with `GetLayout.may_cut`."""
+    """Namenode to mount: where a range of this `version` of a file is stored. Gaps between extents are zeros.
+
+    - `holders`: the datanodes that have each block.
+    - `deferred`: the data of blocks that no datanode has yet; b"" if it must be fetched with `ReadDeferred`.
+    - `passes`: for a path-scoped mount, one access token per extent, valid only for that range (`routes.part`).
+    - `cut_at`: with `GetLayout.may_cut`, the offset at which the layout stops. It is past the start of the range.
+    """
 
     version: int
     size: int
@@ -69,7 +84,7 @@ class Layout(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class Target(msgspec.Struct, frozen=True, array_like=True):
-    """A datanode that is to hold a block, and where other datanodes reach it. `writing`: the pass to be shown there."""
+    """A datanode that should store a block: its id, its URL for other datanodes, and the access token for writing."""
 
     node: NodeId
     url: str
@@ -77,8 +92,11 @@ class Target(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True):
-    """A new block: `PUT /blocks/ID` with this in X-DFS-Grant, on any datanode, stores it on the targets.
-    `required`: copies without which the write does not count. `sending`: the pass for whoever is to send it on."""
+    """Permission to write a new block. Any datanode that gets it in X-DFS-Grant stores the block on the `targets`.
+
+    The write fails unless `required` replicas are stored. `sending` is the access token for the datanode that forwards
+    the block.
+    """
 
     block: BlockId
     targets: list[Target]
@@ -87,19 +105,25 @@ class Grant(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Grants(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """Namenode to mount: the new blocks requested by `Allocate`."""
+
     grants: list[Grant]
 
 
 class Value(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    """Namenode to mount: the value of an extended attribute, or the data of a deferred block."""
+
     value: bytes
 
 
 class Names(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """Namenode to mount: the names of an inode's extended attributes."""
+
     names: list[bytes]
 
 
 class LockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """`held` False: nothing is in the way."""
+    """Namenode to mount: a lock that conflicts with the one in `GetLock`. `held` is False if there is none."""
 
     held: bool
     write: bool = False
@@ -109,7 +133,10 @@ class LockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class SpaceAnswer(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Bytes, divided by the number of copies. `reserve`: as in `Nodes`."""
+    """Namenode to mount: capacity and free space in bytes, divided by the replication, and the number of files.
+
+    `reserve` is the mount's space grant, as in `Nodes`.
+    """
 
     total: int
     available: int
@@ -118,15 +145,21 @@ class SpaceAnswer(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """`url`: of a WebSocket at the exporter, with the pass for all that this mount may have of the export. The pass is
-    asked for at its beginning alone, within an hour. A path alone is one of the namenode, which relays."""
+    """Namenode to mount: the URL of an exporter's WebSocket, including the mount's access token for the export.
+
+    The token is checked when the connection opens, which must be within an hour. A URL with only a path refers to the
+    namenode, which relays.
+    """
 
     url: str
 
 
 class Delegation(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """`attr` None: the directory is not given. Else it is the mount's until `Recall`, with all of its entries,
-    or, where it is not `whole`, with none: the mount looks names up. `has_room`: as in `Followed`."""
+    """Namenode to mount: an exclusive lease on a directory, valid until `Recall`. `attr` is None if it is refused.
+
+    If `whole`, `entries` is the complete listing; otherwise it is empty and the mount looks names up. `has_room` is as
+    in `Followed`.
+    """
 
     attr: Attr | None
     entries: list[Entry] = []
@@ -135,14 +168,17 @@ class Delegation(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class Numbers(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """From `first` up to before `end`; nobody else gets them."""
+    """Namenode to mount: the inode numbers [first, end), reserved for this mount."""
 
     first: InodeId
     end: InodeId
 
 
 class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """`has_room`: the mount may tell of further bytes after it has written them. Else it asks first."""
+    """Namenode to mount: a write-back batch was applied.
+
+    If `has_room`, the mount may keep buffering writes; otherwise it must send each write before it completes.
+    """
 
     has_room: bool
 
@@ -154,7 +190,7 @@ Result = (
 
 
 def told_in(result: Result) -> list[Attr]:
-    """The files and directories that an answer is about."""
+    """Return the attributes of the files and directories that a result describes."""
     if isinstance(result, Entries):
         return [entry.attr for entry in result.entries]
     return [result.attr] if isinstance(result, Attributes) else []

@@ -1,8 +1,7 @@
-"""The addresses of both servers, each declared once, with who may ask there.
+"""The table of HTTP endpoints of all servers, with the callers that each allows.
 
-Handlers take from it which parameters they allow (`allowed`), datanodes whom they answer (`may`), and the document for
-`/docs` is made of what the namenode has for people and programs (openapi.py). What datanodes and mounts alone speak is
-in docs/protocol.md.
+Handlers take their valid parameters from it (`allowed`), servers their access rules (`asked_of_namenode`, `may`), and
+openapi.py generates the document for `/docs` from the namenode's public endpoints.
 """
 
 from __future__ import annotations
@@ -32,20 +31,26 @@ class Parameter(NamedTuple):
 
 
 class Who(enum.Enum):
-    OPEN = "everybody"
-    CLIENT = "who uses the files, or some of them"
-    WHOLE = "who may read all of the tree"
-    KEEPER = "administrators; on a loopback namenode that never had an admin token, everybody"
-    ADMIN = "who runs the cluster"
-    NODE = "datanodes of the cluster, by their signature"
-    PASS = "who has a pass of the namenode for what is asked"
-    NAMENODE = "the namenode, by its signature"
-    MEMBER = "the namenodes of its group, by the key that they share"
+    """The callers that an endpoint allows."""
+
+    OPEN = "anyone"
+    CLIENT = "clients with access to all or part of the tree"
+    WHOLE = "clients that may read the whole tree"
+    KEEPER = "administrators, or anyone on a loopback namenode that never had an admin token"
+    ADMIN = "administrators"
+    NODE = "datanodes, with a signed request"
+    PASS = "callers with an access token from the namenode for this request"
+    NAMENODE = "the namenode, with a signed request"
+    MEMBER = "namenodes of the same group, with their shared key"
 
 
 class Endpoint(NamedTuple):
-    """`parameters`: names in PARAMETERS. `answer`: what a success has; None: nothing. `body`: what is sent, if
-    anything; an example of it where that is JSON. `op`: of those that share an address and a method."""
+    """One method on one path.
+
+    `about` is its summary. `answer` is the body or media type of a successful response, or None. `parameters` are keys
+    of PARAMETERS. `op` distinguishes endpoints with the same path and method. `body` describes the request body, or is
+    an example if that is JSON.
+    """
 
     who: Who
     method: str
@@ -59,47 +64,47 @@ class Endpoint(NamedTuple):
 
 
 PARAMETERS: Final = {
-    "after": Parameter("path", "only what comes behind this name; of events, behind this position"),
-    "append": Parameter("flag", "add the upload to the end of the file"),
-    "archive": Parameter("text", "`tar`: of a directory, all that is below it as one archive"),
+    "after": Parameter("path", "start after this name; for events, after this position"),
+    "append": Parameter("flag", "append the upload to the file"),
+    "archive": Parameter("text", "`tar`: download a directory recursively as one archive"),
     "atime": Parameter("seconds", "the time of the last access"),
-    "below": Parameter("path", "a directory, relative to the one in the address"),
-    "cancel": Parameter("flag", "take it back"),
-    "create": Parameter("flag", "fail where there is one"),
-    "download": Parameter("flag", "have browsers save the file and not show it"),
-    "follow": Parameter("flag", "`false`: a symbolic link itself, and not what it leads to"),
-    "force": Parameter("flag", "also where datanodes have not shown that it is the newest, or blocks are lost"),
-    "from": Parameter("text", "the URL of the datanode whose copies are taken"),
-    "gid": Parameter("number", "the group"),
-    "groups": Parameter("text", "further groups, with commas between them"),
-    "holes": Parameter("number", "how many of the bytes were not sent, and read as zeros"),
+    "below": Parameter("path", "a directory, relative to the one in the URL"),
+    "cancel": Parameter("flag", "stop draining the datanode"),
+    "create": Parameter("flag", "fail if the attribute exists"),
+    "download": Parameter("flag", "make browsers save the file instead of displaying it"),
+    "follow": Parameter("flag", "`false`: act on a symbolic link itself instead of its target"),
+    "force": Parameter("flag", "proceed even if the metadata may be outdated or blocks would be lost"),
+    "from": Parameter("text", "the URL of the datanode whose metadata archive is restored"),
+    "gid": Parameter("number", "the group id"),
+    "groups": Parameter("text", "supplementary group ids, separated by commas"),
+    "holes": Parameter("number", "the number of bytes that were not sent and read as zeros"),
     "id": Parameter("text", "a token's id"),
-    "limit": Parameter("number", "so many entries at most, up to 10000"),
-    "mode": Parameter("mode", "permissions"),
-    "mtime": Parameter("seconds", "the time of the last change"),
-    "name": Parameter("text", "the extended attribute's name; what a token is called"),
+    "limit": Parameter("number", "the maximum number of entries, up to 10000"),
+    "mode": Parameter("mode", "permissions, in octal"),
+    "mtime": Parameter("seconds", "the time of the last modification"),
+    "name": Parameter("text", "the name of the extended attribute or of the token"),
     "namenode": Parameter("text", "a namenode's number in its group; to add one, with its address: `3@host:8180`"),
     "mount": Parameter("text", "a mount's name: host:/mount/point"),
-    "node": Parameter("text", "a datanode's id, at least 8 letters of its beginning, or its URL"),
-    "noreplace": Parameter("flag", "fail where the new name is taken"),
+    "node": Parameter("text", "a datanode's id, a prefix of at least 8 characters of it, or its URL"),
+    "noreplace": Parameter("flag", "fail if the new name exists"),
     "offset": Parameter("number", "where the part starts in the upload, in bytes"),
-    "older": Parameter("flag", "also where datanodes were brought changes that it lacks"),
-    "op": Parameter("text", "what to do"),
-    "path": Parameter("path", "a directory, with all that is below it; `/` unless given"),
-    "page": Parameter("text", "the path of the page in the browser, behind a proxy, with a slash at its end"),
-    "parents": Parameter("flag", "make the directories above it that are missing"),
-    "recursive": Parameter("flag", "a directory with all that is in it"),
-    "redirect": Parameter("flag", "`false`: tell the address in an answer of 200"),
-    "replace": Parameter("flag", "fail where there is none"),
+    "older": Parameter("flag", "restore even if the datanodes have changes that the backup lacks"),
+    "op": Parameter("text", "the operation"),
+    "path": Parameter("path", "a directory, including everything below it; the default is `/`"),
+    "page": Parameter("text", "the page's path in the browser when behind a proxy, ending in a slash"),
+    "parents": Parameter("flag", "create missing parent directories"),
+    "recursive": Parameter("flag", "remove a directory with its contents"),
+    "redirect": Parameter("flag", "`false`: return the URL with status 200 instead of redirecting"),
+    "replace": Parameter("flag", "fail if the attribute does not exist"),
     "source": Parameter("path", "the directory from which the batch copies files"),
     "start": Parameter("number", "the offset to begin at"),
     "xattrs": Parameter("flag", "include extended attributes"),
-    "replication": Parameter("text", "copies of each block: a number, `all`, or `default`"),
-    "rights": Parameter("text", "`ro`: to read, `rw`: to change files as well, `admin`: everything"),
-    "size": Parameter("number", "bytes"),
-    "to": Parameter("path", "the other path; of a symbolic link, where it leads"),
-    "ttl": Parameter("number", "seconds for which it is good; forever unless given"),
-    "uid": Parameter("number", "the owner"),
+    "replication": Parameter("text", "replicas of each block: a number, `all`, or `default`"),
+    "rights": Parameter("text", "`ro` to read, `rw` to read and write, `admin` for everything"),
+    "size": Parameter("number", "the size in bytes"),
+    "to": Parameter("path", "the destination path, or the target of a symbolic link"),
+    "ttl": Parameter("number", "the token's lifetime in seconds; by default it never expires"),
+    "uid": Parameter("number", "the user id"),
     "upload": Parameter("text", "the id that `op=upload` returned"),
 }
 
@@ -114,30 +119,30 @@ ENDPOINTS: Final = (
         Who.CLIENT,
         "GET",
         _FILE,
-        "A file: a redirect to a datanode, or the bytes. A directory: its entries, or for browsers links",
+        "Download a file, usually by a redirect to a datanode, or list a directory (as HTML for browsers)",
         messages.ListingBody,
         _GET,
         statuses=(200, 307),
     ),
-    Endpoint(Who.CLIENT, "HEAD", _FILE, "The attributes, as headers", None, _GET),
+    Endpoint(Who.CLIENT, "HEAD", _FILE, "Get the attributes as headers", None, _GET),
     Endpoint(
         Who.CLIENT,
         "PUT",
         _FILE,
-        "The body becomes the file, whole or not at all",
+        "Create or replace a file atomically",
         _ATTR,
         ("parents", "replication", "mode", "mtime", "uid", "gid"),
         body="the file",
         statuses=_MADE,
     ),
     Endpoint(Who.CLIENT, "DELETE", _FILE, "Remove a file or a directory", None, ("recursive",), statuses=(204,)),
-    Endpoint(Who.CLIENT, "POST", _FILE, "Make a directory", _ATTR, ("parents", "mode"), "mkdir", statuses=_MADE),
-    Endpoint(Who.CLIENT, "POST", _FILE, "Give it another path", _ATTR, ("to", "noreplace"), "rename"),
-    Endpoint(Who.CLIENT, "POST", _FILE, "A copy; no data moves", _ATTR, ("to", "parents"), "copy", statuses=_MADE),
-    Endpoint(Who.CLIENT, "POST", _FILE, "Another name for the same file", _ATTR, ("to",), "link", statuses=_MADE),
-    Endpoint(Who.CLIENT, "POST", _FILE, "A symbolic link", _ATTR, ("to",), "symlink", statuses=_MADE),
-    Endpoint(Who.CLIENT, "POST", _FILE, "Cut it off, or make it longer with zeros", _ATTR, ("size",), "truncate"),
-    Endpoint(Who.CLIENT, "POST", _FILE, "Add the body at the end", _ATTR, (), "append", "what is added"),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Create a directory", _ATTR, ("parents", "mode"), "mkdir", statuses=_MADE),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Rename or move an entry", _ATTR, ("to", "noreplace"), "rename"),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Copy without moving data", _ATTR, ("to", "parents"), "copy", statuses=_MADE),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Create a hard link", _ATTR, ("to",), "link", statuses=_MADE),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Create a symbolic link", _ATTR, ("to",), "symlink", statuses=_MADE),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Truncate a file, or extend it with zeros", _ATTR, ("size",), "truncate"),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Append the body to a file", _ATTR, (), "append", "the data"),
     Endpoint(
         Who.CLIENT,
         "POST",
@@ -162,13 +167,13 @@ ENDPOINTS: Final = (
         Who.CLIENT,
         "POST",
         _FILE,
-        "Make an upload the file, atomically",
+        "Commit an upload to the file atomically",
         _ATTR,
         ("upload", "size", "holes", "append", "parents", "replication", "mode", "mtime", "uid", "gid"),
         "commit",
         statuses=_MADE,
     ),
-    Endpoint(Who.CLIENT, "POST", _FILE, "Drop an upload", None, ("upload",), "abort", statuses=(204,)),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Abort an upload", None, ("upload",), "abort", statuses=(204,)),
     Endpoint(
         Who.CLIENT,
         "POST",
@@ -189,14 +194,12 @@ ENDPOINTS: Final = (
         "its value",
     ),
     Endpoint(Who.CLIENT, "POST", _FILE, "Remove an extended attribute", _ATTR, ("name",), "removexattr"),
-    Endpoint(
-        Who.CLIENT, "POST", _FILE, "Make an empty file, or set the times of one", _ATTR, (), "touch", statuses=_MADE
-    ),
+    Endpoint(Who.CLIENT, "POST", _FILE, "Create an empty file or update its times", _ATTR, (), "touch", statuses=_MADE),
     Endpoint(
         Who.CLIENT,
         "POST",
         routes.BATCH,
-        "Many files, or parts of them, as one archive: a redirect to a datanode, to which the body is sent again",
+        "Download many files or ranges as one archive; redirects to a datanode, where the body must be sent again",
         None,
         body=messages.BatchBody([messages.BatchPart("/folder/file.txt", 0, 1000)]),
         statuses=(307,),
@@ -205,7 +208,7 @@ ENDPOINTS: Final = (
         Who.CLIENT,
         "GET",
         routes.EVENTS,
-        "Changes as they are made, as Server-Sent Events; `Last-Event-ID` goes before `after`",
+        "Stream changes as Server-Sent Events; `Last-Event-ID` overrides `after`",
         CONTENT_TYPE,
         ("path", "after"),
     ),
@@ -231,50 +234,48 @@ ENDPOINTS: Final = (
         Who.CLIENT,
         "GET",
         f"{routes.RANGES}/{{path}}",
-        "The parts of a file that are not holes",
+        "List the ranges of a file that are not holes",
         trees.DataRanges,
         ("start",),
     ),
-    Endpoint(Who.CLIENT, "GET", f"{routes.BROWSE}/{{path}}", "A directory as links, whoever asks", "text/html"),
-    Endpoint(Who.CLIENT, "GET", routes.CLUSTER, "The datanodes, and how the cluster is", _CLUSTER),
-    Endpoint(Who.CLIENT, "GET", routes.CLUSTER_DF, "How much room there is", messages.DfBody),
-    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_BALANCE, "The plan and progress of rebalancing", balance.BalanceBody),
-    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_TRAFFIC, "Requests and bytes by token and by mount", TrafficBody),
-    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_ACTIVITY, "What was done in the last 15 minutes", messages.ActivityBody),
-    Endpoint(
-        Who.WHOLE, "GET", routes.CLUSTER_FSCK, "Check the metadata, and count each block's copies", messages.FsckBody
-    ),
+    Endpoint(Who.CLIENT, "GET", f"{routes.BROWSE}/{{path}}", "List a directory as HTML", "text/html"),
+    Endpoint(Who.CLIENT, "GET", routes.CLUSTER, "Get the status of the cluster and its datanodes", _CLUSTER),
+    Endpoint(Who.CLIENT, "GET", routes.CLUSTER_DF, "Get used and free space", messages.DfBody),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_BALANCE, "Get the rebalancing plan and progress", balance.BalanceBody),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_TRAFFIC, "Get traffic by token and by mount", TrafficBody),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_ACTIVITY, "Get the last 15 minutes' traffic", messages.ActivityBody),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_FSCK, "Check the metadata and each block's replicas", messages.FsckBody),
     Endpoint(
         Who.ADMIN,
         "POST",
         routes.CLUSTER_DRAIN,
-        "Have a datanode's blocks copied elsewhere",
+        "Drain a datanode: copy its blocks to the others",
         _CLUSTER,
         ("node", "cancel"),
     ),
-    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_FORGET, "Strike a datanode that is gone for good", _CLUSTER, ("node",)),
+    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_FORGET, "Remove a permanently lost datanode", _CLUSTER, ("node",)),
     Endpoint(
         Who.ADMIN,
         "GET",
         routes.CLUSTER_NODES,
-        "The datanodes with their keys, those that wait to be let in, and those that are kept out",
+        "List the datanodes with their keys, including those awaiting approval and revoked ones",
         MembersBody,
     ),
-    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_APPROVE, "Let a datanode in that waits", MembersBody, ("node",)),
+    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_APPROVE, "Approve a waiting datanode", MembersBody, ("node",)),
     Endpoint(
         Who.ADMIN,
         "POST",
         routes.CLUSTER_REVOKE,
-        "Keep a datanode out from now on, whatever it knows",
+        "Revoke a datanode, even if it still has a key or the secret",
         MembersBody,
         ("node", "force"),
     ),
-    Endpoint(Who.ADMIN, "GET", routes.CLUSTER_NAMENODES, "The namenodes of the group, and who leads", GroupBody),
+    Endpoint(Who.ADMIN, "GET", routes.CLUSTER_NAMENODES, "List the namenodes and their roles", GroupBody),
     Endpoint(
         Who.ADMIN,
         "POST",
         routes.CLUSTER_NAMENODES_ADD,
-        "Take a namenode into the group that waits with an empty folder",
+        "Add a waiting namenode with an empty data directory to the group",
         None,
         ("namenode",),
         statuses=(204,),
@@ -283,7 +284,7 @@ ENDPOINTS: Final = (
         Who.ADMIN,
         "POST",
         routes.CLUSTER_NAMENODES_REMOVE,
-        "Have a namenode belong to the group no more",
+        "Remove a namenode from the group",
         None,
         ("namenode",),
         statuses=(204,),
@@ -292,7 +293,7 @@ ENDPOINTS: Final = (
         Who.ADMIN,
         "POST",
         routes.CLUSTER_NAMENODES_TRANSFER,
-        "Have another namenode lead the group",
+        "Transfer leadership to another namenode",
         None,
         ("namenode",),
         statuses=(204,),
@@ -300,7 +301,7 @@ ENDPOINTS: Final = (
     Endpoint(
         Who.ADMIN, "POST", routes.CLUSTER_RESTORE, "Restore the metadata from the datanodes now", _CLUSTER, ("from",)
     ),
-    Endpoint(Who.ADMIN, "GET", routes.CLUSTER_BACKUP, "All of the metadata as one file", "application/octet-stream"),
+    Endpoint(Who.ADMIN, "GET", routes.CLUSTER_BACKUP, "Download a metadata backup", "application/octet-stream"),
     Endpoint(
         Who.ADMIN,
         "POST",
@@ -318,19 +319,19 @@ ENDPOINTS: Final = (
         messages.BackupBody,
         body="a backup",
     ),
-    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_OPEN, "Serve the metadata that is here", _CLUSTER, ("force",)),
-    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_RELEASE, "Delete again what no file uses, after a restore", _CLUSTER),
+    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_OPEN, "Open the namenode's local metadata", _CLUSTER, ("force",)),
+    Endpoint(Who.ADMIN, "POST", routes.CLUSTER_RELEASE, "Resume deleting unused blocks after a restore", _CLUSTER),
     Endpoint(
-        Who.WHOLE, "GET", routes.CLUSTER_MOUNTS, "The mounts, and what each has to itself", MountsBody, ("limit",)
+        Who.WHOLE, "GET", routes.CLUSTER_MOUNTS, "List the mounts with their locks and leases", MountsBody, ("limit",)
     ),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_EVICT, "End the session of a mount", MountsBody, ("mount",)),
-    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "Who runs which version", messages.UpgradeBody),
-    Endpoint(Who.KEEPER, "GET", routes.TOKENS, "The clients' tokens", TokensBody),
+    Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "List the version of each node and mount", messages.UpgradeBody),
+    Endpoint(Who.KEEPER, "GET", routes.TOKENS, "List the tokens", TokensBody),
     Endpoint(
         Who.KEEPER,
         "POST",
         routes.TOKENS,
-        "A new token, which is said once. Its directory is made where it is missing",
+        "Create a token, and its directory if missing. The secret is returned only once",
         NewTokenBody,
         ("path", "rights", "ttl", "name", "uid", "gid", "groups"),
         statuses=(201,),
@@ -339,7 +340,7 @@ ENDPOINTS: Final = (
         Who.KEEPER,
         "DELETE",
         routes.TOKENS,
-        "Revoke a token, or all for a directory",
+        "Revoke a token, or all tokens for a directory",
         TokensBody,
         ("id", "path"),
     ),
@@ -355,75 +356,75 @@ ENDPOINTS: Final = (
         statuses=(201, 204),
     ),
     Endpoint(Who.OPEN, "POST", routes.LOGOUT, "Clear the login cookie", None, ("page",), statuses=(204,)),
-    Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Whether it is able to serve", messages.HealthBody),
-    Endpoint(Who.WHOLE, "GET", routes.METRICS, "Counters for Prometheus", "text/plain"),
-    Endpoint(Who.OPEN, "GET", routes.DOCS, "This interface, where each call can be tried", "text/html"),
-    Endpoint(Who.OPEN, "GET", routes.OPENAPI, "This document", "application/json"),
-    Endpoint(Who.OPEN, "GET", "/", "The page for browsers; for programs what this is", messages.WelcomeBody),
+    Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Check whether the server can serve", messages.HealthBody),
+    Endpoint(Who.WHOLE, "GET", routes.METRICS, "Get metrics for Prometheus", "text/plain"),
+    Endpoint(Who.OPEN, "GET", routes.DOCS, "Show the interactive API reference", "text/html"),
+    Endpoint(Who.OPEN, "GET", routes.OPENAPI, "Get this OpenAPI document", "application/json"),
+    Endpoint(Who.OPEN, "GET", "/", "Get the web page, or JSON about the server", messages.WelcomeBody),
 )
 
 PAGE_ALONE: Final = (
-    Endpoint(Who.OPEN, "GET", f"{routes.PAGE}/{{name}}", "The parts of the page at `/`"),
-    Endpoint(Who.OPEN, "GET", f"{routes.DOCS}/", "A redirect to this interface", statuses=(308,)),
+    Endpoint(Who.OPEN, "GET", f"{routes.PAGE}/{{name}}", "Get an asset of the web page"),
+    Endpoint(Who.OPEN, "GET", f"{routes.DOCS}/", "Redirect to the API reference", statuses=(308,)),
     Endpoint(Who.CLIENT, "POST", routes.BROWSER_ALIASES[routes.BATCH], "`/batch` with a browser's cookie"),
     Endpoint(Who.WHOLE, "GET", routes.BROWSER_ALIASES[routes.METRICS], "`/metrics` with a browser's cookie"),
 )
 _EXPORT: Final = f"{routes.EXPORTS}/{{ino}}"
 PEERS_ALONE: Final = (
-    Endpoint(Who.CLIENT, "GET", routes.SESSION, "A mount's session"),
-    Endpoint(Who.WHOLE, "GET", f"{routes.CLUSTER_COPIES}/{{ino}}", "Where each copy of a file's blocks can be read"),
-    Endpoint(Who.OPEN, "POST", routes.CLUSTER_ENROL, "A datanode that has no key asks for one"),
-    Endpoint(Who.NODE, "POST", routes.CLUSTER_JOIN, "A datanode's process begins"),
-    Endpoint(Who.NODE, "POST", routes.CLUSTER_REPORT, "The blocks that it has"),
-    Endpoint(Who.NODE, "POST", routes.CLUSTER_HEARTBEAT, "It is there, and asks what to do"),
-    Endpoint(Who.NODE, "POST", routes.CLUSTER_EXPORT, "An exporter is there, with these folders"),
-    Endpoint(Who.NODE, "GET", routes.CLUSTER_EXPORT_LINE, "One that nobody reaches calls back"),
-    Endpoint(Who.PASS, "GET", _EXPORT, "Passed on to an exporter: all that an export has"),
-    Endpoint(Who.PASS, "GET", f"{_EXPORT}/{{path}}", "Passed on to an exporter: a file"),
-    Endpoint(Who.NODE, "GET", routes.CLUSTER_ENTRIES, "What is in a directory"),
-    Endpoint(Who.NODE, "POST", routes.CLUSTER_LAYOUTS, "Where the bytes of some files are"),
-    Endpoint(Who.NODE, "GET", f"{routes.CLUSTER_LAYOUT}/{{ino}}", "Where a file's bytes are"),
-    Endpoint(Who.NODE, "GET", f"{routes.CLUSTER_LOCATE}/{{block}}", "Who has a block"),
+    Endpoint(Who.CLIENT, "GET", routes.SESSION, "Open a mount's session"),
+    Endpoint(Who.WHOLE, "GET", f"{routes.CLUSTER_COPIES}/{{ino}}", "Locate every replica of a file's blocks"),
+    Endpoint(Who.OPEN, "POST", routes.CLUSTER_ENROL, "Request a key for a datanode that has none"),
+    Endpoint(Who.NODE, "POST", routes.CLUSTER_JOIN, "Register a datanode's process"),
+    Endpoint(Who.NODE, "POST", routes.CLUSTER_REPORT, "Report the blocks that a datanode holds"),
+    Endpoint(Who.NODE, "POST", routes.CLUSTER_HEARTBEAT, "Send a datanode's heartbeat and receive commands"),
+    Endpoint(Who.NODE, "POST", routes.CLUSTER_EXPORT, "Send an exporter's heartbeat with its exports"),
+    Endpoint(Who.NODE, "GET", routes.CLUSTER_EXPORT_LINE, "Open a relay connection from an unreachable exporter"),
+    Endpoint(Who.PASS, "GET", _EXPORT, "Relay an export's WebSocket to its exporter"),
+    Endpoint(Who.PASS, "GET", f"{_EXPORT}/{{path}}", "Relay a file download to an exporter"),
+    Endpoint(Who.NODE, "GET", routes.CLUSTER_ENTRIES, "List a directory"),
+    Endpoint(Who.NODE, "POST", routes.CLUSTER_LAYOUTS, "Get the layouts of several files"),
+    Endpoint(Who.NODE, "GET", f"{routes.CLUSTER_LAYOUT}/{{ino}}", "Get a file's layout"),
+    Endpoint(Who.NODE, "GET", f"{routes.CLUSTER_LOCATE}/{{block}}", "List the datanodes that hold a block"),
 )
-"""What mounts, datanodes and `dfs check` speak."""
+"""The namenode's internal endpoints, for mounts, datanodes, exporters and `dfs check`."""
 GROUP: Final = (
-    Endpoint(Who.MEMBER, "POST", routes.GROUP_PRESENCE, "Another namenode is there, and what its folder has"),
-    Endpoint(Who.MEMBER, "POST", routes.GROUP_INVITATION, "Take part in a group"),
-    Endpoint(Who.MEMBER, "GET", routes.GROUP_MESSAGES, "What its members say to one another"),
-    Endpoint(Who.MEMBER, "GET", routes.GROUP_SNAPSHOT, "All of the metadata"),
-    Endpoint(Who.MEMBER, "GET", routes.GROUP_PARTING, "The group has gone on without this one"),
+    Endpoint(Who.MEMBER, "POST", routes.GROUP_PRESENCE, "Exchange the state of the data directories"),
+    Endpoint(Who.MEMBER, "POST", routes.GROUP_INVITATION, "Invite a namenode into a group"),
+    Endpoint(Who.MEMBER, "GET", routes.GROUP_MESSAGES, "Open the stream of Raft messages"),
+    Endpoint(Who.MEMBER, "GET", routes.GROUP_SNAPSHOT, "Download a snapshot of the metadata"),
+    Endpoint(Who.MEMBER, "GET", routes.GROUP_PARTING, "Wait until the group has moved on without this namenode"),
 )
-"""What a namenode of a group has beside that, whether it leads or not."""
+"""The additional endpoints of a namenode in a group, whether it is the leader or not."""
 
 _BLOCK: Final = f"{routes.BLOCKS}/{{block}}"
 _COPY: Final = f"{routes.METADATA}/{{name}}"
 DATANODE: Final = (
-    Endpoint(Who.PASS, "GET", routes.BLOCKS, "Short ranges of blocks"),
-    Endpoint(Who.PASS, "PUT", _BLOCK, "Store a block, here or on those that a grant names"),
-    Endpoint(Who.PASS, "GET", _BLOCK, "A block, or a range of it"),
-    Endpoint(Who.PASS, "GET", f"{_BLOCK}/{{part}}", "The bytes of a block that one file has"),
-    Endpoint(Who.NAMENODE, "DELETE", _BLOCK, "Remove a block"),
-    Endpoint(Who.NAMENODE, "GET", routes.PROOFS, "Prove that blocks are here"),
-    Endpoint(Who.NAMENODE, "POST", routes.SYNC, "Have all that was acknowledged on disk"),
-    Endpoint(Who.NAMENODE, "GET", routes.METADATA, "The copies of the metadata"),
-    Endpoint(Who.NAMENODE, "PUT", _COPY, "Store one"),
-    Endpoint(Who.NAMENODE, "GET", _COPY, "Get one"),
-    Endpoint(Who.NAMENODE, "DELETE", _COPY, "Remove one"),
-    Endpoint(Who.NAMENODE, "GET", routes.LOG, "Follow the namenode's log, or list its files"),
-    Endpoint(Who.NAMENODE, "GET", f"{routes.LOG}/{{name}}", "A file of it"),
-    Endpoint(Who.PASS, "GET", f"{routes.FILES}/{{ino}}/{{version}}/{{name}}", "A file"),
-    Endpoint(Who.PASS, "POST", routes.BATCH, "Many files as one archive"),
-    Endpoint(Who.PASS, "GET", f"{routes.TREES}/{{name}}", "A directory as an archive"),
-    Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Whether it is able to serve"),
-    Endpoint(Who.WHOLE, "GET", routes.METRICS, "Counters for Prometheus"),
+    Endpoint(Who.PASS, "GET", routes.BLOCKS, "Read several short ranges of blocks"),
+    Endpoint(Who.PASS, "PUT", _BLOCK, "Store a block here, or on the targets of a grant"),
+    Endpoint(Who.PASS, "GET", _BLOCK, "Read a block or a range of it"),
+    Endpoint(Who.PASS, "GET", f"{_BLOCK}/{{part}}", "Read the range of a block that belongs to one file"),
+    Endpoint(Who.NAMENODE, "DELETE", _BLOCK, "Delete a block"),
+    Endpoint(Who.NAMENODE, "GET", routes.PROOFS, "Prove that blocks are stored here"),
+    Endpoint(Who.NAMENODE, "POST", routes.SYNC, "Make all acknowledged blocks durable"),
+    Endpoint(Who.NAMENODE, "GET", routes.METADATA, "List the files of the metadata archive"),
+    Endpoint(Who.NAMENODE, "PUT", _COPY, "Store a file of the metadata archive"),
+    Endpoint(Who.NAMENODE, "GET", _COPY, "Read a file of the metadata archive"),
+    Endpoint(Who.NAMENODE, "DELETE", _COPY, "Delete a file of the metadata archive"),
+    Endpoint(Who.NAMENODE, "GET", routes.LOG, "Stream commits into the standby log, or list its files"),
+    Endpoint(Who.NAMENODE, "GET", f"{routes.LOG}/{{name}}", "Read a file of the standby log"),
+    Endpoint(Who.PASS, "GET", f"{routes.FILES}/{{ino}}/{{version}}/{{name}}", "Download a file"),
+    Endpoint(Who.PASS, "POST", routes.BATCH, "Download many files as one archive"),
+    Endpoint(Who.PASS, "GET", f"{routes.TREES}/{{name}}", "Download a directory as an archive"),
+    Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Check whether the server can serve"),
+    Endpoint(Who.WHOLE, "GET", routes.METRICS, "Get metrics for Prometheus"),
 )
 EXPORTER: Final = (
-    Endpoint(Who.PASS, "GET", _EXPORT, "Ask for all that an export has"),
-    Endpoint(Who.PASS, "POST", _EXPORT, "Change something in it"),
-    Endpoint(Who.PASS, "GET", f"{_EXPORT}/{{path}}", "A file where it is"),
-    Endpoint(Who.NAMENODE, "PUT", f"{_EXPORT}/{{path}}", "Have one made, or added to"),
+    Endpoint(Who.PASS, "GET", _EXPORT, "Open an export's WebSocket, or run one query"),
+    Endpoint(Who.PASS, "POST", _EXPORT, "Apply one change to an export"),
+    Endpoint(Who.PASS, "GET", f"{_EXPORT}/{{path}}", "Download a file of an export"),
+    Endpoint(Who.NAMENODE, "PUT", f"{_EXPORT}/{{path}}", "Write or append to a file of an export"),
 )
-"""To clients it is a datanode."""
+"""The endpoints of an exporter, which has the role of a datanode towards clients."""
 _AT_DATANODE: Final = {(one.method, one.path): one.who for one in (*DATANODE, *EXPORTER)}
 
 
@@ -434,18 +435,17 @@ _AT_NAMENODE: Final = {
 
 
 def asked_of_namenode(method: str, path: str) -> Who:
-    """Who may ask the namenode this. `path` as it is routed; what is not declared, is for who runs the cluster."""
+    """Return the callers allowed on a namenode route, given its path pattern. Unknown routes require an admin."""
     return _AT_NAMENODE.get(("GET" if method == "HEAD" else method, path), Who.ADMIN)
 
 
 def may(method: str, path: str) -> Who:
-    """Who may ask a datanode this. `path` as it is declared; what is not, is nobody's but the namenode's."""
+    """Return the callers allowed on a datanode route, given its path pattern. The default is only the namenode."""
     return _AT_DATANODE.get(("GET" if method == "HEAD" else method, path), Who.NAMENODE)
 
 
 def is_for_servers(role: Role, method: str, path: str) -> bool:
-    """Whether nobody asks a server of this role for it but other servers of the cluster. `path` as it stands in the
-    request."""
+    """Return whether only other servers of the cluster send this request to a `role`. `path` is the raw URL path."""
     return _for_servers(role).fullmatch(f"{method} {path}") is not None
 
 
@@ -458,7 +458,7 @@ def _for_servers(role: Role) -> re.Pattern[str]:
 
 
 def _pattern(endpoint: Endpoint) -> str:
-    """Of its requests: method and path."""
+    """Return a regular expression that matches "METHOD PATH" of the endpoint's requests."""
     method = "(GET|HEAD)" if endpoint.method == "GET" else endpoint.method
     path = re.sub(r"{(\w+)}", lambda name: r"[\s\S]*" if name[1] == "path" else "[^/]*", endpoint.path)
     return f"{method} {path}"
@@ -466,7 +466,7 @@ def _pattern(endpoint: Endpoint) -> str:
 
 @cache
 def allowed(method: str, path: str, op: str = "") -> frozenset[str]:
-    """The parameters that such a request may have. `path` as in `routes`."""
+    """Return the parameters that a public endpoint accepts. `path` is a constant from `routes`."""
     for endpoint in ENDPOINTS:
         if (endpoint.method, endpoint.path.removesuffix("/{path}"), endpoint.op) == (method, path, op):
             return frozenset(endpoint.parameters)

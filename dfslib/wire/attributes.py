@@ -1,4 +1,4 @@
-"""An inode's attributes as JSON, as headers, and back."""
+"""Converts an inode's attributes to and from JSON bodies and HTTP headers."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _parse_replication(text: str) -> int:
 
 
 def exact_text(raw: bytes) -> tuple[str, str]:
-    """`raw` as text for JSON and, where that is not exact, also percent-encoded."""
+    """Return `raw` as text for JSON, and its percent-encoding if it is not valid UTF-8 (otherwise "")."""
     try:
         return raw.decode("utf-8"), ""
     except UnicodeDecodeError:
@@ -56,13 +56,13 @@ def exact_bytes(text: str, encoded: str) -> bytes:
 
 
 def format_time(time_ns: int) -> str:
-    """Seconds since the epoch with nine decimals, as parameters have them, too."""
-    digits = str(abs(time_ns)).rjust(10, "0")  # by text: a listing has three for each entry
+    """Format a time as seconds since the epoch with nine decimals, which is also the format of time parameters."""
+    digits = str(abs(time_ns)).rjust(10, "0")  # string slicing is fast, and a listing has three times per entry
     return f"{'-' if time_ns < 0 else ''}{digits[:-9]}.{digits[-9:]}"
 
 
 def attr_body(attr: Attr, *, path: bytes = b"", name: bytes = b"", replicas: int | None = None) -> AttrBody:
-    """`attr` for JSON, with the path or the name it was reached by."""
+    """Return the JSON body for an inode, with the path or name through which it was found."""
     path_text, path_bytes = exact_text(path)
     name_text, name_bytes = exact_text(name)
     target, target_bytes = exact_text(attr.target)
@@ -96,12 +96,12 @@ def attr_body(attr: Attr, *, path: bytes = b"", name: bytes = b"", replicas: int
 
 
 def name_of_body(body: AttrBody) -> str:
-    """The entry's name as Python's file functions have it (os.fsdecode)."""
+    """Return the entry's name in the form that Python's file functions use (os.fsdecode)."""
     return os.fsdecode(exact_bytes(body.name, body.name_bytes))
 
 
 def attr_headers(attr: Attr) -> dict[str, str]:
-    """Headers of `HEAD /fs/PATH`. Only a file has a Content-Length: a GET of anything else answers with JSON."""
+    """Return the headers of `HEAD /fs/PATH`. Only regular files get Content-Length: GET of others returns JSON."""
     headers = {
         "Last-Modified": http_date(attr.mtime_ns),
         routes.HEADER_TYPE: _TYPE_NAMES[attr.type],
@@ -130,7 +130,7 @@ def attr_headers(attr: Attr) -> dict[str, str]:
 
 
 def attr_of_headers(headers: Mapping[str, str]) -> Attr:
-    """The attributes in an answer to HEAD. Raises InputOutput where it is no answer of a namenode."""
+    """Parse the attributes in a response to HEAD. Raises InputOutput if they are missing or malformed."""
     try:
         return Attr(
             ino=InodeId(int(headers[routes.HEADER_INODE])),
@@ -150,4 +150,6 @@ def attr_of_headers(headers: Mapping[str, str]) -> Attr:
             replication=_parse_replication(headers[routes.HEADER_REPLICATION]),
         )
     except (KeyError, ValueError) as error:
-        raise InputOutput(f"the answer has no attributes of a file: {error!r}") from None
+        raise InputOutput(
+            f"the response lacks valid file attributes, so it may not come from a namenode: {error!r}"
+        ) from None

@@ -17,8 +17,11 @@ class DiskBody(msgspec.Struct, frozen=True):
 
 
 class BalanceBody(msgspec.Struct, frozen=True):
-    """`state` is `balanced`, `moving`, `waiting`, `limited` or `off`; `reason` explains the last three. `moved` and
-    `moved_blocks` count since this namenode became the leader. `rate` is the current limit in bytes per second."""
+    """The response to `GET /cluster/balance`.
+
+    `state` is `balanced`, `moving`, `waiting`, `limited` or `off`; `reason` explains the last three. `moved` and
+    `moved_blocks` count since this namenode became the leader. `rate` is the current limit in bytes per second.
+    """
 
     state: str
     reason: str

@@ -1,4 +1,4 @@
-"""Where the bytes of a batch's files lie, as a datanode asks for it and is told."""
+"""The messages of `POST /cluster/layouts`, with which a datanode gets the layouts for a batch download."""
 
 from __future__ import annotations
 
@@ -8,13 +8,18 @@ from dfslib.wire.messages import BatchBody, LayoutBody
 
 
 class LayoutsRequest(BatchBody, frozen=True):
-    """`is_bounded`: the namenode may leave out long layouts, to keep its answer short. An older one leaves out none."""
+    """Datanode to namenode: request the layouts of a batch's files.
+
+    With `is_bounded`, the namenode may omit long layouts to keep its response small.
+    """
 
     is_bounded: bool = False
 
 
 class LayoutsBody(msgspec.Struct, frozen=True):
-    """Of the files of a batch, in their order. Each has the extents of its part, and may lack the others. None: it is
-    to be asked for alone."""
+    """Namenode to datanode: the layouts of a batch's files, in order.
+
+    Each covers at least the requested range. None means that the layout must be requested separately.
+    """
 
     layouts: list[LayoutBody | None]

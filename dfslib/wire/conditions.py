@@ -1,7 +1,7 @@
-"""Conditions of a request on what is there now (RFC 9110, 13), decided in one place for every server and method.
+"""Evaluates conditional requests (RFC 9110, 13) for every server and method.
 
-Pure: the request's headers and the state of the file in, the decision out. Who changes something asks in the
-transaction that does it.
+The functions are pure: they take the request's headers and the file's state. For a change, call them in the transaction
+that makes it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _NS: Final = 1_000_000_000
 
 
 class Headers(Protocol):
-    """What is needed of the headers of aiohttp."""
+    """The part of aiohttp's header type that this module uses."""
 
     def __contains__(self, name: object, /) -> bool: ...
 
@@ -26,15 +26,17 @@ class Headers(Protocol):
 
 
 class Selected(NamedTuple):
-    """What a GET of the same URL would give. `etag` has its quotes, and is empty of what has none; `mtime_ns` is None
-    of what has no time that tells of every change."""
+    """The validators of the resource that a GET of the same URL would return.
+
+    `etag` includes its quotes, or is empty if there is none. `mtime_ns` is None if no timestamp reflects every change.
+    """
 
     etag: str
     mtime_ns: int | None
 
 
 class Conditions(NamedTuple):
-    """The four headers, each as it came; None where it is missing."""
+    """The raw values of the four conditional headers; None for a missing one."""
 
     if_match: str | None = None
     if_none_match: str | None = None
@@ -42,20 +44,20 @@ class Conditions(NamedTuple):
     if_unmodified_since: str | None = None
 
     def require(self, selected: Selected | None) -> None:
-        """For a method that changes something; `selected` is None where nothing is there. Raises ConditionFailed."""
+        """Raise ConditionFailed unless the conditions allow a change. `selected` is None if the target is missing."""
         self.require_unchanged(selected)
         if self.if_none_match is not None and _any_matches(self.if_none_match, selected, weakly=True):
             raise ConditionFailed(f"If-None-Match does not hold: {_describe(selected)}")
 
     def is_known(self, selected: Selected) -> bool:
-        """For GET and HEAD: whether the client has this content, so that 304 answers it. Raises ConditionFailed."""
+        """Return whether a GET or HEAD should get 304, because the client has this content. Raises ConditionFailed."""
         self.require_unchanged(selected)
         if self.if_none_match is not None:
             return _any_matches(self.if_none_match, selected, weakly=True)
         return _not_after(selected.mtime_ns, self.if_modified_since) is True
 
     def require_unchanged(self, selected: Selected | None) -> None:
-        """Only what says which version is meant: If-Match and If-Unmodified-Since. Raises ConditionFailed."""
+        """Check only If-Match and If-Unmodified-Since. Raises ConditionFailed."""
         if self.if_match is not None:
             if not _any_matches(self.if_match, selected, weakly=False):
                 raise ConditionFailed(f"If-Match does not hold: {_describe(selected)}")
@@ -68,29 +70,29 @@ _NAMES: Final = ("If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodifie
 
 
 def parse_conditions(headers: Headers) -> Conditions:
-    """Several lines of one header mean the same as one with commas (5.3)."""
+    """Collect the conditional headers. Repeated headers are joined with commas (5.3)."""
     if not any(map(headers.__contains__, _NAMES)):
         return NO_CONDITIONS
     return Conditions(*(", ".join(headers.getall(name)) if name in headers else None for name in _NAMES))
 
 
 def range_applies(if_range: str | None, selected: Selected) -> bool:
-    """Whether a Range is to be looked at (13.1.5): without If-Range, or where that names just this content."""
+    """Return whether Range should be honoured: If-Range is absent or matches the current content (13.1.5)."""
     if if_range is None:
         return True
     if '"' in if_range:
         return if_range.strip() == selected.etag  # the strong comparison
-    # Only the very second: an earlier or a later one is another content's.
+    # The second must match exactly: any other date belongs to different content.
     return selected.mtime_ns is not None and _parse_date(if_range) == selected.mtime_ns // _NS
 
 
 def http_date(time_ns: int) -> str:
-    """For Last-Modified: whole seconds."""
+    """Format a time for Last-Modified, in whole seconds."""
     return formatdate(time_ns // _NS, usegmt=True)
 
 
 def _any_matches(header: str, selected: Selected | None, *, weakly: bool) -> bool:
-    """Weakly: a proxy may have weakened our tag, and the content is still the same (8.8.3.2)."""
+    """Return whether a tag in the header matches. `weakly` also accepts our tag as weakened by a proxy (8.8.3.2)."""
     if header.strip() == "*":
         return selected is not None
     if selected is None or not selected.etag:
@@ -99,7 +101,7 @@ def _any_matches(header: str, selected: Selected | None, *, weakly: bool) -> boo
 
 
 def _not_after(mtime_ns: int | None, header: str | None) -> bool | None:
-    """Whether the last change is not after the date; None where either is missing, or the date is none."""
+    """Return whether the mtime is at or before the date; None if either is missing or the date is invalid."""
     if mtime_ns is None or header is None:
         return None
     seconds = _parse_date(header)
@@ -107,15 +109,15 @@ def _not_after(mtime_ns: int | None, header: str | None) -> bool | None:
 
 
 def _parse_date(text: str) -> int | None:
-    """Seconds since the epoch, or None: a date that is none is ignored (13.1.3)."""
+    """Parse an HTTP date into seconds since the epoch. Return None if it is invalid, so that it is ignored (13.1.3)."""
     try:
         date = parsedate_to_datetime(text)
-        return int((date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp())  # the oldest form names no zone
+        return int((date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp())  # asctime dates have no zone
     except (ValueError, OverflowError):
         return None
 
 
 def _describe(selected: Selected | None) -> str:
     if selected is None:
-        return "nothing is there"
-    return f"what is there has the ETag {selected.etag}" if selected.etag else "what is there has no ETag"
+        return "the path does not exist"
+    return f"the current ETag is {selected.etag}" if selected.etag else "the path has no ETag"

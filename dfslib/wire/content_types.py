@@ -1,7 +1,7 @@
-"""What browsers and programs are told of a stored file, by its name: its type, and what a page of it may do.
+"""Derives a stored file's Content-Type and security headers from its name.
 
-The types are a table of our own over Python's: those that `mimetypes` reads from the system differ from machine to
-machine, and a file would change its type with the datanode that sends it.
+The types come from our own table and Python's built-in one. The system's table differs between machines, so a file's
+type would depend on the datanode that serves it.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from urllib.parse import quote_from_bytes
 
 OCTETS: Final = "application/octet-stream"
 _ATTR_CHAR: Final = "!#$&+-.^_`|~"
-"""What RFC 8187 leaves as it is in an extended parameter, beside letters and digits."""
+"""The characters besides letters and digits that RFC 8187 leaves unescaped in an extended parameter."""
 
 _PLAIN: Final = (
     "bash bat bib c cc cfg cmd conf cpp cs csh cxx diff dockerfile env fish go gradle h hh hpp hxx ini ipp java jl kt "
     "ksh log lua m4 make mk nfo out patch php pl pm properties ps1 py pyi pyx r rb rs rst scala service sh sql srt "
     "swift tcl tex tf toml txt vb vim yaml yml zsh"
 )
-"""Endings of what people read and write: shown, and not offered for download, by browsers."""
+"""Extensions of text files that browsers should display rather than download."""
 _TYPES: Final = {
     **dict.fromkeys(_PLAIN.split(), "text/plain"),
     "7z": "application/x-7z-compressed",
@@ -80,22 +80,24 @@ _TYPES: Final = {
 _NAMES: Final = frozenset({"readme", "license", "copying", "changelog", "authors", "makefile", "dockerfile", "news"})
 _COMPRESSED: Final = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
 _PYTHONS: Final = mimetypes.MimeTypes()
-"""Without the system's files."""
+"""Python's built-in table, without the system's files."""
 
 _SANDBOXED: Final = frozenset({"text/html", "text/xml", "application/xml", "application/xhtml+xml", "image/svg+xml"})
 
 
 @lru_cache(maxsize=1024)
 def content_type(name: bytes) -> str:
-    """The Content-Type by the ending of the name. A compressed file is what it is, not what is in it."""
+    """Return the Content-Type for a file name. A compressed file gets the type of its compression format."""
     kind = _media_type(name.decode("utf-8", "replace").lower())
     return f"{kind}; charset=utf-8" if kind.startswith("text/") or kind == "application/json" else kind
 
 
 @lru_cache(maxsize=1024)
 def stored_headers(name: bytes) -> Mapping[str, str]:
-    """The headers of a file that somebody has stored. Whoever opens it in a browser gets it shown, and what it says
-    of itself is not believed: a page of it runs no script and has no address of its own from which to ask for more."""
+    """Return the response headers that make browsers display a stored file safely.
+
+    Content sniffing is disabled. HTML and XML are sandboxed, so they run no scripts and get a unique origin.
+    """
     kind = content_type(name)
     media = kind.partition(";")[0]
     headers = {
@@ -110,7 +112,7 @@ def stored_headers(name: bytes) -> Mapping[str, str]:
 
 
 def sent_headers(name: bytes, *, to_be_saved: bool) -> Mapping[str, str]:
-    """`stored_headers`, of which browsers save the file, and do not show it, where that is asked for."""
+    """Return `stored_headers`, changed to make browsers save the file if `to_be_saved`."""
     headers = stored_headers(name)
     if not to_be_saved:
         return headers
@@ -123,7 +125,7 @@ def _media_type(name: str) -> str:
         return "text/plain" if name in _NAMES else OCTETS
     if ending in _TYPES:
         return _TYPES[ending]
-    # "./": else "data:..." would be taken for a URL.
+    # Without "./", a name such as "data:..." would be parsed as a URL.
     kind, encoding = _PYTHONS.guess_type(f"./{name}", strict=False)
     if encoding is not None:
         return _COMPRESSED.get(encoding, OCTETS)

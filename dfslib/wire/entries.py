@@ -1,4 +1,4 @@
-"""What is in a directory, as a datanode is told who makes an archive of it."""
+"""The response to `GET /cluster/entries`, with which a datanode lists a directory to build an archive of it."""
 
 from __future__ import annotations
 
@@ -6,6 +6,6 @@ from dfslib.wire.messages import ListingBody
 
 
 class EntriesBody(ListingBody, frozen=True):
-    """`ino`: of the directory; 0 from a namenode that does not tell."""
+    """Namenode to datanode: a page of a directory listing. `ino` is the directory's inode number, or 0 if not sent."""
 
     ino: int = 0

@@ -1,4 +1,4 @@
-"""What `GET /events` sends: Server-Sent Events (https://html.spec.whatwg.org/multipage/server-sent-events.html)."""
+"""The Server-Sent Events of `GET /events` (https://html.spec.whatwg.org/multipage/server-sent-events.html)."""
 
 from __future__ import annotations
 
@@ -10,18 +10,19 @@ from dfslib.wire import messages
 
 CONTENT_TYPE: Final = "text/event-stream"
 LAST_ID: Final = "Last-Event-ID"
-"""The header by which a browser says how far it has come."""
+"""The header in which a reconnecting client sends the last position that it received."""
 POSITION: Final = "position"
 RESET: Final = "reset"
 MESSAGE_MAX: Final = 1 << 20
-"""Two paths of 4,096 bytes, percent-encoded, with all else are 40 KB."""
+"""Far above the largest event: two percent-encoded paths of 4,096 bytes and the other fields take 40 KB."""
 
 
 class EventBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """A change. `old_path`: what had its path before, or the path that was swapped with it. `size`, `version` and
-    `mtime_ns` are there where there is a file afterwards. `time`: when it was committed, as in AttrBody.
+    """Namenode to client: a change in the tree.
 
-    `path_bytes` and `old_path_bytes` are percent-encoded, and there only where the text is not exact.
+    `old_path` is the entry's previous path, or the path it was swapped with. `size`, `version` and `mtime_ns` are
+    present if a file exists afterwards. `time` is the commit time, formatted as in AttrBody. `path_bytes` and
+    `old_path_bytes` are percent-encoded, and present only if the path is not valid UTF-8.
     """
 
     path: str
@@ -39,14 +40,14 @@ class EventBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class PositionBody(msgspec.Struct, frozen=True, omit_defaults=True):
-    """From where on changes are told. `reason`: why not from where it was asked for."""
+    """Namenode to client: the position from which events follow. `reason` says why it is not the requested one."""
 
     position: str
     reason: str = ""
 
 
 class Message(NamedTuple):
-    """`event`: its kind, empty where only the position is told. `position`: behind it."""
+    """A parsed event. `event` is its type, or empty if it only carries a position. `position` is the one after it."""
 
     event: str
     position: str
@@ -58,7 +59,7 @@ def format_message(event: str, position: str, body: msgspec.Struct) -> bytes:
 
 
 class Parser:
-    """Takes a stream as it comes, in whatever pieces."""
+    """Parses an event stream that arrives in arbitrary pieces."""
 
     def __init__(self) -> None:
         self._rest = b""
@@ -67,10 +68,10 @@ class Parser:
         self._data: list[bytes] = []
 
     def feed(self, piece: bytes) -> list[Message]:
-        """The messages that are whole now. Raises ValueError for one without an end."""
+        """Add a piece, and return the messages that are now complete. Raises ValueError if a line is too long."""
         *lines, self._rest = (self._rest + piece).split(b"\n")
         if len(self._rest) > MESSAGE_MAX:
-            raise ValueError("a line of events has no end")
+            raise ValueError(f"a line of the event stream exceeds {MESSAGE_MAX} bytes")
         found = []
         for line in lines:
             if not line:

@@ -1,16 +1,16 @@
-"""What a machine that exports folders says to the namenode, again and again: it is there, and what it has.
+"""The heartbeat with which an exporter announces itself and its exported folders to the namenode.
 
-An exporter that the namenode cannot reach, as behind NAT, is **relayed**: it makes all connections itself.
+An exporter that the namenode cannot reach, for example behind NAT, is **relayed**: it opens all connections itself.
 
     client              namenode                                       exporter
       │                   │ ◄─────────────────────────── ExporterRequest │   held for a second
-      │ GET /exports/… ──►│ ExporterAnswer(tickets) ───────────────────► │   at once where a line is wanted
+      │ GET /exports/… ──►│ ExporterAnswer(tickets) ───────────────────► │   at once if a line is needed
       │                   │ ◄────── GET /cluster/export/line?pass=TICKET │   a WebSocket: the line
       │                   │ ══ GET /exports/… ═════════════════════════► │
-      │ ◄─────────────────│ ◄═══════════════════════════════ the answer  │
+      │ ◄─────────────────│ ◄═══════════════════════════════ the response│
 
-The binary frames of a line are the bytes of one connection of plain HTTP, on which the namenode is the client. A ticket
-is good for one line. Lines share nothing, so a slow reader holds up nobody else.
+A line is a WebSocket whose binary frames carry one plain HTTP connection, with the namenode as the client. A ticket
+opens one line. Lines are independent, so a slow reader delays nobody else.
 """
 
 from __future__ import annotations
@@ -26,17 +26,18 @@ from dfslib.wire.versions import Version, VersionNumber
 
 _EXPORTS_MAX = 100
 LINES_MAX: Final = 256
-"""Of one exporter at a time: a mount has one for each export that it uses, and so has each request under way.
-Further ones wait for their turn, and one client has half of them at most."""
+"""The most concurrent lines to one exporter. A mount uses one per export, and each running request uses one. Further
+requests wait, and one client gets at most half of the lines.
+"""
 CALL_S: Final = 5.0
-"""For so long a ticket is good: some ways over the network, and a greeting of TLS."""
+"""How long a ticket is valid: enough for a few round trips and a TLS handshake."""
 
 Relay = Literal["never", "auto", "always"]
-"""When an exporter is relayed. `auto`: where the namenode does not find it at its `url`."""
+"""When an exporter is relayed. `auto` means if the namenode cannot reach it at its `url`."""
 
 
 class FolderBody(Struct, frozen=True):
-    """Of a folder itself, on the exporter's disk."""
+    """The mode and owner of an exported folder on the exporter's disk."""
 
     mode: Annotated[int, Meta(ge=0, le=0o7777)]
     uid: Annotated[int, Meta(ge=0, le=ID_MAX)]
@@ -44,8 +45,11 @@ class FolderBody(Struct, frozen=True):
 
 
 class ExporterRequest(Struct, frozen=True):
-    """`paths`: where its folders are to be in the tree, percent-encoded. `folders`: one for each.
-    `leaving`: it stops. All else as in JoinRequest."""
+    """Exporter to namenode: the heartbeat, which lists its exports.
+
+    `paths` are the percent-encoded paths in the tree, and `folders` has one item for each. `leaving` means that the
+    exporter is stopping. The other fields are those of `JoinRequest`.
+    """
 
     node_id: str
     cluster_id: str
@@ -62,13 +66,16 @@ class ExporterRequest(Struct, frozen=True):
 
     def __post_init__(self) -> None:
         if len(self.folders) not in (0, len(self.paths)):
-            raise ValueError("`folders` has one for each of `paths`")
+            raise ValueError("`folders` must have one item for each of `paths`")
         check_urls(url=self.url, public_url=self.public_url)
 
 
 class ExporterAnswer(Struct, frozen=True):
-    """`inodes`: of the exports, in the order of the request. `time_s`, `root`, `key`: as in HeartbeatAnswer.
-    `relayed`: why it is; empty where it is not. `tickets`: it is to make a line with each."""
+    """Namenode to exporter: the reply to a heartbeat.
+
+    `inodes` are those of the exports, in request order. `relayed` says why the exporter is relayed, or is empty. It
+    must open one line for each of `tickets`. `time_s`, `root` and `key` are as in `HeartbeatAnswer`.
+    """
 
     cluster_id: str
     url: str

@@ -1,58 +1,59 @@
-"""What is asked of who exports a folder: the files of the folder, where they are, by their paths in it.
+"""The protocol with which mounts and the namenode access the files of an exported folder.
 
-An **export** is a directory of the tree whose files lie on the disk of another machine, the exporter's. The namenode
-has the directory's inode and knows who that is; it has no entry below it. Nobody reads there without a pass of the
-namenode, which is for the one exporter and expires.
+An **export** is a directory of the tree whose files are on the disk of another machine, the exporter. The namenode
+stores the directory's inode and its exporter, but no entries below it. Access requires an access token from the
+namenode, which is valid for one exporter and expires.
 
     mount                        namenode                                   exporter
       │ Lookup, GetAttr ───────────► │   the directory, like any other           │
       │ Lookup, ReadDirectory in it ►│   Failure EXDEV                           │
       │ GetExport(ino) ────────────► │                                           │
-      │ ◄──────────── Exporter(url)  │   address and pass in one                 │
+      │ ◄──────────── Exporter(url)  │   the URL includes the token              │
       │ GET url, a WebSocket ───────────────────────────────────────────────────►│
       │ Ask(number, operation) ─────────────────────────────────────────────────►│   many at a time
-      │ ◄────────────────────────────────────────── Answer / Failure (number) ───│   in any order
-      │ ◄────────────────────────────────────── Changed(directory, names) ───────│   unasked
+      │ ◄──────────────────────────────────── ExportAnswer / Failure (number) ───│   in any order
+      │ ◄────────────────────────────────────── Changed(directory, names) ───────│   pushed
 
-Frames are binary, a msgpack array each, of one or more of these: what is short goes together. Whoever asks names what
-he means by its path below the folder: names with `/` between them, b"" for the folder itself. The exporter keeps
-nothing of who asks that outlives a connection, but for locks: one that broke off is opened anew, after another
-`GetExport` (the exporter may have another address), and what changes nothing is asked again; a change is repeated
-under its name (`Ask.request`).
+**Frames.** Each binary frame is a msgpack array of one or more messages, so short ones can be batched. Below, "client"
+means a mount or the namenode. It names files by their path in the folder, with b"" for the folder itself. Except for
+locks, the exporter keeps no client state beyond a connection. After a disconnect, the client repeats `GetExport` (the
+address may have changed), reconnects, and resends its requests. A change keeps its id (`Ask.request`), so it is
+applied only once.
 
-A client that knows inodes remembers by which name in which directory it came to each. `Attr.ino` is unique in the
-whole tree: below 2^62 are the tree's own, above it those of exports; but for the export's directory itself, which has
-the tree's number. Where a path leads to another number than it did, the name leads elsewhere by now, and the file
-that was meant is ESTALE. So a change says which inode is `meant` by its path, and `within` which directory its name
-lies: where it is another one, nothing is changed. 0 stands for any.
+**Inode numbers.** A client that uses inodes remembers the directory and name through which it found each. `Attr.ino` is
+unique in the whole tree: numbers below 2^62 are the tree's own, and those above belong to exports. The export's top
+directory has its number from the tree. If a path now has a different number, the file that was meant is ESTALE. So a
+change states the inode that is `meant` by its path, or the directory that its name is `within`, and changes nothing
+if that differs. 0 matches any.
 
-The exporter's own programs change what they like. A client asks again for names and attributes that are older than
-CACHED_S, but for those of a listing that `is_watched`: of what happens to these it is told by `Changed`, once for
-each name until it lists the directory again, and it may go by them for WATCHED_S. An answer comes behind all
-`Changed` of what had happened before it was asked for. What these were on their way for while a listing was, may be
-in it as it was before. When the connection ends, nobody tells any more. The kernel does not say everything:
-directories, whose times change by what is in them, and files that have several names, are never watched.
+**Caching.** The exporter's local programs may change anything, so a client caches names and attributes for CACHED_S
+only. If a listing `is_watched`, it caches them for WATCHED_S and receives `Changed`, once per name until it lists the
+directory again. A result follows all `Changed` messages for events before its request. A listing may show the old
+state of a name whose `Changed` was in flight at the same time. Notifications end with the connection. Directories,
+whose times change with their contents, and files with several hard links are never watched, because the kernel does
+not report all their changes.
 
-`Attr.version` stands for one content: it is another one whenever inode, size, mtime or ctime are. `Read` gives bytes
-of that version, or fails with ESTALE: so a file that was opened has the one content that it had then, or an error.
-Whoever opens a file asks `Stat` for its version: those of `ReadDirectory` may be of a file that is being written in
+**Versions.** `Attr.version` identifies one content, and changes with the inode, size, mtime or ctime. `Read` returns
+bytes of that version or fails with ESTALE, so an open file has the content it had when opened, or gives an error. To
+open a file, get its version from `Stat`: one from `ReadDirectory` may belong to a file that is being written within
 the same tick of the disk's clock.
 
-`Write` and `Sync` are answered with a **verifier** (as in RFC 1813, 3.3.7), which is another one once the exporter's
-machine has started anew, or a sync in the folder has failed. A write may be lost where a later `Sync` has another.
+**Durability.** `Write` and `Sync` return a verifier (as in RFC 1813, 3.3.7), which changes when the exporter's machine
+reboots or a sync in the folder fails. A write may have been lost if a later `Sync` returns a different verifier.
 
-Locks are on the exporter's disk, where its own programs meet them. They belong to a client, which says who it is by
-`client=NAME` in the URL, a name that nobody guesses, and has them still if it comes again within KEPT_S after its last
-connection broke off. With `holds=1` it says that it relies on that: where they are gone, it is refused with ELOCKLOST.
+**Locks** are taken on the exporter's disk, so its local programs see them. They belong to a client, which identifies
+itself with an unguessable `client=NAME` in the URL, and keeps them if it reconnects within KEPT_S of losing its last
+connection. With `holds=1` it states that it holds locks, and is refused with ELOCKLOST if they are gone.
 
-An exporter may be anybody's machine: a client believes no name that has a `/`, or is `.` or `..` (`require_listing`).
+**Trust.** An exporter may be anyone's machine, so a client rejects names that contain `/` or are `.` or `..`
+(`require_listing`).
 
-Errors are codes of errors.py. EAWAY, of the namenode, is EIO at once: the exporter is not there. After EACCES at the
-beginning of a connection the pass has expired; a connection ends with its pass.
+**Errors** are the codes of errors.py. EAWAY from the namenode means that the exporter is offline, and becomes EIO at
+once. EACCES when connecting means that the token has expired; a connection also ends when its token does.
 
-The namenode itself asks by `GET /exports/INO?ask=…`, one operation in base64url, and is answered with its result; it
-signs as it does towards datanodes. `GET /exports/INO/PATH` is a file for everybody who shows a pass for it, with ranges
-and conditions.
+**Plain HTTP.** The namenode sends one base64url operation in `GET /exports/INO?ask=…`, signed like its requests to
+datanodes, and gets the result in the response. `GET /exports/INO/PATH` serves a file, with ranges and conditions, to
+any caller with an access token for it.
 """
 
 from __future__ import annotations
@@ -69,35 +70,36 @@ from dfslib.wire.paths import check_name
 from dfslib.wire.session import LOCK_END
 
 CACHED_S: Final = 1.0
-"""For so long a client may go by names and attributes that it was told."""
+"""How long a client may cache names and attributes."""
 WATCHED_S: Final = 30.0
-"""And for so long where it hears of changes. The kernel tells nobody of what is written through mmap(2) until the file
-is closed, nor of a further name, by which the file may then be changed."""
+"""How long it may cache those that are watched. The limit remains because the kernel reports neither writes through
+mmap(2) before the file is closed, nor a new hard link through which the file can be changed.
+"""
 READ_MAX: Final = 1 << 20
-"""Bytes in one answer."""
+"""The most data bytes in one result."""
 SHORT_MAX: Final = 64 << 10
-"""Of what may go together with others: none comes near FRAME_MAX."""
+"""The largest message that may be batched with others, so that a frame stays far below FRAME_MAX."""
 RANGES_MAX: Final = 32
-"""Of short reads in one question."""
+"""The most ranges in one `ReadShort`."""
 ENTRIES_MAX: Final = 1000
-"""In one answer: half a megabyte at most, with long names and links."""
+"""The most entries in one result: up to half a megabyte with long names and link targets."""
 FRAME_MAX: Final = 4 << 20
 KEPT_S: Final = 10.0
-"""For so long the locks of a client are kept that has no connection."""
+"""How long the exporter keeps the locks of a disconnected client."""
 
 Path = Annotated[bytes, msgspec.Meta(max_length=4096)]
 Offset = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class Stat(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """-> Found. `follow`: what a symbolic link leads to, as long as that lies in the folder."""
+    """Client to exporter: get attributes. Returns `Found`. `follow` resolves a symbolic link within the folder."""
 
     path: Path
     follow: bool = False
 
 
 class ReadDirectory(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """-> Entries behind the name `after`, up to `limit` of them."""
+    """Client to exporter: list up to `limit` entries after the name `after`. Returns `Entries`."""
 
     path: Path
     after: Path = b""
@@ -105,8 +107,10 @@ class ReadDirectory(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Read(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """-> Data: bytes [start, end) of the file, fewer at its end, and READ_MAX at most. Stale where it has another
-    version now."""
+    """Client to exporter: read bytes [start, end) of a file, up to its end or READ_MAX. Returns `Data`.
+
+    Fails with Stale if the file no longer has this `version`.
+    """
 
     path: Path
     version: int
@@ -115,7 +119,10 @@ class Read(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Seek(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """-> Position, as lseek(2) with SEEK_DATA, or with SEEK_HOLE for a `hole`. NoSuchOffset, Stale."""
+    """Client to exporter: find the next data, or with `hole` the next hole, as lseek(2) does. Returns `Position`.
+
+    Fails with NoSuchOffset or Stale.
+    """
 
     path: Path
     version: int
@@ -124,19 +131,22 @@ class Seek(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class GetXattrs(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """-> Xattrs: all that the exporter may read"""
+    """Client to exporter: get all extended attributes that the exporter can read. Returns `Xattrs`."""
 
     path: Path
     follow: bool = False
 
 
 class GetSpace(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """-> Space of the disk on which the folder is"""
+    """Client to exporter: get the usage of the folder's file system. Returns `Space`."""
 
 
 class Create(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """-> Found. A file, a directory, a symbolic link (with `target`) or a FIFO. Exists where the name is taken, unless
-    it is not `exclusive` and a file is there. `uid`, `gid`: as far as the exporter may give files away."""
+    """Client to exporter: create a file, directory, symbolic link (with `target`) or FIFO. Returns `Found`.
+
+    Fails with Exists if the name is taken, unless it is a file and `exclusive` is false. `uid` and `gid` apply as far
+    as the exporter may change ownership.
+    """
 
     path: Path
     kind: FileType
@@ -149,7 +159,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class Link(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """-> Found. `path` has the name `to`, too."""
+    """Client to exporter: create `to` as a hard link to `path`. Returns `Found`."""
 
     path: Path
     to: Path
@@ -158,7 +168,7 @@ class Link(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """-> Found, as rename(2)"""
+    """Client to exporter: rename `path` to `to`, as rename(2) does. Returns `Found`."""
 
     path: Path
     to: Path
@@ -168,16 +178,18 @@ class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class Removal(enum.IntEnum):
+    """The kinds of entry that `Remove` may remove."""
+
     FILE = 1
     DIRECTORY = 2
-    """An empty one."""
+    """An empty directory."""
     EITHER = 3
     TREE = 4
-    """Whatever is there, with all that is in it; not in one step."""
+    """Any entry, recursively. This is not atomic."""
 
 
 class Remove(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """-> Done. A name goes; links are not followed."""
+    """Client to exporter: remove an entry, without following symbolic links. Returns `Done`."""
 
     path: Path
     what: Removal
@@ -185,8 +197,11 @@ class Remove(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """-> Found. None leaves as it is; `size` cuts a file, or lengthens it with a hole. `ino`: the file is open
-    for writing, as in `Write`. `opens`: it is being opened for that; AccessDenied where its mode forbids it."""
+    """Client to exporter: change attributes; None leaves one unchanged. Returns `Found`.
+
+    `size` truncates a file or extends it with a hole. `ino` is set if the file is open for writing, as in `Write`.
+    `opens` means that it is being opened for writing, which fails with AccessDenied if its mode forbids that.
+    """
 
     path: Path
     follow: bool = True
@@ -202,8 +217,11 @@ class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """-> Found, with the new version. `ino`: Stale where the path leads to another file by now. `start` None: at its
-    end. The file's owner is not held to its mode, which counted when he opened it (as in RFC 1813, 4.4)."""
+    """Client to exporter: write at `start`, or append if that is None. Returns `Found` with the new version.
+
+    Fails with Stale if the path no longer leads to `ino`. The file's owner may write regardless of its mode, which was
+    checked at open (as in RFC 1813, 4.4).
+    """
 
     path: Path
     ino: int
@@ -212,7 +230,7 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class SetXattr(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """-> Found. `value` None: it is taken away."""
+    """Client to exporter: set an extended attribute, or remove it if `value` is None. Returns `Found`."""
 
     path: Path
     name: Path
@@ -223,15 +241,17 @@ class SetXattr(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 class Sync(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """-> Done, when all of the file is on disk. `Write` alone leaves that open."""
+    """Client to exporter: make a file durable, which `Write` alone does not. Returns `Done`."""
 
     path: Path
     meant: int = 0
 
 
 class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """-> Found, the file as it is under the lock; WouldBlock. On bytes from `start` to `end`, or on all by flock(2).
-    `owner`: whose it is, of those at this client."""
+    """Client to exporter: lock bytes `start` to `end`, or the whole file with `flock`. Fails with WouldBlock.
+
+    Returns `Found` with the file's attributes under the lock. `owner` identifies the lock's owner within this client.
+    """
 
     path: Path
     ino: int
@@ -243,7 +263,7 @@ class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=15):
 
 
 class Unlock(msgspec.Struct, frozen=True, array_like=True, tag=16):
-    """-> Done"""
+    """Client to exporter: release a lock taken by `SetLock`. Returns `Done`."""
 
     ino: int
     owner: int
@@ -253,7 +273,7 @@ class Unlock(msgspec.Struct, frozen=True, array_like=True, tag=16):
 
 
 class GetLock(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """-> HeldLock, one that is in the way of such a lock, or Done"""
+    """Client to exporter: test for a conflicting lock. Returns `HeldLock`, or `Done` if there is none."""
 
     path: Path
     ino: int
@@ -264,7 +284,7 @@ class GetLock(msgspec.Struct, frozen=True, array_like=True, tag=17):
 
 
 class ReadShort(msgspec.Struct, frozen=True, array_like=True, tag=19):
-    """-> Pieces: as many `Read` of one version, (start, end) each, of SHORT_MAX bytes at most."""
+    """Client to exporter: read several [start, end) ranges of one version, up to SHORT_MAX bytes. Returns `Pieces`."""
 
     path: Path
     version: int
@@ -272,23 +292,28 @@ class ReadShort(msgspec.Struct, frozen=True, array_like=True, tag=19):
 
 
 class Open(msgspec.Struct, frozen=True, array_like=True, tag=18):
-    """-> Content: a file that is going to be read. Links are not followed. With all of its bytes if these are not more
-    than `most`."""
+    """Client to exporter: open a file for reading, without following symbolic links. Returns `ExportContent`.
+
+    The result includes the file's data if it has at most `most` bytes.
+    """
 
     path: Path
     most: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 Locking = SetLock | Unlock | GetLock
-"""NotSupported where the folder is not there to be changed, and without a `client`."""
+"""These fail with NotSupported on a read-only export, or if the URL has no `client`."""
 Change = Create | Link | Rename | Remove | SetAttr | Write | SetXattr | Sync
-"""ReadOnly where the folder is not there to be changed, except for `Sync`."""
+"""These fail with ReadOnly on a read-only export, except for `Sync`."""
 Operation = Stat | ReadDirectory | Open | Read | ReadShort | Seek | GetXattrs | GetSpace | Locking | Change
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """With `target` for symbolic links. `allocated`: without holes. `before`: the version that a change has met, by
-    which a client tells its own changes from those of others; 0 where it is not known. `verifier`: of a `Write`."""
+    """Exporter to client: an entry's attributes, with `target` for a symbolic link and `allocated` without holes.
+
+    `before` is the version just before a change, or 0 if unknown; it lets a client distinguish its own changes from
+    those of others. `verifier` is set for `Write`.
+    """
 
     attr: Attr
     before: int = 0
@@ -296,8 +321,10 @@ class Found(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Sorted by name. `more`: ask again behind the last one. `directory`: its number as in Attr.ino, or, of the folder
-    itself, the tree's. `is_watched`: see above."""
+    """Exporter to client: a page of a listing, sorted by name. If `more`, continue after the last name.
+
+    `directory` is the listed directory's inode number. If `is_watched`, the client will receive `Changed` for it.
+    """
 
     entries: list[Entry]
     more: bool
@@ -306,19 +333,25 @@ class Entries(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Data(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """Exporter to client: the bytes requested by `Read`."""
+
     data: bytes
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True, tag=4):
+    """Exporter to client: the offset found by `Seek`."""
+
     offset: int
 
 
 class Xattrs(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """Exporter to client: an entry's extended attributes."""
+
     values: dict[bytes, bytes]
 
 
 class Space(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Bytes; `available` to who exports. `files`: inodes, in all and free."""
+    """Exporter to client: file system usage in bytes and inodes. `available` is what the exporter's user can use."""
 
     total: int
     free: int
@@ -328,23 +361,29 @@ class Space(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """`verifier`: of a `Sync`."""
+    """Exporter to client: the request succeeded. `verifier` is set for `Sync`."""
 
     verifier: int = 0
 
 
 class HeldLock(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    """Exporter to client: a lock that conflicts with the one in `GetLock`."""
+
     write: bool
     start: int
     end: int
 
 
 class ExportContent(msgspec.Struct, frozen=True, array_like=True, tag=9):
+    """Exporter to client: the attributes of an opened file, and its data if it is small enough."""
+
     attr: Attr
     data: bytes | None = None
 
 
 class Pieces(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Exporter to client: the bytes of each range of `ReadShort`, in order."""
+
     data: list[bytes]
 
 
@@ -352,7 +391,10 @@ Result = Found | Entries | Data | Position | Xattrs | Space | Done | HeldLock | 
 
 
 class Ask(msgspec.Struct, frozen=True, array_like=True):
-    """`request`: a name for a change, not to be guessed. Sent again with it, it is done once, and answered alike."""
+    """Client to exporter: a numbered request.
+
+    `request` is an unguessable id for a change. A retry with the same id gets the same result and is not applied again.
+    """
 
     number: int
     operation: Operation
@@ -360,12 +402,14 @@ class Ask(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ExportAnswer(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """Exporter to client: the result of the `Ask` with this number."""
+
     number: int
     result: Result
 
 
 class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """`error` is a code of errors.py."""
+    """Exporter to client: the `Ask` with this number failed. `error` is a code from errors.py."""
 
     number: int
     error: str
@@ -373,28 +417,32 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Changed(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Something happened to these names in a directory (`Entries.directory`), or to what they lead to. None: to any of
-    them. Directory 0: anywhere."""
+    """Exporter to client, pushed: these entries of a watched directory, or their files, have changed.
+
+    `directory` is an `Entries.directory`, or 0 for all. If `names` is None, any entry may have changed.
+    """
 
     directory: InodeId
     names: list[bytes] | None = None
 
 
 ASKS_MAX: Final = 32
-"""In one frame."""
+"""The most requests in one frame."""
 Said = ExportAnswer | Failure | Changed
 
 
 def require_listing(entries: Sequence[Entry], after: bytes) -> None:
-    """Another machine's word is no way out of a directory, and no listing without an end. Raises InputOutput unless
-    these are names behind `after`, in their order."""
+    """Raise InputOutput unless the entries have valid names, in ascending order after `after`.
+
+    An exporter is not trusted: it must not lead a client out of a directory or into an endless listing.
+    """
     for entry in entries:
         try:
             check_name(entry.name)
         except DfsError:
-            raise InputOutput("the machine that has this directory tells a name that is none") from None
+            raise InputOutput("the exporter of this directory sent an invalid file name") from None
         if entry.name in (b".", b"..") or entry.name <= after:
-            raise InputOutput("the machine that has this directory does not tell its names in their order")
+            raise InputOutput("the exporter of this directory sent '.', '..' or an unsorted listing")
         after = entry.name
 
 

@@ -1,7 +1,7 @@
-"""Frames: records one behind the other in a file, of which it shows where a write broke off or a disk has lost some.
+"""Checksummed framing for records in a file, so that torn writes and damage can be detected.
 
-Each is the length of its payload and the CRC32C of that, 4 bytes each, little-endian; then the payload. No payload is
-empty: its frame would be eight zeros, and a power cut leaves those where a file has grown and was not synced.
+A frame is the payload's length and CRC32C, each 4 bytes little-endian, followed by the payload. A payload is never
+empty: its frame would be eight zeros, which a power failure also leaves in a file that grew without a sync.
 """
 
 from __future__ import annotations
@@ -14,20 +14,22 @@ from crc32c import crc32c
 
 _HEAD: Final = struct.Struct("<II")
 _POLYNOMIAL: Final = 0x82F63B78
-"""Of CRC32C, lowest bit first."""
+"""The CRC32C polynomial, bit-reversed."""
 _ONES: Final = 0xFFFFFFFF
 _STRIDE_BYTES: Final = 512
-"""A flipped bit is looked for in so many at once: that takes a millisecond, and another one for each MiB."""
+"""The step of the search for a flipped bit, which takes a millisecond plus one per MiB."""
 
 
 def frame(payload: bytes | bytearray) -> bytes:
-    """As it stands in a file."""
+    """Return the payload with its frame header."""
     return _HEAD.pack(len(payload), crc32c(payload)) + payload
 
 
 def read_frames(file: BinaryIO, payload_max: int) -> Iterator[bytes]:
-    """The payloads up to the first one that is not whole, is damaged, or says that it has more than `payload_max`
-    bytes. The file stands behind each one as it is given. Raises OSError."""
+    """Yield payloads up to the first frame that is incomplete, damaged or longer than `payload_max`. Raises OSError.
+
+    After each payload, the file position is at the end of its frame.
+    """
     while len(head := file.read(_HEAD.size)) == _HEAD.size:
         length, checksum = _HEAD.unpack(head)
         if not 0 < length <= payload_max:
@@ -39,8 +41,10 @@ def read_frames(file: BinaryIO, payload_max: int) -> Iterator[bytes]:
 
 
 def one_bit_away(content: bytes, at: int) -> Iterator[bytes]:
-    """Payloads whose frames differ in one bit from what stands at this offset. That proves little: one in 500 torn
-    frames of a MiB has such a neighbour, which was never written."""
+    """Yield the payloads whose valid frames differ in one bit from the bytes at offset `at`.
+
+    A match is weak evidence: one in 500 torn 1 MiB frames is one bit away from a frame that was never written.
+    """
     head, rest = content[at : at + _HEAD.size], memoryview(content)[at + _HEAD.size :]
     if len(head) < _HEAD.size:
         return
@@ -60,8 +64,11 @@ def one_bit_away(content: bytes, at: int) -> Iterator[bytes]:
 
 
 def _bits_that_make(difference: int, length: int) -> Iterator[int]:
-    """Those of a payload of `length` bytes that change its checksum by `difference`. The nth bit from the end changes
-    it by what n shifts of the CRC's register make of 1: so n is found by Shanks's baby steps and giant steps."""
+    """Yield each bit of a `length`-byte payload that, if flipped, changes its checksum by `difference`.
+
+    Flipping the nth bit from the end changes it by the value of 1 after n shifts of the CRC register, so n is found
+    with Shanks's baby-step giant-step algorithm.
+    """
     shifts = {}
     for count in range(8 * _STRIDE_BYTES):
         shifts[difference] = count

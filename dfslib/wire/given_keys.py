@@ -1,4 +1,4 @@
-"""Keys that the namenode gives to a datanode which signs, in its answers."""
+"""The keys that the namenode sends to an authenticated datanode in join and heartbeat responses."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ from msgspec import Meta
 
 
 class ReadingKeyBody(msgspec.Struct, frozen=True):
-    """A key of passes for reading, hidden by the datanode's own one (security/keys.py). It is accepted until `until_s`,
-    where that is not 0, and for an hour and a quarter after the last answer that has it."""
+    """Namenode to datanode: a key for verifying access tokens, encrypted with the datanode's key
+    (security/keys.py).
+
+    It is valid for 75 minutes after the last response that lists it, and no later than `until_s` if that is not 0.
+    """
 
     name: Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
     key: Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
@@ -18,8 +21,10 @@ class ReadingKeyBody(msgspec.Struct, frozen=True):
 
 
 class OwnKeyBody(msgspec.Struct, frozen=True):
-    """Another key for a datanode in the place of the one with which it signs, hidden by that one. `root`: the name of
-    the root key from which it comes."""
+    """Namenode to datanode: a replacement for its signing key, encrypted with the current one.
+
+    `root` names the root key from which it is derived.
+    """
 
     root: str
     salt: Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]

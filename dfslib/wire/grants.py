@@ -1,4 +1,4 @@
-"""The `X-DFS-Grant` header: to which datanodes a mount's block is to go."""
+"""Encodes the `X-DFS-Grant` header, in which a mount lists the datanodes that must store a block."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ def encode_grant(grant: Grant) -> str:
 
 
 def parse_grant(text: str) -> Grant:
-    """Raises InvalidArgument, also for a grant without a target."""
+    """Decode the header. Raises InvalidArgument if it is malformed or has no targets."""
     try:
         grant = _decode(base64.b64decode(text, altchars=b"-_", validate=True))
     except (binascii.Error, ValueError, *UNDECODABLE) as error:
-        raise InvalidArgument(f"{routes.HEADER_GRANT} is no grant: {error}") from None
+        raise InvalidArgument(f"{routes.HEADER_GRANT} is not a valid grant: {error}") from None
     require_targets(grant)
     return grant
 
 
 def require_targets(grant: Grant) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument unless the grant lists at least one datanode, and none twice."""
     if not grant.targets or len({target.node for target in grant.targets}) != len(grant.targets):
-        raise InvalidArgument(f"{routes.HEADER_GRANT} names no datanode, or one twice")
+        raise InvalidArgument(f"{routes.HEADER_GRANT} must list at least one datanode, and none twice")

@@ -1,4 +1,4 @@
-"""JSON bodies about the namenodes of a group, for those who run it."""
+"""JSON bodies that describe a group of namenodes to administrators."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ import msgspec
 
 
 class NamenodeBody(msgspec.Struct, frozen=True):
-    """`id`: its number; None where a database keeps the log, and knows none. `role`: `leader`, `follower`, or
-    `learner`, which does not vote before it has caught up. `term`: of the group; it grows with each election. `index`:
-    how far its log goes; `lag`: how many changes it lacks. None where nobody knows."""
+    """A namenode of the group.
+
+    `id` is its number, or None if the log is in a database. `role` is `leader`, `follower`, or `learner`, which does
+    not vote until it has caught up. `term` increases with each election. `index` is the end of its log and `lag` the
+    number of changes it lacks; both are None if unknown.
+    """
 
     id: int | None
     url: str
@@ -19,14 +22,14 @@ class NamenodeBody(msgspec.Struct, frozen=True):
 
 
 class WarningBody(msgspec.Struct, frozen=True):
-    """What is wrong, for people, and the command that helps."""
+    """A problem with the group, and the command that fixes it."""
 
     about: str
     command: str
 
 
 class GroupBody(msgspec.Struct, frozen=True):
-    """No namenodes: there is one, and no group."""
+    """The response to `GET /cluster/namenodes`. `namenodes` is empty if there is a single namenode and no group."""
 
     namenodes: list[NamenodeBody] = []
     warnings: list[WarningBody] = []

@@ -31,8 +31,11 @@ class FindingBody(msgspec.Struct, frozen=True):
 
 
 class ClusterHealthBody(msgspec.Struct, frozen=True):
-    """`state`: `ok`, `degraded` or `critical`, the highest severity among `findings`, which are sorted worst first.
-    Findings of severity `info` leave it `ok`. `unknown` is never sent: it stands for an answer without `health`."""
+    """The cluster's health.
+
+    `state` is `ok`, `degraded` or `critical`: the highest severity among `findings`, which are sorted worst first.
+    Findings of severity `info` leave it `ok`. `unknown` is never sent; it stands for a response without `health`.
+    """
 
     state: str = UNKNOWN
     findings: list[FindingBody] = []

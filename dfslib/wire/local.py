@@ -1,17 +1,17 @@
-"""What a mount and a datanode of its host say to each other over a unix socket, to pass descriptors instead of bytes.
+"""The protocol between a mount and a datanode on the same host, which passes file descriptors over a Unix socket.
 
     mount                                          datanode
       │ ◄────────────────────────────────── Here(node)│   the first packet
       │ Get(number, block) ─────────────────────────► │   several at a time
       │ ◄──── Given(number), with the block's file    │   in any order
       │       or Refused(number, ...)                 │
-      │ Suspect(block, start, end) ─────────────────► │   without an answer
+      │ Suspect(block, start, end) ─────────────────► │   no reply
       │ ◄─────────────────────────── Withdrawn(block) │   at any time after a Get
       │ Put(number, grant), with a block's bytes ───► │
       │ ◄──────────────────── Stored(number) / Refused│
 
-msgpack, one message a packet (SOCK_SEQPACKET). Arrays; they evolve by appending fields with defaults. Whoever hears
-something else ends the connection.
+Each packet (SOCK_SEQPACKET) is one msgpack array. Messages change only by appending fields with defaults. Either side
+closes the connection if it receives anything else.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import Grant
 
 PACKET_MAX: Final = 64 << 10
-"""A grant names up to 64 datanodes."""
+"""Large enough for a grant with 64 datanodes."""
 UNDER_WAY_MAX: Final = 16
-"""Questions of one connection without an answer: the datanode hears no more of it until it has answered one."""
+"""The most unanswered requests per connection. At the limit, the datanode stops reading until it answers one."""
 BLOCKS_MAX: Final = 1024
-"""In one copy: they fit into a packet."""
+"""The most blocks in one plain copy, so that their list fits in a packet."""
 _REASON_MAX: Final = 1000
 _Number = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 _Block = Annotated[BlockId, msgspec.Meta(ge=0)]
@@ -39,15 +39,18 @@ _Shown = Annotated[str, msgspec.Meta(max_length=128)]
 
 
 class WholeBlock(msgspec.Struct, frozen=True, array_like=True):
-    """`size`: all its bytes."""
+    """A block and its full size."""
 
     block: _Block
     size: Annotated[int, msgspec.Meta(ge=1, le=BLOCK_SIZE)]
 
 
 class Get(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """`reading`: the pass for blocks, as with requests over HTTP. `plain`: where that is not 0, a copy is asked for, of
-    a block of so many bytes, with nothing behind them but the bytes of `behind`, in their order."""
+    """Mount to datanode: request a descriptor for a block's file. `reading` is the access token, as over HTTP.
+
+    If `plain` is not 0, it is the block's size, and the request is for a plain copy instead: a file with only the
+    block's data, followed by that of the blocks in `behind`.
+    """
 
     number: _Number
     block: _Block
@@ -57,7 +60,7 @@ class Get(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Suspect(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """These bytes of the block's file did not have their checksums: the datanode is to look itself."""
+    """Mount to datanode: this range of a block's file failed its checksum, so the datanode should verify it."""
 
     block: _Block
     start: _Position
@@ -66,8 +69,10 @@ class Suspect(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """With one descriptor: a memfd that begins with the block's bytes, and is left alone until the answer. As
-    `PUT /blocks/ID` with X-DFS-Grant; the grant has its own pass."""
+    """Mount to datanode: store a block, like `PUT /blocks/ID` with X-DFS-Grant. The grant contains the access token.
+
+    The packet carries a memfd that starts with the block's data. The mount must not change it until the reply.
+    """
 
     number: _Number
     grant: Grant
@@ -79,19 +84,22 @@ FromMount = Get | Suspect | Put
 
 
 class Here(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Which datanode this is: what its socket is called, or where it is, says nothing."""
+    """Datanode to mount, first packet: the datanode's id. The socket's name and location prove nothing."""
 
     node: NodeId
 
 
 class Given(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """With one descriptor, which is open for reading."""
+    """Datanode to mount: the reply to `Get`. The packet carries a descriptor that is open for reading."""
 
     number: int
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """`error` is a code of errors.py. `failed`: the datanodes that could not take a block."""
+    """Datanode to mount: a request failed.
+
+    `error` is a code from errors.py. `failed` lists the datanodes that could not store the block.
+    """
 
     number: int
     error: str
@@ -100,13 +108,17 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Stored(msgspec.Struct, frozen=True, array_like=True, tag=4):
+    """Datanode to mount: the reply to `Put`, with the datanodes that stored the block."""
+
     number: int
     granted: GrantedBody
 
 
 class Withdrawn(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """The block's file is in quarantine, or has vanished: no program is to be given it any more, nor a copy of it. This
-    may overtake the answer to a `Get`."""
+    """Datanode to mount: the block's file is quarantined or gone, so stop handing it or a copy to programs.
+
+    This may arrive before the reply to a `Get`.
+    """
 
     block: _Block
 
@@ -119,7 +131,7 @@ decode_from_datanode: Final = msgspec.msgpack.Decoder(FromDatanode).decode
 
 
 def refusal(number: int, error: DfsError) -> bytes:
-    """One that fits into a packet."""
+    """Encode an error as `Refused`, truncating its message to fit in a packet."""
     failed = list(error.failed) if isinstance(error, ShortWrite) else []
     return encode(Refused(number, error.code, error.message[:_REASON_MAX], failed))
 

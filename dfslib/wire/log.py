@@ -1,12 +1,12 @@
-"""How the namenode's latest commits go to the datanode that keeps a second log of them, and back.
+"""The protocol and file format of the standby log: a datanode's copy of the namenode's latest commits.
 
-Over a WebSocket at `routes.LOG` the namenode sends a `Batch` at a time, and waits for an answer: a binary frame, empty
-once all of it is on disk. Anything else ends the connection. `GET routes.LOG/NAME` gives a file back, as it is kept:
+The namenode sends one `Batch` at a time over a WebSocket at `routes.LOG`. The datanode replies with an empty binary
+frame once the batch is on disk; any other reply ends the connection. `GET routes.LOG/NAME` returns a file as stored:
 
-    frames (frames.py), in each of them
-        the position that the record leads to (positions.py), 77 bytes, blank where it leads nowhere
+    frames (frames.py), each containing
+        the position after the record (positions.py): 77 bytes, or spaces if it has none
         the record
-    any number of FILLER
+    any number of FILLER bytes
 """
 
 from __future__ import annotations
@@ -20,20 +20,21 @@ from msgspec import Meta
 from dfslib.wire.frames import frame, read_frames
 
 BATCH_BYTES: Final = 1 << 20
-"""Of records in a batch, unless one alone has more."""
+"""The most record bytes in a batch, unless a single record is larger."""
 MESSAGE_MAX: Final = 320 << 20
-"""More than a commit has: 256 functions, each of which writes up to a frame of a session."""
+"""Larger than any commit, which has up to 256 transactions that each write up to one session frame."""
 POSITION_BYTES: Final = 77
 FILLER: Final = b"\xff"
-"""Where records are still to come. Every build stops reading at it, since no frame is that long; some take zeros for
-frames."""
+"""Fills the preallocated end of a file. Every release stops reading there, because it gives an impossible length; some
+would take zeros for frames.
+"""
 
 FileName = Annotated[str, Meta(pattern=r"\A\d{6}-\d{20}-[0-9a-f]{8}\Z")]
-"""The epoch and the first commit of a file, and the connection over which it comes: none goes on with another's."""
+"""A file's epoch, first commit number and connection id. One connection never appends to another's file."""
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag="a"):
-    """To the end of a file, which is made where there is none. `position`: what the last record leads to, if any."""
+    """Append records to a log file, creating it if needed. `position` is the one after the last record, if any."""
 
     name: FileName
     records: Annotated[list[bytes], Meta(min_length=1)]
@@ -41,7 +42,7 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag="a"):
 
 
 class Keep(msgspec.Struct, frozen=True, array_like=True, tag="k"):
-    """These files; all others are not needed any more."""
+    """Keep only these log files, and delete all others."""
 
     names: list[FileName]
 
@@ -50,7 +51,7 @@ Change = Append | Keep
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
-    """`epoch`: the sender's. A datanode that has met a later one takes nothing."""
+    """Namenode to datanode: changes to the standby log. A datanode that has seen a later `epoch` refuses them."""
 
     epoch: int
     changes: list[Change]
@@ -61,12 +62,14 @@ decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
 
 
 def log_frame(record: bytes, position: str = "") -> bytes:
-    """As it is kept."""
+    """Encode a record and its position as a frame of a log file."""
     return frame(position.encode().ljust(POSITION_BYTES) + record)
 
 
 def read_log(file: BinaryIO) -> Iterator[tuple[str, bytes]]:
-    """Positions and records, as far as they can be read: what stands behind that was never acknowledged, or is
-    damaged. Raises OSError."""
+    """Yield the position and record of each frame, up to the first invalid one. Raises OSError.
+
+    Anything after that was never acknowledged or is damaged.
+    """
     for payload in read_frames(file, MESSAGE_MAX):
         yield payload[:POSITION_BYTES].decode("ascii", "replace").strip(), payload[POSITION_BYTES:]

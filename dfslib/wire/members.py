@@ -1,4 +1,4 @@
-"""JSON bodies about who is a datanode, and who may be one."""
+"""JSON bodies that describe the cluster's datanodes, applicants and exports to administrators."""
 
 from __future__ import annotations
 
@@ -6,10 +6,13 @@ import msgspec
 
 
 class MemberBody(msgspec.Struct, frozen=True):
-    """A datanode, or who wants to be one. `state`: as in NodeBody, `waiting`, `approved` (it has not joined yet), or
-    `revoked`. `url`: the address, where it has told no URL. `root`: the name of the root key from which its key comes,
-    empty where it has shown none. `since`: when it showed that, or came to this state; seconds since the epoch. `asks`:
-    it waits to be let in. `blocks`, `used`: what it stores."""
+    """A datanode, or a machine that has applied to become one.
+
+    `state` is one of those in NodeBody, `waiting`, `approved` (not joined yet) or `revoked`. `url` is only an address
+    if it has sent no URL. `root` names the root key from which its key is derived, or is empty. `since` is when it
+    first presented that key or entered this state, in seconds since the epoch. `asks` is set while it awaits approval.
+    `blocks` and `used` are what it stores.
+    """
 
     id: str
     url: str
@@ -22,13 +25,17 @@ class MemberBody(msgspec.Struct, frozen=True):
 
 
 class MembersBody(msgspec.Struct, frozen=True):
+    """The response to `GET /cluster/nodes`."""
+
     nodes: list[MemberBody]
 
 
 class ExportBody(msgspec.Struct, frozen=True):
-    """A directory whose files lie on the disk of another machine. `state`: `alive`, or `away`: then nobody reads them.
-    `url`: where the exporter is, or was; empty where it has not come since the namenode started.
-    `relayed`: all that is asked of it goes through the namenode."""
+    """An export: a directory whose files are on another machine's disk.
+
+    `state` is `alive`, or `away` if the files are unreachable. `url` is the exporter's last known URL, or empty if it
+    has not connected since the namenode started. If `relayed`, all its traffic goes through the namenode.
+    """
 
     path: str
     exporter: str

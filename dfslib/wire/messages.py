@@ -1,4 +1,7 @@
-"""JSON bodies of the HTTP interface. Field names are the interface: /openapi.json lists them."""
+"""JSON bodies of the HTTP API and of the protocol between datanodes and the namenode.
+
+Field names are part of the protocol. The docstrings of public bodies appear in /openapi.json.
+"""
 
 from __future__ import annotations
 
@@ -22,40 +25,42 @@ from dfslib.wire.versions import Version, VersionNumber
 T = TypeVar("T")
 
 Amount = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
-"""Of bytes or blocks. Sums of a cluster's datanodes are Python's, and have no bound."""
+"""A count of bytes or blocks. Sums over datanodes are Python integers, so they cannot overflow."""
 Port = Annotated[int, Meta(ge=1, le=65535)]
 PAGE_MAX: Final = 20_000
-"""Blocks in one page of a report, which is one transaction; datanodes send 5,000."""
+"""The most blocks in one page of a block report, which is one transaction. Datanodes send 5,000."""
 BATCH_MAX: Final = 10_000
-"""Files in a batch."""
+"""The most files in a batch download."""
 DOWNLOADING_MAX: Final = 2000
-"""Blocks that a heartbeat lists as needed by downloads: 40 KB, for up to 125 GiB of files."""
+"""The most blocks that a heartbeat lists as needed by downloads: 40 KB, for up to 125 GiB of files."""
 DOWNLOADERS_MAX: Final = 500
-"""Tokens whose downloads a heartbeat reports."""
+"""The most tokens whose downloads a heartbeat reports."""
 Incarnation = Annotated[str, Meta(max_length=64)]
-"""The name of one process of a datanode; empty if its volume could not record one."""
+"""The random id of one process of a datanode; empty if its volume could not record one."""
 
 
 class ErrorBody(msgspec.Struct, frozen=True):
+    """An error response: a stable code such as `ENOENT`, a message for people, and the path concerned, if any."""
+
     error: str
     message: str
     path: str = ""
 
 
 class ShortWriteBody(ErrorBody, frozen=True):
-    """Too few datanodes took a block. `failed`: those that did not; with ENOSPC, those that are full."""
+    """The error when too few datanodes stored a block. `failed` lists those that failed or, for ENOSPC, are full."""
 
     failed: list[str] = []
 
 
 class AttrBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """A file's attributes. `mode` is octal, as in `0644`; `replication` is `default`, `all` or a number.
+    """The attributes of a file, directory or other entry.
 
-    `replicas`, in the answer to a write, is the smallest number of datanodes that hold a block of it, or are to
-    have it a moment later.
-    `path_bytes` and `target_bytes` are percent-encoded, and there only where the text beside them is not
-    exact because the bytes are no UTF-8. `atime`, `mtime` and `ctime` are seconds with nine decimals as text:
-    JavaScript and jq round the numbers of nanoseconds beside them.
+    `mode` is octal, as in `0644`. `replication` is `default`, `all` or a number. In the response to a write, `replicas`
+    is the smallest number of datanodes that hold any of its blocks, or will in a moment.
+
+    The fields ending in `_bytes` are percent-encoded, and present only if the value is not valid UTF-8. `atime`,
+    `mtime` and `ctime` are seconds with nine decimals, as text, because JavaScript and jq round the `_ns` numbers.
     """
 
     path: str = ""
@@ -86,14 +91,14 @@ class AttrBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class ListingBody(msgspec.Struct, frozen=True):
-    """Entries of a directory, sorted by the bytes of their names. `more`: ask again after the last one."""
+    """A page of a directory listing, sorted by the bytes of the names. If `more`, continue after the last name."""
 
     entries: list[AttrBody]
     more: bool
 
 
 class LocationBody(msgspec.Struct, frozen=True):
-    """Where a file's content is to be had."""
+    """The URL from which a file can be downloaded."""
 
     location: str
 
@@ -106,24 +111,24 @@ class UploadBody(msgspec.Struct, frozen=True):
 
 
 class PartBody(msgspec.Struct, frozen=True):
-    """A stored part of an upload: its bytes, and the fewest datanodes that hold a block of it (0 if it is empty)."""
+    """A stored part of an upload: its size, and the fewest replicas that any of its blocks has (0 if it is empty)."""
 
     size: int
     replicas: int
 
 
 class XattrsBody(msgspec.Struct, frozen=True):
-    """Extended attributes; the values are base64."""
+    """An entry's extended attributes, with base64 values."""
 
     xattrs: dict[str, str]
 
 
 class NodeBody(msgspec.Struct, frozen=True):
-    """A datanode. `last_seen` is in seconds since the epoch; sizes are in bytes.
+    """The status of a datanode. `last_seen` is in seconds since the epoch, and sizes are in bytes.
 
-    `slow`: writes avoid it for a while. `to_move`, of one that is drained: blocks that lack copies elsewhere,
-    0 when it can be taken away, None while that is being found out. `full`: it has no space for large writes; small
-    ones may still fit while it is `writable`.
+    If `slow`, writes avoid it for a while. For a drained datanode, `to_move` counts the blocks that still need replicas
+    elsewhere: 0 when it can be removed, None while they are being counted. If `full`, it has no space for large writes;
+    small ones may still fit while it is `writable`.
     """
 
     id: str
@@ -144,8 +149,11 @@ class NodeBody(msgspec.Struct, frozen=True):
 
 
 class RepairBody(msgspec.Struct, frozen=True):
-    """Repair of copies: blocks that lack some and blocks that are lost at the last look; copies that wait,
-    run, and are done since the namenode started."""
+    """The progress of replica repair.
+
+    `short` and `lost` count under-replicated and lost blocks at the last scan. `waiting`, `running` and `done` count
+    block copies; `done` since the namenode started.
+    """
 
     short: int = 0
     lost: int = 0
@@ -157,19 +165,21 @@ class RepairBody(msgspec.Struct, frozen=True):
 
 
 class MetadataBody(msgspec.Struct, frozen=True):
-    """The namenode's metadata and its copies on the datanodes. Times are in seconds since the epoch.
+    """The status of the namenode's metadata and of its archive on the datanodes. Times are seconds since the epoch.
 
-    `state`: `open`, or `waiting` (until datanodes have shown that the metadata is the newest, or whether there is a
-    cluster to be restored), or `restoring`, or `checking` (the store is checked before it is opened); `detail` says
-    what it waits for, or which datanodes an open one refuses. `copied_until`: all changes up to then are on datanodes.
-    `restored_until`: the metadata was restored, or opened by force, and changes made elsewhere after that moment are
-    missing. `held`: nothing is deleted from the datanodes until the operator releases it. `checked`: when all of the
-    store was last found to be right; `checking`: it is checked now. `damage`: why the last store that was set aside
-    was, and where it is. `log_copy`: the datanode that has each change before it is acknowledged, empty where there is
-    none; `log_alone`: there is to be one. `small_files`: there are no datanodes, and so many bytes of small files are
-    kept with the metadata. `logged`, `stored`, `copied`: the numbers of the last commits that the log has, the store,
-    and the copies on datanodes; None where that is not known.
-    `small_files_alone`: small files, of mounts at least, are acknowledged when the namenode's disk alone has them.
+    - `state`: `open`, `restoring`, `checking` (before it opens), or `waiting` for datanodes to show that the metadata
+      is the newest or whether there is a cluster to restore.
+    - `detail`: what it is waiting for or, if open, which datanodes it refuses.
+    - `copied_until`: all changes up to this time are on datanodes.
+    - `restored_until`: the metadata was restored or opened by force, and lacks changes made elsewhere after this time.
+    - `held`: nothing is deleted from the datanodes until an operator releases the hold.
+    - `checked`: when the whole store last passed a check. `checking`: a check is running.
+    - `damage`: why a store was last quarantined, and where it is.
+    - `log_copy`: the datanode with the standby log, which gets each change before it is acknowledged; or empty.
+    - `log_alone`: there should be a standby log, but there is none.
+    - `small_files`: the bytes of small files kept in the metadata while there are no datanodes.
+    - `logged`, `stored`, `copied`: the last commit number in the log, the store and the archive; None if unknown.
+    - `small_files_alone`: small files, at least from mounts, are acknowledged while only on the namenode's disk.
     """
 
     state: str = "open"
@@ -190,9 +200,12 @@ class MetadataBody(msgspec.Struct, frozen=True):
 
 
 class BackupBody(msgspec.Struct, frozen=True):
-    """A file of all metadata at one commit. `time`: when that was, in seconds since the epoch; all changes that were
-    acknowledged before are in it. `files` and `bytes`: of the tree, and of the backup itself. `newer`, where it was
-    compared: what datanodes were brought that it lacks, for people."""
+    """Describes a backup: all metadata as of one commit.
+
+    It contains every change acknowledged before `time`, in seconds since the epoch. `files` counts the files in the
+    tree, and `bytes` is the size of the backup. After a comparison with the datanodes, `newer` describes the changes
+    that they have and the backup lacks.
+    """
 
     cluster_id: str
     epoch: int
@@ -204,8 +217,11 @@ class BackupBody(msgspec.Struct, frozen=True):
 
 
 class ClusterBody(msgspec.Struct, frozen=True):
-    """`level` and `newest_level` are both the format that the namenode writes. `auth`:
-    "required" where clients need a token, "open" where everybody may do everything, empty where that is not known."""
+    """The status of the cluster: the response to `GET /cluster`.
+
+    `level` and `newest_level` are both the format version that the namenode writes. `auth` is "required" if clients
+    need a token, "open" if anyone may do anything, and empty if unknown.
+    """
 
     cluster_id: str
     version: str
@@ -226,8 +242,11 @@ class ClusterBody(msgspec.Struct, frozen=True):
 
 
 class DfBody(msgspec.Struct, frozen=True):
-    """`capacity`, `used` and `free` add up the live datanodes' disks, each counted once; `available` is what new files
-    can take until writes are refused; `bytes` is what all files hold, each counted once."""
+    """The cluster's space in bytes: the response to `GET /cluster/df`.
+
+    `capacity`, `used` and `free` are sums over the disks of live datanodes, each counted once. `available` is how much
+    new file data fits before writes are refused. `bytes` is the data in all files, not counting replicas.
+    """
 
     capacity: int
     used: int
@@ -240,8 +259,11 @@ class DfBody(msgspec.Struct, frozen=True):
 
 
 class ProblemBody(msgspec.Struct, frozen=True):
-    """`kind` is `missing copies`, `lost` (no replica on a reachable datanode), `misplaced` (replicas in too few failure
-    domains) or `metadata` (a broken invariant)."""
+    """A problem found by fsck.
+
+    `kind` is `missing copies`, `lost` (no replica on a reachable datanode), `misplaced` (replicas in too few failure
+    domains) or `metadata` (a violated invariant).
+    """
 
     kind: str
     path: str
@@ -252,7 +274,7 @@ class ProblemBody(msgspec.Struct, frozen=True):
 
 
 class FsckBody(msgspec.Struct, frozen=True):
-    """`problem_count` counts all problems, `problems` holds the first of them."""
+    """The result of fsck. `problem_count` counts all problems, and `problems` lists the first ones."""
 
     healthy: bool
     inodes: int
@@ -262,13 +284,13 @@ class FsckBody(msgspec.Struct, frozen=True):
 
 
 class EnrolRequest(msgspec.Struct, frozen=True):
-    """A datanode that has no key of this namenode asks for one."""
+    """Datanode to namenode: request a signing key, because it has none for this namenode."""
 
     node_id: str
 
 
 class EnrolAnswer(msgspec.Struct, frozen=True):
-    """`key`: hexadecimal, of this datanode alone. `salt`: which one it is."""
+    """Namenode to datanode: its own signing key in hexadecimal, and the salt that identifies that key."""
 
     salt: Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
     key: Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
@@ -283,17 +305,17 @@ class Introduction(msgspec.Struct, frozen=True):
 
 
 class JoinRequest(msgspec.Struct, frozen=True):
-    """`url` is empty where the namenode is to use the address it sees, with `port`.
+    """Datanode to namenode: register this process, with its addresses and disk usage.
 
-    `epoch`: of the cluster as the datanode last met it; a namenode of an earlier one is out of date. `protocol`,
-    `version`: see `Introduction`. `position`: the newest one of the metadata that it was ever brought; empty where it
-    does not know.
-
-    `incarnation`: random, of this process and no other, or empty where the datanode has none. `starts`: how many
-    processes have joined with this volume, this one included. `ancestors`: the incarnations of those before, the
-    latest one last, as far as the volume remembers them.
-
-    `domain`: its failure domain. `filesystem`: equal for datanodes that share free space. Both are empty if unknown.
+    - `url`: if empty, the namenode uses the request's source address with `port`.
+    - `epoch`: the last cluster epoch that the datanode saw. A namenode with an earlier one is outdated.
+    - `protocol`, `version`: its protocol version and release.
+    - `position`: the newest metadata position that it has ever received; empty if unknown.
+    - `incarnation`: the random id of this process, or empty.
+    - `starts`: how many processes have joined with this volume, including this one.
+    - `ancestors`: the incarnations of earlier processes that the volume remembers, oldest first.
+    - `domain`: its failure domain; empty if unknown.
+    - `filesystem`: equal for datanodes that share free space; empty if unknown.
     """
 
     node_id: str
@@ -313,7 +335,7 @@ class JoinRequest(msgspec.Struct, frozen=True):
     starts: Amount = 0
     ancestors: Annotated[list[Incarnation], Meta(max_length=1000)] = []
     ended: Amount = 0
-    """How many of the last `ancestors` ran in this very folder, and so have surely ended."""
+    """How many of the last `ancestors` ran in this same directory, and so have certainly ended."""
     domain: Annotated[str, Meta(max_length=255)] = ""
     filesystem: Annotated[str, Meta(max_length=255)] = ""
 
@@ -322,11 +344,11 @@ class JoinRequest(msgspec.Struct, frozen=True):
 
 
 class JoinAnswer(msgspec.Struct, frozen=True):
-    """The datanode reports its blocks next, in pages; then it heartbeats.
+    """Namenode to datanode: the join is accepted. The datanode then reports its blocks and starts heartbeats.
 
-    `epoch` counts how often the cluster's metadata was restored; the datanode stores it durably. `readings`: the keys
-    of passes for reading that it must accept, each encrypted with its own key (security/keys.py); it makes passes with
-    the first. `time_s`: the time by which passes expire.
+    `epoch` counts the restores of the cluster's metadata, and the datanode stores it durably. `readings` are the keys
+    for verifying access tokens for reads; it signs its own with the first. `time_s` is the namenode's time, by which
+    access tokens expire.
     """
 
     cluster_id: str
@@ -337,9 +359,9 @@ class JoinAnswer(msgspec.Struct, frozen=True):
 
 
 class ReportRequest(msgspec.Struct, frozen=True):
-    """The blocks a datanode holds whose ids are in (after, last block of the page], sorted.
+    """Datanode to namenode: one sorted page of a block report, covering ids from after `after` to the last listed.
 
-    `last`: there are none after these. `incarnation`: with which it joined.
+    `last` marks the final page. `incarnation` is the one with which the datanode joined.
     """
 
     node_id: str
@@ -353,18 +375,22 @@ class ReportRequest(msgspec.Struct, frozen=True):
 
 
 class ReportAnswer(msgspec.Struct, frozen=True):
-    """`delete`: blocks of this page that no file uses."""
+    """Namenode to datanode: the reply to a report page. `delete` lists its blocks that no file uses."""
 
     delete: list[int]
 
 
 class HeartbeatRequest(msgspec.Struct, frozen=True):
-    """`free` already leaves out what the datanode reserves. `leaving`: it stops now. `ready`: an answer has said so.
+    """Datanode to namenode: the periodic heartbeat, with disk usage and the results of earlier commands.
 
-    `copied`: blocks that it was told to copy and now has durably. `failed`: those it could not copy. `bad`: blocks that
-    it had and found damaged. Each is told until an answer has come. `position` as in the join. `incarnation`: with
-    which it joined. `stored_bytes`, `sent_bytes`: since its process started. `readings`: the names of the keys of
-    reading that it was told of last, in that order.
+    - `free`: excludes the space that the datanode reserves.
+    - `leaving`: the datanode is stopping.
+    - `copied`, `failed`: blocks that it has durably copied as ordered, or could not copy.
+    - `bad`: blocks that it found damaged. These three lists are repeated until a response arrives.
+    - `ready`: it has received a response with `whole`.
+    - `position`, `incarnation`: as in `JoinRequest`.
+    - `stored_bytes`, `sent_bytes`: totals since its process started.
+    - `readings`: the names of the read keys that it last received, in order.
     """
 
     node_id: str
@@ -394,7 +420,7 @@ class HeartbeatRequest(msgspec.Struct, frozen=True):
 
 
 class CopyOrder(msgspec.Struct, frozen=True):
-    """Get this block from one of these peers, and keep it. `crc32c`: of its bytes."""
+    """A command in `HeartbeatAnswer`: fetch this block from one of the peers in `urls`, verify it and store it."""
 
     block: int
     size: int
@@ -403,11 +429,11 @@ class CopyOrder(msgspec.Struct, frozen=True):
 
 
 class HeartbeatAnswer(msgspec.Struct, frozen=True):
-    """What the datanode is to do: blocks to delete, blocks to copy from peers, and (`report`) report all again.
+    """Namenode to datanode: blocks to delete, blocks to copy from peers, and whether to `report` all blocks again.
 
-    `whole`: nobody is away and no copies are to be made; a datanode that was told so once is ready. `time_s`,
-    `readings`: as in the answer to the join, the latter only where the datanode knows others. `root`: the name of the
-    root key to whose keys it is to change, if it has one; `key`: that one, where it cannot make it itself.
+    `whole` means that no datanode is down and no repair is pending; a datanode is ready once it has seen that. `time_s`
+    and `readings` are as in `JoinAnswer`, but `readings` is sent only if the datanode's keys differ. `root`, if set,
+    names the root key that it must switch to, and `key` is its new key if it cannot derive that itself.
     """
 
     delete: list[int]
@@ -421,8 +447,11 @@ class HeartbeatAnswer(msgspec.Struct, frozen=True):
 
 
 class UpgradeNodeBody(msgspec.Struct, frozen=True):
-    """A datanode. `version` is empty if it has not connected since the namenode started. `obstacle` says why it is
-    refused, or is empty."""
+    """A datanode's release.
+
+    `version` is empty if it has not connected since the namenode started. `obstacle` says why it is refused, or is
+    empty.
+    """
 
     id: str
     url: str
@@ -433,7 +462,7 @@ class UpgradeNodeBody(msgspec.Struct, frozen=True):
 
 
 class UpgradeMountBody(msgspec.Struct, frozen=True):
-    """A mount that is connected or may resume its session."""
+    """The release of a mount that is connected or may resume its session."""
 
     name: str
     connected: bool
@@ -443,8 +472,11 @@ class UpgradeMountBody(msgspec.Struct, frozen=True):
 
 
 class UpgradeBody(msgspec.Struct, frozen=True):
-    """Who runs which release. `version` is the namenode's; `level` and `newest_level` are both its format. `features`
-    and `possible` never change, but are required fields of the public API."""
+    """The releases of all nodes and mounts: the response to `GET /cluster/upgrade`.
+
+    `version` is the namenode's release; `level` and `newest_level` are both its format version. `features` and
+    `possible` never change, but are required fields of the public API.
+    """
 
     level: int
     newest_level: int
@@ -456,7 +488,7 @@ class UpgradeBody(msgspec.Struct, frozen=True):
 
 
 class LayoutBody(msgspec.Struct, frozen=True):
-    """Where a file's bytes lie. Gaps between extents are zeros."""
+    """Namenode to datanode: the extents of a file, for serving a download. Gaps between extents are zeros."""
 
     ino: int
     version: int
@@ -466,7 +498,7 @@ class LayoutBody(msgspec.Struct, frozen=True):
 
 
 class BatchPart(msgspec.Struct, frozen=True):
-    """The bytes from `start` up to `end` of a file. `path`: absolute, percent-encoded as in a URL."""
+    """Bytes [start, end) of a file in a batch download. `path` is absolute and percent-encoded as in a URL."""
 
     path: str
     start: Amount = 0
@@ -474,33 +506,33 @@ class BatchPart(msgspec.Struct, frozen=True):
 
 
 class BatchBody(msgspec.Struct, frozen=True):
-    """Files to be read with one request."""
+    """The request body of `POST /batch`: the files to download as one archive."""
 
     files: Annotated[list[BatchPart], Meta(max_length=BATCH_MAX)]
 
 
 class LocateBody(msgspec.Struct, frozen=True):
-    """URLs of the datanodes that hold a block and can be asked."""
+    """Namenode to datanode: the URLs of the reachable datanodes that hold a block."""
 
     urls: list[str]
 
 
 class CopiesOfBlock(msgspec.Struct, frozen=True):
-    """`urls`: of the datanodes that have the block and can be asked."""
+    """A block and the URLs of the reachable datanodes that hold it."""
 
     block: int
     urls: list[str]
 
 
 class CopiesBody(msgspec.Struct, frozen=True):
-    """Of a file's blocks. `reading`: the pass to be shown where they are read."""
+    """Namenode to `dfs check`: the replicas of a file's blocks. `reading` is the access token for reading them."""
 
     reading: str
     blocks: list[CopiesOfBlock]
 
 
 class BlockBody(msgspec.Struct, frozen=True):
-    """Answer to a PUT of a block: what is durably stored, as the datanode saw it."""
+    """Datanode to writer: the size and checksum of the block that a PUT has durably stored."""
 
     block: str
     size: int
@@ -508,8 +540,10 @@ class BlockBody(msgspec.Struct, frozen=True):
 
 
 class GrantedBody(msgspec.Struct, frozen=True):
-    """Answer to a PUT with a grant: the datanodes that have the block, those that were too slow, and those that
-    could not take it."""
+    """Datanode to mount: the result of a PUT with a grant.
+
+    `nodes` stored the block, `slow` did not finish in time, and `failed` could not store it.
+    """
 
     block: str
     size: int
@@ -520,7 +554,7 @@ class GrantedBody(msgspec.Struct, frozen=True):
 
 
 class MetadataFileBody(msgspec.Struct, frozen=True):
-    """A file of the namenode's metadata on a datanode; `size` in bytes."""
+    """A file of the metadata archive on a datanode, with its size in bytes and its checksum."""
 
     name: str
     size: int
@@ -528,21 +562,21 @@ class MetadataFileBody(msgspec.Struct, frozen=True):
 
 
 class MetadataListBody(msgspec.Struct, frozen=True):
-    """Sorted by name."""
+    """Datanode to namenode: the files of its metadata archive, sorted by name."""
 
     files: list[MetadataFileBody]
 
 
 class LogFilesBody(msgspec.Struct, frozen=True):
-    """Names of files of the namenode's log, sorted."""
+    """Datanode to namenode: the sorted names of its standby log files."""
 
     files: list[str]
     position: str = ""
-    """What they lead to (positions.py); empty where that is not known."""
+    """The position at the end of the log (positions.py); empty if unknown."""
 
 
 class WelcomeBody(msgspec.Struct, frozen=True):
-    """What a program is told at `/`. `links` are relative to it."""
+    """The JSON response at `/`, which identifies the server. `links` are relative to that URL."""
 
     name: str
     version: str
@@ -550,8 +584,10 @@ class WelcomeBody(msgspec.Struct, frozen=True):
 
 
 class ActivityBody(msgspec.Struct, frozen=True):
-    """The last minutes, a value for each `every_s` seconds, the latest one last: requests answered, and bytes that
-    datanodes stored and sent."""
+    """Recent traffic, with one value per `every_s` seconds, oldest first.
+
+    It counts the requests answered, and the bytes that datanodes stored and sent.
+    """
 
     every_s: float
     requests: list[int]
@@ -560,11 +596,13 @@ class ActivityBody(msgspec.Struct, frozen=True):
 
 
 class HealthBody(msgspec.Struct, frozen=True):
+    """The response to `GET /healthz`."""
+
     status: str
 
 
 def check_urls(**urls: str) -> None:
-    """Raises ValueError that names the field, unless each is empty or a server's."""
+    """Raise ValueError, naming the field, unless each value is empty or a valid server URL."""
     for field, url in urls.items():
         try:
             if url:
@@ -574,30 +612,30 @@ def check_urls(**urls: str) -> None:
 
 
 def _check_blocks(**fields: Sequence[int]) -> None:
-    """Raises ValueError that names the field, unless all are model.BlockId: msgspec has no bound above 63 bits."""
+    """Raise ValueError, naming the field, unless all values are block ids. msgspec cannot bound 64-bit integers."""
     for field, blocks in fields.items():
         if blocks and not (min(blocks) >= 0 and max(blocks) < 1 << 64):
-            raise ValueError(f"`{field}` has no ids of blocks")
+            raise ValueError(f"`{field}` contains an invalid block id")
 
 
 def encode(body: msgspec.Struct | Sequence[msgspec.Struct]) -> bytes:
-    """With a newline at the end, for who reads it in a terminal."""
+    """Encode a body as JSON, with a final newline for terminals."""
     return encode_part(body) + b"\n"
 
 
 def encode_part(body: msgspec.Struct | Sequence[msgspec.Struct]) -> bytes:
-    """As it stands within another message."""
+    """Encode a body as JSON without a final newline, for embedding in another message."""
     return msgspec.json.encode(body)
 
 
 def encode_layout(ino: int, version: int, size: int, mtime_ns: int, parts: Iterable[bytes]) -> bytes:
-    """A LayoutBody whose extents are in some lists that are encoded already."""
+    """Encode a LayoutBody whose extents are given as already encoded JSON lists."""
     body = encode_part(LayoutBody(ino, version, size, mtime_ns, []))
     return body.removesuffix(b"]}") + b",".join(part[1:-1] for part in parts if part != b"[]") + b"]}\n"
 
 
 def decode(data: bytes, kind: type[T]) -> T:
-    """Raises InvalidArgument where `data` is not such a message."""
+    """Decode a JSON message of type `kind`. Raises InvalidArgument if it is invalid."""
     try:
         return msgspec.json.decode(data, type=kind)
     except UNDECODABLE as error:
@@ -613,7 +651,7 @@ def encode_error(error: DfsError) -> bytes:
 
 
 def is_error(data: bytes) -> bool:
-    """Whether an answer's body is an error of DFS."""
+    """Return whether a response body is an error from DFS."""
     try:
         msgspec.json.decode(data, type=ErrorBody)
     except UNDECODABLE:
@@ -622,7 +660,7 @@ def is_error(data: bytes) -> bool:
 
 
 def decode_error(data: bytes, status: int, path: str = "") -> DfsError:
-    """The error in an answer. One that is not ours (a proxy's page) is told by its status alone."""
+    """Return the error in a response. If the body is not from DFS (a proxy's page), derive it from the status."""
     try:
         body = msgspec.json.decode(data, type=ShortWriteBody)
     except UNDECODABLE:

@@ -1,4 +1,4 @@
-"""JSON bodies about who has the tree mounted."""
+"""JSON bodies of `GET /cluster/mounts`."""
 
 from __future__ import annotations
 
@@ -6,11 +6,16 @@ import msgspec
 
 
 class MountBody(msgspec.Struct, frozen=True):
-    """A mount that has a session, or was evicted within the last day. `locks`: how many its programs hold.
-    `directories`: its exclusive leases; `recalls`: how many others had it return; `fences`: how many were taken from it
-    by eviction. `untold`: its unflushed changes, as it last reported; `lost`: files with conflicts or errors of such
-    changes that no program has been notified of. `blocking_s`: how long others have been waiting for it, if that is
-    unusually long. `evicted`: why it was last evicted, or ""."""
+    """A mount that has a session, or was evicted within the last day.
+
+    - `locks`: the locks that its programs hold.
+    - `directories`: its exclusive directory leases.
+    - `recalls`, `fences`: how many such leases were recalled from it, and how many were taken by eviction.
+    - `untold`: its unflushed changes, as it last reported.
+    - `lost`: files whose write-back failed or conflicted without any program being notified.
+    - `blocking_s`: how long others have been waiting for it, if that is unusually long.
+    - `evicted`: why it was last evicted, or "".
+    """
 
     name: str
     connected: bool
@@ -26,7 +31,7 @@ class MountBody(msgspec.Struct, frozen=True):
 
 
 class MountsBody(msgspec.Struct, frozen=True):
-    """`count`: of all, also where only some are told."""
+    """The list of mounts. `count` includes those that the limit left out."""
 
     count: int
     mounts: list[MountBody]

@@ -1,4 +1,4 @@
-"""What namenodes of a group say to one another before they share a log (namenode/group/forming.py): JSON."""
+"""JSON messages with which namenodes form a group, before they share a log (namenode/group/forming.py)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ State = Literal["empty", "used", "member"]
 
 
 class PeerBody(msgspec.Struct, frozen=True):
-    """A member of a group. `folder`: the random id of its data directory; empty where it is not known yet."""
+    """A member of a group. `folder` is the random id of its data directory, or empty if not known yet."""
 
     id: MemberNumber
     url: Annotated[str, Meta(max_length=2048)]
@@ -26,8 +26,10 @@ Peers = Annotated[list[PeerBody], Meta(min_length=1, max_length=PEERS_MAX)]
 
 
 class PresenceBody(msgspec.Struct, frozen=True):
-    """Who answers, and what its directory has: `empty`: nothing; `used`: the metadata of a single namenode; `member`:
-    it is in a group. `peers`: whom it was told of."""
+    """Namenode to namenode: the sender's identity, its configured `peers`, and the state of its data directory.
+
+    `state` is `empty`, `used` (it has a single namenode's metadata) or `member` (it belongs to a group).
+    """
 
     id: MemberNumber
     folder: FolderId
@@ -36,10 +38,12 @@ class PresenceBody(msgspec.Struct, frozen=True):
 
 
 class InvitationBody(msgspec.Struct, frozen=True):
-    """To the directory with the id `folder`. `founders`: with whom the group has begun, where this one is one of them;
-    who comes later learns from the others who there is. Those without a folder are to be added as they come. `root`:
-    the text of the cluster's key, where no secret of an operator's is in its place. `given_up`: members of before that
-    may not have heard it."""
+    """Namenode to namenode: an invitation into a group, for the data directory with the id `folder`.
+
+    `founders` lists the initial members if the recipient is one; those without a `folder` are added as they appear. A
+    later member learns the membership from the others. `root` is the cluster's key, unless an operator's secret
+    replaces it. `given_up` lists former members that may not know of their removal.
+    """
 
     folder: FolderId
     founders: Annotated[list[PeerBody], Meta(max_length=PEERS_MAX)] = []

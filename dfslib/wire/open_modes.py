@@ -32,14 +32,17 @@ OpenModes = Annotated[list[OpenMode], msgspec.Meta(max_length=len(OpenMode))]
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True, tag=24):
-    """A push: process the closes of this file that have already happened, then send `Probed` with this number."""
+    """Namenode to mount, pushed: process the pending closes of this file, then send `Probed` with this number."""
 
     number: int
     ino: InodeId
 
 
 class Probed(msgspec.Struct, frozen=True, array_like=True, tag=48):
-    """-> Done. The mount has released the locks of closed descriptors, and still has the file open in these modes."""
+    """Mount to namenode: the reply to `Probe`. Returns `Done`.
+
+    The mount has released the locks of closed descriptors, and still has the file open in these modes.
+    """
 
     number: int
     modes: OpenModes

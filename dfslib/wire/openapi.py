@@ -1,4 +1,4 @@
-"""The interface of `api` as a document of OpenAPI 3.1 (https://spec.openapis.org/oas/v3.1.1.html)."""
+"""Generates the OpenAPI 3.1 document from the table in api.py (https://spec.openapis.org/oas/v3.1.1.html)."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def document() -> dict[str, Any]:
         "info": {
             "title": "DFS",
             "version": VERSION,
-            "description": "The namenode. A file's bytes are at a datanode, to which it redirects. "
-            f"Errors have the codes of docs/http-api.md, with the statuses {', '.join(sorted(errors))}.",
+            "description": "The HTTP API of the namenode. Downloads are redirected to datanodes. "
+            f"An error has a JSON body with a code, and one of the statuses {', '.join(sorted(errors))}.",
         },
         "servers": [{"url": "./"}],
         "paths": paths,
@@ -49,7 +49,7 @@ def document() -> dict[str, Any]:
 
 
 def _operation(same: Sequence[Endpoint]) -> dict[str, Any]:
-    """Of the endpoints that share an address and a method, which `op` tells apart."""
+    """Return one OpenAPI operation for the endpoints that share a path and method and differ in `op`."""
     first = same[0]
     names = dict.fromkeys(name for endpoint in same for name in endpoint.parameters)
     parameters = [_parameter(name, [one.op for one in same if one.op and name in one.parameters]) for name in names]
@@ -60,20 +60,20 @@ def _operation(same: Sequence[Endpoint]) -> dict[str, Any]:
         about = "the path from the root, such as `folder/my file.txt`; in a URL, each name is percent-encoded"
         schema = {"type": "string", "examples": ["folder/file.txt"]}
         parameters.insert(0, {"name": "path", "in": "path", "required": True, "description": about, "schema": schema})
-    told = {
-        "summary": first.about if not first.op else "Change something",
+    operation = {
+        "summary": first.about if not first.op else "Run the operation that `op` selects",
         "operationId": f"{first.method.lower()}{first.path.replace('/{path}', '').replace('/', '_')}",
         "tags": ["cluster" if first.path.startswith("/cluster") else "files" if "{path}" in first.path else "server"],
         "parameters": parameters,
         "responses": _answers(same),
     }
     if first.who is not Who.OPEN:
-        told["security"] = [{"token": []}, {}]  # {}: an open cluster needs none
+        operation["security"] = [{"token": []}, {}]  # {}: an open cluster needs none
     if first.op:
-        told["description"] = "\n".join(f"- `{endpoint.op}`: {endpoint.about}" for endpoint in same)
+        operation["description"] = "\n".join(f"- `{endpoint.op}`: {endpoint.about}" for endpoint in same)
     if (body := next((endpoint.body for endpoint in same if endpoint.body), None)) is not None:
-        told["requestBody"] = {"content": _sent(body), "required": all(endpoint.body for endpoint in same)}
-    return told
+        operation["requestBody"] = {"content": _sent(body), "required": all(endpoint.body for endpoint in same)}
+    return operation
 
 
 def _sent(body: msgspec.Struct | str) -> dict[str, Any]:
@@ -95,10 +95,10 @@ def _answers(same: Sequence[Endpoint]) -> dict[str, Any]:
     for endpoint in same:
         for status in endpoint.statuses:
             answers.setdefault(str(status), _answer(LocationBody if status == 307 else endpoint.answer))
-    return {**answers, "default": _answer(ErrorBody, "what went wrong")}
+    return {**answers, "default": _answer(ErrorBody, "an error")}
 
 
-def _answer(kind: type | str | None, about: str = "done") -> dict[str, Any]:
+def _answer(kind: type | str | None, about: str = "success") -> dict[str, Any]:
     if kind is None:
         return {"description": about}
     if isinstance(kind, str):

@@ -1,4 +1,4 @@
-"""The `X-DFS-Origin` header: for whom a block's bytes were written."""
+"""The `X-DFS-Origin` header, which records the files and offsets that a block was written for."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[Origin]).decode
 
 
 def origin_path(ino: InodeId) -> bytes:
-    """The path of an origin that knows its file only by number: a mount's, where files may have any names."""
+    """Return a placeholder path for a file known only by inode number, as on a mount."""
     return b"inode-%d" % ino
 
 
@@ -27,7 +27,7 @@ def encode_origins(origins: Sequence[Origin]) -> str:
 
 
 def parse_origins(text: str | None) -> list[Origin]:
-    """The header's origins; none where it is missing. Raises InvalidArgument."""
+    """Decode the header, or return no origins if it is missing. Raises InvalidArgument."""
     if text is None:
         return []
     if len(text) > routes.MAX_ORIGIN_BYTES * 4 // 3 + 4:

@@ -1,6 +1,6 @@
-"""Paths in URLs: names are any bytes but '/' and NUL, percent-encoded byte by byte (RFC 3986, 2.1).
+"""Paths in URLs. A name is any bytes except '/' and NUL, percent-encoded byte by byte (RFC 3986, 2.1).
 
-Text stands for bytes as Python's file functions have it (`os.fsencode`, surrogateescape).
+Strings represent bytes as in Python's file functions (`os.fsencode`, surrogateescape).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dfslib.errors import InvalidArgument, NameTooLong
 from dfslib.model import NAME_MAX, PATH_MAX
 
 _SAFE = "/!$'()*,:@~"
-"""Left as they are, for readable URLs. Not '+', '&', '=', ';' : these mean something in a query."""
+"""Characters left unescaped for readable URLs. '+', '&', '=' and ';' are escaped, since queries give them meaning."""
 
 
 def encode_path(path: bytes) -> str:
@@ -25,7 +25,7 @@ def encode_name(name: bytes) -> str:
 
 
 def decode_component(text: str) -> bytes:
-    """Undo percent-encoding. Raises InvalidArgument where '%' is not followed by two digits."""
+    """Undo percent-encoding. Raises InvalidArgument if a '%' is not followed by two hexadecimal digits."""
     if "%" not in text and text.isascii():
         return text.encode()
     for part in text.split("%")[1:]:
@@ -35,18 +35,18 @@ def decode_component(text: str) -> bytes:
 
 
 def _unquote(text: str) -> bytes:
-    """Percent-decoded bytes; those that came raw, as surrogates in a server's text, stand for themselves."""
+    """Percent-decode text. Surrogates, which stand for raw non-UTF-8 bytes in the URL, become those bytes."""
     try:
         return unquote_to_bytes(text.encode("utf-8", "surrogateescape"))
     except UnicodeEncodeError:
-        raise InvalidArgument("not the text of a URL") from None
+        raise InvalidArgument("the URL contains invalid Unicode") from None
 
 
 def split_path(encoded: str) -> tuple[list[bytes], bool]:
-    """The names of a percent-encoded path, and whether it ends in a slash, '.' or '..' (and so must be a directory).
+    """Return the components of a percent-encoded path, and whether it must be a directory (ends in '/', '.' or '..').
 
-    '.' and empty components are dropped; '..' is kept, for whoever resolves the path. Raises
-    InvalidArgument for NUL or an encoded slash in a name, NameTooLong past NAME_MAX or PATH_MAX.
+    '.' and empty components are dropped, and '..' is kept. Raises InvalidArgument for NUL or an encoded slash in a
+    name, and NameTooLong beyond NAME_MAX or PATH_MAX.
     """
     names: list[bytes] = []
     total = 0
@@ -55,7 +55,7 @@ def split_path(encoded: str) -> tuple[list[bytes], bool]:
         name = decode_component(part)
         total += len(name) + 1
         if total > PATH_MAX:
-            raise NameTooLong(f"a path has at most {PATH_MAX} bytes", display(encoded[:64]) + "…")
+            raise NameTooLong(f"a path must not exceed {PATH_MAX} bytes", display(encoded[:64]) + "…")
         if name in (b"", b"."):
             continue
         check_name(name)
@@ -66,20 +66,20 @@ def split_path(encoded: str) -> tuple[list[bytes], bool]:
 def check_name(name: bytes) -> None:
     """Raise InvalidArgument or NameTooLong unless `name` can be a directory entry."""
     if not name or b"/" in name or b"\0" in name:
-        raise InvalidArgument("a name has at least one byte, and neither '/' nor NUL", os.fsdecode(name))
+        raise InvalidArgument("a name must not be empty or contain '/' or NUL", os.fsdecode(name))
     if len(name) > NAME_MAX:
-        raise NameTooLong(f"a name has at most {NAME_MAX} bytes", os.fsdecode(name))
+        raise NameTooLong(f"a name must not exceed {NAME_MAX} bytes", os.fsdecode(name))
 
 
 def display(encoded: str) -> str:
-    """A percent-encoded path as a person reads it, for messages."""
+    """Decode a percent-encoded path for use in messages."""
     if "%" not in encoded and encoded.isascii():
         return encoded
     return _unquote(encoded).decode("utf-8", "surrogateescape")
 
 
 def parse_query(raw: str) -> dict[str, bytes]:
-    """The parameters of a query. Raises InvalidArgument where one is repeated or malformed."""
+    """Parse a query string. Raises InvalidArgument if a parameter is repeated or malformed."""
     values: dict[str, bytes] = {}
     for part in raw.split("&") if raw else ():
         key, _, value = part.partition("=")

@@ -1,8 +1,8 @@
-"""How far a copy of the namenode's metadata leads, as one word: in a header, in messages, in a file's name.
+"""A position identifies a metadata commit with one string, for headers, messages and file names.
 
-    EPOCH-NUMBER-RUN-CHAIN      6 and 20 digits, 16 and 32 hexadecimal digits
+    EPOCH-NUMBER-RUN-CHAIN      6 and 20 decimal digits, 16 and 32 hexadecimal digits
 
-Of one epoch, the word that sorts later was written later. What the parts mean is the namenode's (metadata/history.py).
+Within an epoch, positions sort in commit order. The namenode's metadata/history.py interprets the parts.
 """
 
 from __future__ import annotations
@@ -16,8 +16,7 @@ _FORM: Final = re.compile(r"(\d{6})-(\d{20})-([0-9a-f]{16})-([0-9a-f]{32})", re.
 
 
 class Position(NamedTuple):
-    """A commit of the metadata: the epoch that it is of, its number, the run that made it, and the hash of it and of
-    all before it."""
+    """A metadata commit: its epoch, its number, its timeline id (`run`), and the hash chain up to it."""
 
     epoch: int
     number: int
@@ -29,8 +28,8 @@ class Position(NamedTuple):
 
 
 def parse_position(text: str) -> Position:
-    """Raises InvalidArgument."""
+    """Parse a position. Raises InvalidArgument."""
     match = _FORM.fullmatch(text)
     if match is None:
-        raise InvalidArgument(f"{text[:100]!r} is no position of the metadata")
+        raise InvalidArgument(f"{text[:100]!r} is not a valid metadata position")
     return Position(int(match[1]), int(match[2]), bytes.fromhex(match[3]), bytes.fromhex(match[4]))

@@ -1,6 +1,6 @@
-"""What a datanode is asked before the copies of others are deleted: `GET /proofs?nonce=...&reads=...`.
+"""`GET /proofs?nonce=...&reads=...`: a datanode proves that it holds ranges of blocks (security/proofs.py).
 
-It proves (security/proofs.py) that it has each of these ranges of blocks.
+The namenode requests this before it deletes other replicas of those blocks.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from dfslib.wire.reads import READS, BlockRange, encode_ranges, parse_ranges
 from dfslib.wire.routes import PROOFS
 
 RANGES_MAX: Final = 100
-"""In one request: a second of an old disk's time."""
+"""The most ranges in one request, which take an old disk about a second."""
 RANGE_BYTES: Final = 64 << 10
 _NONCE: Final = re.compile(rb"[0-9a-f]{%d}" % (2 * NONCE_BYTES))
 
 
 class ProofsBody(msgspec.Struct, frozen=True):
-    """For each range in order; empty where it is not there, or is bad."""
+    """Datanode to namenode: one proof per range, in order; empty if the range is missing or damaged."""
 
     proofs: list[Annotated[str, Meta(pattern=r"\A([0-9a-f]{32})?\Z")]]
 
@@ -36,17 +36,19 @@ class Wanted(NamedTuple):
 
 
 def proofs_url(nonce: bytes, ranges: Sequence[BlockRange]) -> str:
-    """Path and query."""
+    """Return the path and query of a request for proofs."""
     return f"{PROOFS}?nonce={nonce.hex()}&{READS}={encode_ranges(ranges)}"
 
 
 def parse_wanted(query: str) -> Wanted:
-    """Raises InvalidArgument."""
+    """Parse the query of a request for proofs. Raises InvalidArgument."""
     values = parse_query(query)
     nonce = values.pop("nonce", b"")
     ranges = parse_ranges(values.pop(READS, b""))
     if values or not _NONCE.fullmatch(nonce):
-        raise InvalidArgument(f"the parameters are `nonce`, of {NONCE_BYTES} bytes, and `{READS}`")
+        raise InvalidArgument(
+            f"expected only the parameters `nonce` ({NONCE_BYTES} bytes in hexadecimal) and `{READS}`"
+        )
     if len(ranges) > RANGES_MAX or any(one.size > RANGE_BYTES for one in ranges):
-        raise InvalidArgument(f"{RANGES_MAX} ranges of {RANGE_BYTES} bytes at most")
+        raise InvalidArgument(f"a request may have at most {RANGES_MAX} ranges of {RANGE_BYTES} bytes each")
     return Wanted(bytes.fromhex(nonce.decode()), ranges)

@@ -1,4 +1,4 @@
-"""What a namenode tells a mount unasked, in order with its answers (session.py)."""
+"""The messages that the namenode pushes to a mount, in order with its replies (session.py)."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from dfslib.model import InodeId, NodeId
 
 
 class Node(msgspec.Struct, frozen=True, array_like=True):
-    """A datanode that can be read from: where clients reach it. `reading`: the pass that is to be shown there, for all
-    blocks; a mount that is bound to a directory has none. `drained`: it is to be taken away, and a mount of its host
-    leaves its disk alone."""
+    """A readable datanode and its URL for clients.
+
+    `reading` is the access token for all of its blocks; a path-scoped mount gets none. If `drained`, the datanode is
+    about to be removed, and a mount on its host must not use its disk directly.
+    """
 
     id: NodeId
     public_url: str
@@ -19,8 +21,11 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Invalidate(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Others changed what this session has cached: `attributes` of inodes, their `contents` (and attributes), and
-    `names` (parent, name). It has the inodes' attributes and the names cached no more."""
+    """Namenode to mount: others have changed data that this session caches.
+
+    It lists inodes whose `attributes` changed, inodes whose `contents` (and attributes) changed, and `names` as
+    (parent, name). The namenode no longer counts those attributes and names as cached.
+    """
 
     attributes: list[InodeId]
     contents: list[InodeId]
@@ -28,17 +33,23 @@ class Invalidate(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Nodes(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The datanodes that can be read from have changed to these, or their room has. `reserve`: bytes that the mount
-    may take from programs before datanodes have them; None where nobody knows."""
+    """Namenode to mount: the readable datanodes or their free space have changed.
+
+    `reserve` is the space grant: the bytes that the mount may accept from programs before datanodes have stored them.
+    It is None if unknown.
+    """
 
     nodes: list[Node]
     reserve: int | None = None
 
 
 class Recall(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Somebody is about to change these files, or where these names lead.
-    `number`: for `GaveBack`; 0 where none is waited for. `directories`: to be given back with all that was done
-    there; with a `number`, to be forgotten, since they are going to be another mount's."""
+    """Namenode to mount: release the read leases on these files and names, which another client is about to change.
+
+    The mount confirms with `GaveBack` and this `number`; 0 means that no confirmation is awaited. `directories` are
+    exclusive leases to flush and release. With a `number`, the mount must also drop them from its cache, because
+    another mount will get them.
+    """
 
     number: int
     files: list[InodeId]
@@ -47,7 +58,9 @@ class Recall(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Waiting(msgspec.Struct, frozen=True, array_like=True, tag=16):
-    """A request of this session waits for a directory that the mount named `holder` has not returned. Repeated twice a
-    second for as long as that lasts; the time does not count against the mount's timeout."""
+    """Namenode to mount: a request of this session is waiting for the mount `holder` to release a directory.
+
+    It is repeated twice a second during the wait, which does not count against the mount's timeout.
+    """
 
     holder: str

@@ -1,4 +1,4 @@
-"""The `Range` request header (RFC 9110, 14.2), in bytes."""
+"""Parses the `Range` request header for byte ranges (RFC 9110, 14.2)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from dfslib.errors import RangeNotSatisfiable
 
 RANGES_MAX: Final = 100
-"""In one request; a client that wants more pieces of a file wants all of it, or means harm (14.2)."""
+"""The most ranges in one request. A client that requests more is broken or hostile, and gets the whole file (14.2)."""
 _SPEC: Final = re.compile(r"(\d*)\s*-\s*(\d*)", re.ASCII)
 _LAST: Final = re.compile(r"-\s*0*[1-9]\d*", re.ASCII)
 _ENDLESS: Final = 1 << 64
@@ -18,36 +18,36 @@ _DIGITS_MAX: Final = 19
 
 
 class ByteRange(NamedTuple):
-    """Bytes [start, end) of a body: at least one."""
+    """A non-empty range [start, end) of a body."""
 
     start: int
     end: int
 
 
 def parse_ranges(header: str | None, size: int) -> list[ByteRange] | None:
-    """The ranges of a body of `size` bytes that are asked for, or None where the whole is meant.
+    """Return the requested ranges of a body of `size` bytes, or None to send the whole body.
 
-    They come in the order asked for, without those that lie outside; where some overlap they are sorted and joined, so
-    that no byte is sent twice. Other units are ignored, and so are more than RANGES_MAX ranges. Raises
-    RangeNotSatisfiable where none lies inside, and for one that makes no sense.
+    Ranges keep their order, and those outside the body are dropped. If any overlap, they are sorted and merged so that
+    no byte is sent twice. The header is ignored if it has another unit or more than RANGES_MAX ranges. Raises
+    RangeNotSatisfiable if a range is malformed or none is inside the body.
     """
     unit, _, specs = (header or "").partition("=")
     if unit.strip().lower() != "bytes":
         return None
     parts = [part.strip() for part in specs.split(",")]
-    asked = [part for part in parts if part] or [""]  # empty elements of a list mean nothing (5.6.1)
+    asked = [part for part in parts if part] or [""]  # empty list elements are ignored (5.6.1)
     if len(asked) > RANGES_MAX:
         return None
     found = [one for one in (_parse_spec(part, size) for part in asked) if one is not None]
     if not found:
         if size == 0 and any(_LAST.fullmatch(part) for part in asked):
-            return None  # the last bytes of nothing are all of it, and no Content-Range could say so
-        raise RangeNotSatisfiable(f"{header!r:.200} is outside of {size} bytes")
+            return None  # a suffix of an empty body is the whole body, which Content-Range cannot express
+        raise RangeNotSatisfiable(f"the range {header!r:.200} is outside the file's {size} bytes")
     return _joined(found)
 
 
 def _parse_spec(spec: str, size: int) -> ByteRange | None:
-    """None where it lies outside of the body."""
+    """Parse one range. Return None if it is outside the body."""
     match = _SPEC.fullmatch(spec)
     if not match or not (match[1] or match[2]):
         raise RangeNotSatisfiable(f"{spec!r:.200} is not a range of bytes")
@@ -63,7 +63,7 @@ def _parse_spec(spec: str, size: int) -> ByteRange | None:
 
 
 def _number(digits: str) -> int:
-    """However many they are: numbers that long are past every end alike."""
+    """Parse a number of any length, clamping one that is past the end of any file."""
     digits = digits.lstrip("0")
     return int(digits or "0") if len(digits) <= _DIGITS_MAX else _ENDLESS
 

@@ -1,7 +1,7 @@
-"""Several short ranges of blocks with one request to a datanode: `GET /blocks?reads=...`, and its answer.
+"""`GET /blocks?reads=...`: reads several short ranges of blocks from a datanode in one request.
 
-The answer has, for each range in order, how many bytes there are of it (32 bits, little-endian; fewer than asked for
-only where the block ends), and then the bytes of all of them.
+The response starts with the length of each range (32 bits, little-endian; shorter than requested only at the end of a
+block), followed by the data of all ranges in order.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from dfslib.wire.routes import BLOCKS
 
 READS: Final = "reads"
 READS_MAX: Final = 32
-"""Ranges in one request."""
+"""The most ranges in one request."""
 READ_BYTES_MAX: Final = 256 << 10
-"""Of all of them together."""
+"""The most bytes in all ranges together."""
 _LENGTH_BYTES: Final = 4
 _RANGE: Final = re.compile(rb"([0-9a-f]{16}):(\d{1,10})-(\d{1,10})")
 
@@ -37,7 +37,7 @@ class BlockRange(NamedTuple):
 
 
 def reads_url(ranges: Sequence[BlockRange]) -> str:
-    """Path and query."""
+    """Return the path and query of a request for these ranges."""
     return f"{BLOCKS}?{READS}={encode_ranges(ranges)}"
 
 
@@ -46,48 +46,50 @@ def encode_ranges(ranges: Sequence[BlockRange]) -> str:
 
 
 def parse_ranges(text: bytes) -> list[BlockRange]:
-    """Raises InvalidArgument."""
+    """Parse a comma-separated list of ID:START-END. Raises InvalidArgument."""
     ranges: list[BlockRange] = []
     for part in text.split(b","):
         match = _RANGE.fullmatch(part)
         if match is None or int(match[2]) >= int(match[3]):
-            raise InvalidArgument(f"{part.decode('utf-8', 'replace')!r} is not ID:START-END, END behind the last byte")
+            raise InvalidArgument(f"{part.decode('utf-8', 'replace')!r} is not ID:START-END with START less than END")
         ranges.append(BlockRange(BlockId(int(match[1], 16)), int(match[2]), int(match[3])))
     return ranges
 
 
 def parse_reads(text: bytes) -> list[BlockRange]:
-    """What `reads` asks for. Raises InvalidArgument."""
+    """Parse the `reads` parameter and check its limits. Raises InvalidArgument."""
     ranges = parse_ranges(text)
     if len(ranges) > READS_MAX:
-        raise InvalidArgument(f"{len(ranges)} ranges are more than {READS_MAX}")
+        raise InvalidArgument(f"a request may have at most {READS_MAX} ranges, not {len(ranges)}")
     if sum(one.size for one in ranges) > READ_BYTES_MAX:
-        raise InvalidArgument(f"at most {READ_BYTES_MAX} bytes are read with one request")
+        raise InvalidArgument(f"a request may read at most {READ_BYTES_MAX} bytes")
     return ranges
 
 
 def answer_bytes(asked: int, ranges: int) -> int:
-    """The most that an answer with so many ranges and bytes has."""
+    """Return the largest size of a response for `asked` bytes in this many ranges."""
     return asked + _LENGTH_BYTES * ranges
 
 
 def encode_answer(found: Sequence[bytes]) -> list[bytes]:
-    """The answer, in pieces."""
+    """Return the response body as a list of buffers."""
     return [struct.pack(f"<{len(found)}I", *map(len, found)), *found]
 
 
 def split_answer(body: bytearray, ranges: Sequence[BlockRange]) -> list[bytearray]:
-    """The bytes of each range, each in memory of its own: one may be kept longer than the others. Raises InputOutput
-    where it is no answer to them."""
+    """Split a response into the data of each range. Raises InputOutput if it does not match the request.
+
+    Each range gets its own buffer, because some may be cached longer than others.
+    """
     at = _LENGTH_BYTES * len(ranges)
     if len(body) < at:
-        raise InputOutput(f"{len(body)} bytes are no answer to {len(ranges)} reads")
+        raise InputOutput(f"the datanode's response of {len(body)} bytes is too short for {len(ranges)} reads")
     found: list[bytearray] = []
     for asked, length in zip(ranges, struct.unpack_from(f"<{len(ranges)}I", body), strict=True):
         if length > asked.size:
-            raise InputOutput(f"{length} bytes came for a read of {asked.size}")
+            raise InputOutput(f"the datanode sent {length} bytes for a read of {asked.size}")
         found.append(body[at : at + length])
         at += length
     if at != len(body):
-        raise InputOutput(f"{len(body)} bytes came, and {at} were announced")
+        raise InputOutput(f"the datanode sent {len(body)} bytes but announced {at}")
     return found

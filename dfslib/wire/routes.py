@@ -1,4 +1,4 @@
-"""Paths, parameters and headers of the HTTP interface, each written once."""
+"""The paths, parameters and headers of the HTTP interfaces, and functions that build URLs from them."""
 
 from __future__ import annotations
 
@@ -10,23 +10,24 @@ from dfslib.model import BlockId, InodeId, format_block
 from dfslib.wire.paths import encode_name, encode_path
 
 PROTOCOL_VERSION: Final = 1
-"""Of the public HTTP API: raised when an older client could no longer work. Servers and mounts have a version of their
-own (version.py)."""
+"""The version of the public HTTP API, raised only if older clients would break. The protocol of servers and mounts has
+its own version (version.py).
+"""
 
 SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
-"""They change nothing, and may be repeated (RFC 9110, 9.2.1)."""
+"""Methods that change nothing and may be repeated (RFC 9110, 9.2.1)."""
 
 # Namenode
 FS: Final = "/fs"
 SESSION: Final = "/session"
 BROWSE: Final = "/browse"
-"""Directories as plain HTML."""
+"""Directory listings as plain HTML."""
 DOCS: Final = "/docs"
 OPENAPI: Final = "/openapi.json"
 EVENTS: Final = "/events"
-"""Changes as they are made."""
+"""The stream of change events."""
 BATCH: Final = "/batch"
-"""Many files with one request, as one archive."""
+"""Downloads many files as one archive."""
 TREE: Final = "/tree"
 """Listings and changes of many entries per request (trees.py)."""
 RANGES: Final = "/ranges"
@@ -34,7 +35,7 @@ RANGES: Final = "/ranges"
 LOGIN: Final = "/login"
 LOGOUT: Final = "/logout"
 PAGE: Final = "/page"
-"""The parts of the page at `/`."""
+"""The assets of the web page at `/`."""
 CLUSTER: Final = "/cluster"
 CLUSTER_ACTIVITY: Final = "/cluster/activity"
 CLUSTER_TRAFFIC: Final = "/cluster/traffic"
@@ -48,14 +49,14 @@ CLUSTER_JOIN: Final = "/cluster/join"
 CLUSTER_HEARTBEAT: Final = "/cluster/heartbeat"
 CLUSTER_REPORT: Final = "/cluster/report"
 CLUSTER_EXPORT: Final = "/cluster/export"
-"""Where an exporter says that it is there."""
+"""Receives the heartbeats of exporters."""
 CLUSTER_EXPORT_LINE: Final = "/cluster/export/line"
-"""Where one that nobody reaches calls back (exporters.py)."""
+"""Accepts the connections of a relayed exporter (exporters.py)."""
 CLUSTER_EVICT: Final = "/cluster/evict"
 CLUSTER_DRAIN: Final = "/cluster/drain"
 CLUSTER_FORGET: Final = "/cluster/forget"
 CLUSTER_NODES: Final = "/cluster/nodes"
-"""Datanodes, those that wait to be let in, and those that are kept out."""
+"""Lists datanodes, including those awaiting approval and revoked ones."""
 CLUSTER_APPROVE: Final = "/cluster/approve"
 CLUSTER_REVOKE: Final = "/cluster/revoke"
 CLUSTER_NAMENODES: Final = "/cluster/namenodes"
@@ -72,56 +73,57 @@ CLUSTER_LAYOUT: Final = "/cluster/layout"
 CLUSTER_LAYOUTS: Final = "/cluster/layouts"
 CLUSTER_LOCATE: Final = "/cluster/locate"
 CLUSTER_COPIES: Final = "/cluster/copies"
-"""Where each copy of a file's blocks is, for clients that check them."""
+"""Locates every replica of a file's blocks, for clients that verify them."""
 CLUSTER_ENTRIES: Final = "/cluster/entries"
 TOKENS: Final = "/cluster/tokens"
 GROUP_PRESENCE: Final = "/group/presence"
-"""Namenodes that are going to be a group; from then on they say the rest below these."""
+"""Namenodes use this and the next route to form a group, and the other `/group` routes afterwards."""
 GROUP_INVITATION: Final = "/group/invitation"
 GROUP_MESSAGES: Final = "/group/messages"
 GROUP_SNAPSHOT: Final = "/group/snapshot"
 GROUP_PARTING: Final = "/group/parting"
-"""Where a member hears that the group has gone on without it."""
+"""Notifies a member that the group has moved on without it."""
 # Datanode
 FILES: Final = "/files"
 DOWNLOAD: Final = "download"
-"""Parameter of FILES: a browser saves the file and does not show it."""
+"""Parameter of FILES: make browsers save the file instead of displaying it."""
 FOUND_AT: Final = "at"
-"""Parameter of FILES: the path that led to the file. It is base64url without padding: percent-encoded, the longest one
-would be more than clients take in a header."""
+"""Parameter of FILES: the path that was resolved to the file, in base64url without padding. Percent-encoded, the
+longest path would exceed the header limits of clients.
+"""
 MTIME_NS: Final = "mtime_ns"
-"""Parameter of FILES: the file's time when it was found. That may be set without a new version."""
+"""Parameter of FILES: the file's mtime when its path was resolved. The mtime can change without a new version."""
 BLOCKS: Final = "/blocks"
 TREES: Final = "/trees"
-"""Directories with all that is below them, as one archive."""
+"""Downloads a directory recursively as one archive."""
 SYNC: Final = "/sync"
-"""Make every block that was acknowledged durable."""
+"""Makes every acknowledged block durable."""
 PROOFS: Final = "/proofs"
-"""Whether blocks are there."""
+"""Proves that blocks are stored (proofs.py)."""
 METADATA: Final = "/metadata"
-"""Copies of the namenode's metadata, as files with names."""
+"""The files of the metadata archive."""
 LOG: Final = "/log"
-"""The namenode's latest commits, as it makes them (wire/log.py)."""
+"""The standby log of the namenode's latest commits (wire/log.py)."""
 # Exporter
 EXPORTS: Final = "/exports"
-"""What a machine has on its own disk (exports.py). The namenode passes on there what clients cannot ask themselves."""
+"""The files of an exporter (exports.py). The namenode relays this route if clients cannot reach the exporter."""
 ASK: Final = "ask"
-"""Parameter of EXPORTS: an operation, base64url of msgpack."""
+"""Parameter of EXPORTS: an operation, as base64url of msgpack."""
 ARCHIVE: Final = "archive"
-"""Parameter of EXPORTS: a directory, whose path ends in a slash then, with all that is in it."""
+"""Parameter of EXPORTS: download a directory, whose path must end in a slash, as an archive."""
 REQUEST: Final = "request"
-"""Parameter of EXPORTS: a change's name (exports.py)."""
+"""Parameter of EXPORTS: the request id of a change (exports.py)."""
 CLIENT: Final = "client"
 HOLDS: Final = "holds"
-"""Parameters of EXPORTS: whose locks they are, and whether he has any (exports.py)."""
+"""Parameters of EXPORTS: the client's identity for locks, and whether it holds any (exports.py)."""
 USER: Final = "user"
-"""Parameter of EXPORTS: for whom modes hold; user and groups by number, with commas between them."""
+"""Parameter of EXPORTS: the uid and group ids for permission checks, separated by commas."""
 # Both
 HEALTHZ: Final = "/healthz"
 ROOM: Final = "room"
-"""Parameter of `/healthz` at a namenode that follows: asks for `HEADER_ROOM`."""
+"""Parameter of HEALTHZ on a follower namenode: requests `HEADER_ROOM`."""
 READY: Final = "ready"
-"""Parameter of HEALTHZ: whether an orchestrator may send others here and go on with the next process."""
+"""Parameter of HEALTHZ: check readiness, meaning that an orchestrator may route traffic here and continue a rollout."""
 METRICS: Final = "/metrics"
 BROWSER_ALIASES: Final = {path: f"{LOGIN}{path}" for path in (BATCH, METRICS)}
 """Second addresses on the namenode for routes that datanodes have too, and that therefore get no login cookie."""
@@ -143,29 +145,29 @@ HEADER_TARGET: Final = "X-DFS-Target"
 """A symbolic link's target, percent-encoded."""
 HEADER_RDEV: Final = "X-DFS-Rdev"
 HEADER_CRC32C: Final = "X-DFS-CRC32C"
-"""Of a whole block, 8 hexadecimal digits. In a PUT: refuse the block unless it matches."""
+"""A whole block's checksum, as 8 hexadecimal digits. A PUT is refused unless it matches."""
 HEADER_ORIGIN: Final = "X-DFS-Origin"
-"""For whom a block is written: base64url of msgpack, a list of model.Origin."""
+"""The files that a block is written for: a list of `model.Origin`, as base64url of msgpack."""
 HEADER_CACHED: Final = "X-DFS-Cached"
-"""In the PUT of a block, `true`: readers will be sent here first, keep it in memory where that is possible."""
+"""`true` in the PUT of a block: readers will come here first, so keep it in the page cache if possible."""
 HEADER_GRANT: Final = "X-DFS-Grant"
-"""In the PUT of a block: send it to these datanodes, base64url of msgpack, a session.Grant."""
+"""In the PUT of a block: the datanodes to store it on, as base64url of a msgpack `session.Grant`."""
 HEADER_SYNC: Final = "X-DFS-Sync"
-"""In the PUT of a block, `false`: answer once it is in memory; it goes to the disk soon, or at `POST /sync`."""
+"""`false` in the PUT of a block: respond once it is in memory. It reaches the disk soon, or at `POST /sync`."""
 HEADER_POSITION: Final = "X-DFS-Position"
-"""In the PUT of a copy of metadata: how far it leads (positions.py)."""
+"""In the PUT of a metadata archive file: the position of its last commit (positions.py)."""
 HEADER_BACKUP: Final = "X-DFS-Backup"
-"""With a backup: what it is, the JSON of a messages.BackupBody."""
+"""Sent with a backup: its description, a `messages.BackupBody` as JSON."""
 HEADER_DIGEST: Final = "Repr-Digest"
-"""With a backup: `sha-256=:BASE64:` (RFC 9530)."""
+"""Sent with a backup: `sha-256=:BASE64:` (RFC 9530)."""
 HEADER_OWNERS_DROPPED: Final = "X-DFS-Owners-Dropped"
 """In the answer to a batch: how many entries did not get the requested owner or group."""
 HEADER_REQUEST_ID: Final = "X-DFS-Request-Id"
-"""A client's name for a request that changes something; with the same one again, it is done once."""
+"""The client's id for a request that changes something. A retry with the same id is applied only once."""
 HEADER_SERVER: Final = "X-DFS-Server"
-"""In every answer: what the server is, and its version (servers.py)."""
+"""In every response: the server's role and version (servers.py)."""
 HEADER_PASS: Final = "X-DFS-Pass"
-"""To a datanode: a pass (security/access_tokens.py) for what is asked; in URLs the parameter PASS."""
+"""The access token that authorizes a request to a datanode (security/access_tokens.py). URLs carry it in PASS."""
 COUNTED_FOR: Final = "by"
 """In a download's URL: the id of the token for which the datanode counts the bytes. It grants nothing."""
 KEY_CLIENT: Final = "key"
@@ -173,58 +175,61 @@ OTHER_CLIENTS: Final = "other"
 """In place of a token's id: the cluster's key, and all clients that have no counters of their own."""
 PASS: Final = "pass"
 HEADER_SIGNATURE: Final = "X-DFS-Signature"
-"""Between a datanode and its namenode (security/signatures.py); `?` of one that does not know yet for whom to sign."""
+"""Signs a request between a datanode and its namenode (security/signatures.py); `?` requests a challenge first."""
 HEADER_CHALLENGE: Final = "X-DFS-Challenge"
-"""With a refusal: for whom to sign. The life of the process, and of a namenode the name of its root key."""
+"""Sent with a refusal: what a signature must cover. That is the process's id and, for a namenode, its root key's name.
+"""
 HEADER_ERROR: Final = "X-DFS-Error"
-"""An error's code, where the answer may have no body (HEAD)."""
+"""An error's code, for responses that may have no body (HEAD)."""
 HEADER_MESSAGE: Final = "X-DFS-Message"
-"""Beside it: the error's text, percent-encoded, or the beginning of a long one."""
+"""An error's message, percent-encoded and truncated if long."""
 HEADER_PUBLIC: Final = "X-DFS-Public"
 """On a request that a follower relays to the leader: it did not arrive on the follower's join port."""
 HEADER_RELAYED: Final = "X-DFS-Relayed"
-"""On what a namenode passes on to the one that leads: who asks, and by whose word."""
+"""On a request that a follower relays to the leader: the original caller, and the follower that vouches for it."""
 HEADER_ROOM: Final = "X-DFS-Room"
-"""The disk of the namenode takes writes of at least so many bytes."""
+"""In a follower's health response: its disk accepts writes of at least this many bytes."""
 HEADER_LEADER: Final = "X-DFS-Leader"
-"""On what a namenode that does not lead has passed on: where the one is that does; empty where nobody leads."""
+"""On a response relayed by a follower: the leader's URL, or empty if there is no leader."""
 
 MAX_LINE_BYTES: Final = 64 << 10
-"""Longest request line that servers parse: PATH_MAX percent-encoded, twice, with room to say why not."""
+"""The longest request line that servers parse: two percent-encoded PATH_MAX paths, plus slack for a clear error."""
 MAX_HEADER_BYTES: Final = 128 << 10
-"""Longest header: an origin list of MAX_ORIGIN_BYTES in base64."""
+"""The longest header, which must fit an origin list of MAX_ORIGIN_BYTES in base64."""
 MAX_ORIGIN_BYTES: Final = 48 << 10
 ORIGIN_OVERHEAD: Final = 32
-"""Bytes of an origin beside its path, msgpack's framing included."""
+"""The encoded size of an origin without its path, including msgpack's framing."""
 
 
 def fs(path: bytes, route: str = FS) -> str:
-    """`/fs/PATH`, or the same below another route, for an absolute or relative path of the tree."""
+    """Return the URL path `/fs/PATH`, or the same under another `route`, for a path in the tree."""
     return f"{route}/{encode_path(path.lstrip(b'/'))}"
 
 
 def tree(path: bytes, within: bytes = b"") -> str:
-    """A directory on a datanode, as an archive that is named like it. `within`: as in security.access_tokens."""
+    """Return a datanode's URL path for a directory's tar archive. `within` is the client's scope."""
     name = path.rpartition(b"/")[2] or b"files"
     bounds = f"&within={encode_path(within)}" if within else ""
     return f"{TREES}/{encode_name(name)}.tar?path={encode_path(path)}{bounds}"
 
 
 def batch(within: bytes = b"") -> str:
-    """At a datanode."""
+    """Return a datanode's URL path for a batch download. `within` is the client's scope."""
     return f"{BATCH}?within={encode_path(within)}" if within else BATCH
 
 
 def file(ino: InodeId, version: int, name: bytes, path: bytes = b"", mtime_ns: int | None = None) -> str:
-    """A whole file on a datanode. The name is there for people and programs that save by it; `path`: as FOUND_AT."""
+    """Return a datanode's URL path for a whole file. Clients save it under `name`; `path` goes into FOUND_AT."""
     query = [f"{FOUND_AT}={urlsafe_b64encode(path).decode().rstrip('=')}"] if path else []
     query += [] if mtime_ns is None else [f"{MTIME_NS}={mtime_ns}"]
     return f"{FILES}/{ino}/{version}/{encode_name(name)}{'?' if query else ''}{'&'.join(query)}"
 
 
 def export(ino: InodeId, user: bytes = b"", asked: bytes = b"", request: str = "") -> str:
-    """At the exporter. `asked`: an operation of exports.py; without one it answers as a WebSocket. `request`: its
-    name."""
+    """Return an exporter's URL path for the encoded operation `asked`, or for a WebSocket if that is empty.
+
+    `request` is the id of a change.
+    """
     query = [f"{USER}={user.decode('ascii')}"] if user else []
     query += [f"{ASK}={urlsafe_b64encode(asked).decode()}"] if asked else []
     query += [f"{REQUEST}={encode_name(request.encode())}"] if request else []
@@ -232,17 +237,17 @@ def export(ino: InodeId, user: bytes = b"", asked: bytes = b"", request: str = "
 
 
 def exported(ino: InodeId, path: bytes, user: bytes = b"") -> str:
-    """A file of an export. Its name is at the end, for people and programs that save by it."""
+    """Return an exporter's URL path for a file. It ends in the file's name, under which clients save it."""
     return f"{EXPORTS}/{ino}/{encode_path(path)}" + (f"?{USER}={user.decode('ascii')}" if user else "")
 
 
 def signed_headers(headers: Mapping[str, str]) -> str:
-    """What a signature of a request to a datanode covers of these: the body, too, where its checksum is there."""
+    """Return the header values that a signature to a datanode covers. Through the checksum it covers the body too."""
     return " ".join(headers.get(name, "") for name in (HEADER_CRC32C, HEADER_POSITION))
 
 
 def with_pass(address: str, shown: str) -> str:
-    """Who is sent there shows this pass; "": none."""
+    """Return the URL with the access token `shown` added, unless that is ""."""
     return f"{address}{'&' if '?' in address else '?'}{PASS}={shown}" if shown else address
 
 
@@ -251,22 +256,25 @@ def block(block_id: BlockId) -> str:
 
 
 def part(block_id: BlockId, start: int, end: int) -> str:
-    """Bytes [start, end) of a block, as if they were all there is."""
+    """Return the URL path that serves bytes [start, end) of a block as a resource of their own."""
     return f"{block(block_id)}/{start}-{end}"
 
 
 def entries(path: bytes, within: bytes) -> str:
-    """What a directory has, for datanodes. `within`: as in security.access_tokens."""
+    """Return the namenode's URL path at which datanodes list a directory. `within` is the client's scope."""
     return f"{CLUSTER_ENTRIES}?path={encode_path(path)}" + (f"&within={encode_path(within)}" if within else "")
 
 
 def layouts(within: bytes) -> str:
-    """Where the bytes of some files are; `within` as above."""
+    """Return the namenode's URL path for the layouts of several files. `within` is the client's scope."""
     return f"{CLUSTER_LAYOUTS}?within={encode_path(within)}" if within else CLUSTER_LAYOUTS
 
 
 def layout(ino: InodeId, version: int = 0, path: bytes = b"") -> str:
-    """With a `path`: of the file that was found there in this version."""
+    """Return the namenode's URL path for a file's layout. With `path`, the namenode checks that it still applies.
+
+    `version` is the version that was found at that path.
+    """
     return f"{CLUSTER_LAYOUT}/{ino}" + (f"?version={version}&path={encode_path(path)}" if path else "")
 
 

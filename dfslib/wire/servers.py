@@ -1,7 +1,7 @@
-"""Who answers: what servers of DFS say of themselves with each answer, and how others are known.
+"""Identifies the server behind a response, and describes the mismatch if it is not the expected one.
 
-Something that is no namenode answers, too: a datanode, a web server, a namenode under a path that it does not have.
-What it says of a file is not to be believed.
+A client may reach a datanode, a proxy, another web server, or a namenode under a wrong path. Such a response says
+nothing reliable about a file.
 """
 
 from __future__ import annotations
@@ -35,48 +35,50 @@ _PROXY_REFUSALS: Final = {
     413: "a proxy limits the size of request bodies: raise the limit (client_max_body_size in nginx)",
     414: "a proxy limits the length of URLs: raise the limit (large_client_header_buffers in nginx)",
 }
-"""The likely causes of those that no retry cures."""
+"""The likely causes of a proxy's error pages that no retry cures."""
 _HINTS: Final = {
     400: "if that is a proxy, it may refuse characters in the path, or expect https://",
     404: "if that is a proxy, it has no route for this host name or path",
     **dict.fromkeys((301, 302, 307, 308), "if that is a proxy, it may redirect to https:// or to a login page"),
 }
-_OF_ALL: Final = frozenset({416, *_PROXY_FAILURES})
+_NEUTRAL_STATUSES: Final = frozenset({416, *_PROXY_FAILURES})
 """Statuses that say nothing about a file, whichever server sends them."""
 NEEDS_TLS: Final = HTTPStatus.UPGRADE_REQUIRED
-"""What a server that speaks HTTPS answers to plain HTTP (RFC 2817, 4.2)."""
-SPEAKS_HTTPS: Final = "speaks HTTPS: its URL begins with https://"
-UNREACHED: Final = "where a firewall is in the way, its owner says `dfs export --relay`"
-"""For a client that does not reach an exporter which the namenode does."""
+"""The status with which an HTTPS server answers plain HTTP (RFC 2817, 4.2)."""
+SPEAKS_HTTPS: Final = "requires HTTPS: use a URL that begins with https://"
+UNREACHED: Final = "if a firewall blocks it, run `dfs export --relay` on that machine"
+"""Advice for a client that cannot reach an exporter although the namenode can."""
 
 
 def identity(role: Role) -> str:
-    """The value of `routes.HEADER_SERVER`."""
+    """Return the value of `routes.HEADER_SERVER` for a server of this role."""
     return f"{role}/{VERSION}"
 
 
 def wrong_server(status: int, headers: Mapping[str, str], wanted: Role) -> str:
-    """What is wrong where the answer is not that of a `wanted`, as the rest of a sentence that begins with its URL, or
-    "". Names of `headers` are found in any case."""
+    """Describe why a response is not from a `wanted` server, or return "" if it is or may be.
+
+    The text continues a sentence that starts with the URL. `headers` must be case-insensitive.
+    """
     if status == NEEDS_TLS:
         return SPEAKS_HTTPS
     if server := headers.get(routes.HEADER_SERVER):
         role = server.partition("/")[0]
         if role != wanted:
-            return f"is a {role}, and no {wanted}"
+            return f"is a {role}, not a {wanted}"
         if headers.get(routes.HEADER_ERROR) == NoSuchAddress.code:
-            return f"is no address of a {wanted}: its URL has no path, as http://host:8180/"
+            return f"is not the address of a {wanted}: use a URL without a path, such as http://host:8180/"
         return ""
-    return "" if status in _OF_ALL else another_server(status, headers, wanted)
+    return "" if status in _NEUTRAL_STATUSES else another_server(status, headers, wanted)
 
 
 def another_server(status: int, headers: Mapping[str, str], wanted: Role) -> str:
-    """As `wrong_server`, where the answer is known to be none of DFS."""
+    """Describe a response that is known not to come from DFS, in the same form as `wrong_server`."""
     if status in _PROXY_REFUSALS:
         return f"refused the request with {_status(status, headers)}: {_PROXY_REFUSALS[status]}"
     hint = f"; {_HINTS[status]}" if status in _HINTS else ""
     server = headers.get("Server") or "another server"
-    return f"is no {wanted} of DFS: {server} answers there, with {_phrase(status)}{hint}"
+    return f"is not a DFS {wanted}: {server} responded with {_phrase(status)}{hint}"
 
 
 def proxy_failure(status: int, headers: Mapping[str, str]) -> str:

@@ -1,4 +1,4 @@
-"""Messages of a mount's session (`GET /session`, a WebSocket): msgpack, one message a binary frame.
+"""The messages of a mount's session: a WebSocket at `GET /session` with one msgpack message per binary frame.
 
     mount                                              namenode
       │ Hello ─────────────────────────────────────────► │   the first frame; a session to resume, or ""
@@ -7,21 +7,22 @@
       │ ◄──────────────────────── Answer / Failure (seq) │   in any order
       │ ◄──────────────────────────────── Invalidate ... │   pushes, in order with the answers
 
-Order is a promise: what was committed before an answer was made, by anybody, was pushed before that answer is
-sent. So an answer is never newer than the invalidations that came before it.
+**Ordering.** Every change that any client committed before an answer was computed is pushed before that answer is
+sent. So an answer is never newer than the invalidations that precede it.
 
-A session outlives its connection for `Welcome.grace_s`. A mount that resumes it in time sends the requests again
-that it has no answer to, with their numbers: each is done once (`Request.seq` with the session's id names it).
-A namenode that was started since (`Welcome.restarted`) knows the session, but not what it has open and locked: the
-mount first opens its files and claims its locks (`SetLock.reclaim`) again; its first request of another kind, which
-may be an empty Forget, says that this was all. After the grace time `Hello.session` is refused with Stale: the mount
-begins a new session and does the same there, and others may have had its locks meanwhile. Of what is written, that
-under a lost lock is refused (`Commit.generation`). A mount without a connection is told of no changes: it drops every
-cache.
+**Recovery.** A session outlives its connection for `Welcome.grace_s`. A mount that resumes it in time resends its
+unanswered requests with their original numbers; `Request.seq` and the session id ensure that each is applied once. A
+disconnected mount receives no invalidations, so it drops all its caches.
 
-A mount that has been told of a file and of the names that lead to it may open it without asking, for `Welcome.leave_s`
-behind the beginning of the last request that was answered. Before somebody changes the file, or where one of the names
-leads, the namenode takes that back (`Recall`), and waits until the mount has said so (`GaveBack`) or the time is over.
+A restarted namenode (`Welcome.restarted`) knows the session, but not its open files and locks. The mount first reopens
+its files and reclaims its locks (`SetLock.reclaim`). Its first other request, which may be an empty `Forget`, ends the
+recovery. After the grace period, `Hello.session` is refused with Stale. The mount then starts a new session and
+recovers in the same way, but others may have taken its locks meanwhile. Writes under a lost lock are refused
+(`Commit.generation`).
+
+**Read leases.** A mount that has received a file and the names that lead to it may open it without a request, until
+`Welcome.leave_s` after the start of its last answered request. Before the file or one of those names changes, the
+namenode sends `Recall`, and waits for `GaveBack` or for the lease to expire.
 
 Messages are arrays. Within one protocol version (version.py) they change only by appending fields with defaults.
 """
@@ -79,58 +80,65 @@ __all__ = [
     "Target",
     "Value",
     "Waiting",
-]  # with all that is here
+]  # re-exported, in addition to the names defined here
 
 FRAME_MAX: Final = 4 << 20
 NEAR_MAX: Final = 64
-"""Datanodes that a mount names as those of its host: one for each disk of a large one."""
+"""The most local datanodes that a mount lists: one per disk of a large host."""
 FULL_MAX: Final = 64
-"""Datanodes that a mount finds full, one after the other, before it gives a write up."""
+"""The most full datanodes that a mount tries in turn before a write fails."""
 INLINE_MAX: Final = 128 << 10
-"""Bytes that `Write` may carry itself; more goes to the datanodes first and is then committed."""
+"""The most data in a `Write`. Larger writes go to the datanodes first, followed by `Commit`."""
 RequestNames = Annotated[list[Annotated[str, msgspec.Meta(max_length=128)]], msgspec.Meta(max_length=64)]
-"""Each `session:seq`."""
+"""Request ids, each in the form `session:seq`."""
 Inode = Annotated[InodeId, msgspec.Meta(ge=0)]
-"""As a mount names it: a number that has a place among the metadata's keys. msgpack has none above 64 bits."""
+"""An inode number from a mount, limited to what fits in a metadata key. msgpack has no integers above 64 bits."""
 Block = Annotated[BlockId, msgspec.Meta(ge=0)]
 NOTHING: Final = InodeId(0)
 """No inode has this number."""
 ALL_OF_THEM: Final = NOTHING
 LOCK_END: Final = (1 << 63) - 1
-"""Last byte of a lock that reaches to the end of the file, whatever its size."""
+"""The last byte of a lock that extends to the end of the file, whatever its size."""
 
 
 STEPS_MAX: Final = 256
-"""In one `Follow`."""
+"""The most steps in one `Follow`."""
 STEP_BYTES_MAX: Final = 64 << 10
-"""That a `Write` among them has."""
+"""The most data in a `Write` that is a step."""
 DEAD_MAX: Final = 64
-"""Sessions that one mount has end."""
+"""The most dead sessions that one `Hello` may end."""
 
 
 class Greeting(msgspec.Struct, frozen=True, array_like=True):
-    """The fields that begin a `Hello` in every protocol version. `name` identifies the mount to operators:
-    `host:/mnt/point`."""
+    """The fields that begin a `Hello` in every protocol version.
+
+    `name` identifies the mount to operators: `host:/mnt/point`.
+    """
 
     protocol: int
     name: str
 
 
 class Hello(Greeting, frozen=True):
-    """A mount's first frame. `session`: the one to resume, or "". `dead`: sessions of mounts whose process has died,
-    which end at once."""
+    """Mount to namenode, first frame: start a session, or resume `session`.
+
+    `dead` lists the sessions of mounts whose process has died; the namenode ends them at once.
+    """
 
     session: str = ""
     dead: Annotated[list[str], msgspec.Meta(max_length=DEAD_MAX)] = []
     version: Version = ""
     time_ms: int = 0
-    """As in `Request`."""
+    """The mount's wall clock, to detect skew."""
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """`restarted`: the namenode knows the session, but not what is open and locked: it has been started since. The
-    mount opens and claims its locks again, before all else. `rights`: of the token that the mount has shown.
-    `leave_s`: see above; 0 where it is to ask. `reserve`: as in `Nodes`."""
+    """Namenode to mount: the session is open.
+
+    If `restarted`, the namenode has lost the session's open files and locks, and the mount must reclaim them first.
+    `rights` are those of the mount's token. `leave_s` is the duration of read leases, or 0 if there are none. `reserve`
+    is the space grant, as in `Nodes`.
+    """
 
     session: str
     cluster_id: str
@@ -146,8 +154,10 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
 
 
 class Lookup(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """-> Attributes. The session has the name and the inode cached from then on. `file`: where it is a small one, it
-    is told as by `Open`, with leave to open it."""
+    """Mount to namenode: look up a name, and cache it and its inode. Returns `Attributes`.
+
+    With `file`, the result for a small file includes its layout, as for `Open`, and a read lease.
+    """
 
     parent: Inode
     name: bytes
@@ -155,15 +165,17 @@ class Lookup(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class GetAttr(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """-> Attributes"""
+    """Mount to namenode: get an inode's attributes. Returns `Attributes`."""
 
     ino: Inode
 
 
 class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """-> Attributes. None leaves as it is. `kill_privileges` clears setuid, and setgid of what its group may
-    execute. `generation`: as in `Commit`, where there is a `size`. `grow`: a file that is longer than `size` stays as
-    it is."""
+    """Mount to namenode: change attributes; None leaves one unchanged. Returns `Attributes`.
+
+    `kill_privileges` clears setuid, and setgid if the group may execute. With `size`, `generation` is checked as in
+    `Commit`, and `grow` leaves a longer file unchanged.
+    """
 
     ino: Inode
     mode: int | None = None
@@ -178,8 +190,10 @@ class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class ReadDirectory(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """-> Entries: up to `limit` behind the name `after`. All of them are cached from then on. `files`: with where the
-    bytes of small ones are, for who is going to open them."""
+    """Mount to namenode: list and cache up to `limit` entries after the name `after`. Returns `Entries`.
+
+    With `files`, the result includes the layouts of small files, for a program that is about to open them.
+    """
 
     ino: Inode
     after: bytes
@@ -188,9 +202,11 @@ class ReadDirectory(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """-> Attributes (`created` tells whether it is new). `exclusive`: Exists where the name is taken, else the
-    file that has it; only regular files can be not exclusive. `open`: as `Open` does with `open_mode`, in
-    the same step."""
+    """Mount to namenode: create an inode. Returns `Attributes`, whose `created` says whether it is new.
+
+    If the name is taken, an `exclusive` request fails with Exists and any other returns the existing file. Only regular
+    files may be non-exclusive. With `open`, the file is also opened in `open_mode`, atomically.
+    """
 
     parent: Inode
     name: bytes
@@ -206,7 +222,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Link(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """-> Attributes of the inode"""
+    """Mount to namenode: create a hard link to `ino`. Returns its `Attributes`."""
 
     ino: Inode
     parent: Inode
@@ -214,21 +230,21 @@ class Link(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Unlink(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """-> Done"""
+    """Mount to namenode: remove an entry that is not a directory. Returns `Done`."""
 
     parent: Inode
     name: bytes
 
 
 class Rmdir(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """-> Done"""
+    """Mount to namenode: remove an empty directory. Returns `Done`."""
 
     parent: Inode
     name: bytes
 
 
 class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """-> Done"""
+    """Mount to namenode: rename or exchange entries, as renameat2(2) does. Returns `Done`."""
 
     parent: Inode
     name: bytes
@@ -239,10 +255,12 @@ class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class Open(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """-> Attributes with `extents` where they are few. The inode is kept, even without a name, until as many
-    `Close`. NotFound where it is gone: the name that led here leads elsewhere. `receipt`: what `Attributes` had with it
-    when it was opened last. InUse if `open_mode` conflicts with another mount's. `held`: in a recovery, the modes in
-    which programs already have the file open; they are never refused."""
+    """Mount to namenode: open an inode, which then exists until a matching `Close`, even without a name.
+
+    Returns `Attributes`, with `extents` if there are few. Fails with NotFound if the inode is gone, and with InUse if
+    `open_mode` conflicts with another mount's. `receipt` is the one from the `Attributes` of its last open. During
+    recovery, `held` lists the modes in which programs already have it open; those are never refused.
+    """
 
     ino: Inode
     receipt: Annotated[str, msgspec.Meta(max_length=128)] = ""
@@ -251,15 +269,18 @@ class Open(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class Close(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """-> Done. `count` opens of the inode have ended."""
+    """Mount to namenode: end `count` opens of an inode. Returns `Done`."""
 
     ino: Inode
     count: Annotated[int, msgspec.Meta(ge=0)] = 1
 
 
 class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """-> Layout: the extents that overlap bytes [start, end). Where they do not fit into a frame: the first of them
-    with `may_cut` (`Layout.cut_at`), else InputOutput."""
+    """Mount to namenode: get the extents that overlap bytes [start, end). Returns `Layout`.
+
+    If they do not fit in a frame, `may_cut` returns the first ones (`Layout.cut_at`); otherwise it fails with
+    InputOutput.
+    """
 
     ino: Inode
     start: int
@@ -268,9 +289,12 @@ class GetLayout(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """-> Grants: so many new blocks for this file, held for the session until they are committed or given up.
-    `near`: datanodes of the mount's host, of which one is to have the first copy. `full`: datanodes that have just
-    had no room for these bytes, which the namenode may not know yet; none of them is granted."""
+    """Mount to namenode: allocate `count` blocks for a file. Returns `Grants`.
+
+    The session holds them until `Commit` or `Abandon`. `near` lists the datanodes on the mount's host, one of which
+    should get the first replica. `full` lists datanodes to avoid because they have just run out of space, which the
+    namenode may not know yet.
+    """
 
     ino: Inode
     count: int = 1
@@ -279,15 +303,18 @@ class Allocate(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 class Commit(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """-> Attributes, and `offset` where the first byte went. Points the file at blocks that were written.
+    """Mount to namenode: add blocks that were written to datanodes to a file.
 
-    Extents' offsets are the file's; with `append` they count from the end of the file as it then is. `size`: cut
-    or lengthen the file to this first. `mtime_ns`: when it was written; the ctime is the same. BlockGone where a
-    block is not held for this session: send its bytes again. `generation`: of the locks that programs of the mount
-    have on the file (`Done.generation`), 0 without any; LockLost where they have been lost. `repeats`: the requests
-    (`session:seq`) of sessions that were lost since, of which this is a repetition: where one of them was done, this is
-    answered alike, and nothing is done. `version`: of the file before them, where they may be too old for the namenode
-    to know; ConditionFailed, and nothing done, where it has another one by now.
+    Returns `Attributes`, whose `offset` is where the first byte went. Fails with BlockGone if the session no longer
+    holds a block; its data must then be sent again.
+
+    - `extents`: their offsets are in the file or, with `append`, relative to its current end.
+    - `size`: first truncate or extend the file to this size.
+    - `mtime_ns`: the time of the write, used as mtime and ctime.
+    - `generation`: that of the mount's locks on the file (`Done.generation`), or 0. If they are lost: LockLost.
+    - `repeats`: earlier attempts of this request in lost sessions. If one was applied, its result is returned.
+    - `version`: the file's version before those attempts, in case their results have expired. If the file now has
+      another version, the request fails with ConditionFailed and changes nothing.
     """
 
     ino: Inode
@@ -303,13 +330,18 @@ class Commit(msgspec.Struct, frozen=True, array_like=True, tag=14):
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True):
+    """The data of a `Write` at one offset."""
+
     offset: int
     data: bytes
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """-> Attributes, and `offset`, as `Commit`: but the bytes are here, at most INLINE_MAX of them together, and
-    the namenode brings them to the datanodes. `sync`: on their disks before the answer, not only in their memory."""
+    """Mount to namenode: write up to INLINE_MAX bytes, which the namenode stores on datanodes.
+
+    With `sync`, they are on disk before the reply, not only in memory. The other fields and the result are as in
+    `Commit`.
+    """
 
     ino: Inode
     pieces: list[Piece]
@@ -323,32 +355,35 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag=15):
 
     @property
     def size(self) -> int:
-        """Bytes of all pieces."""
+        """The total bytes in all pieces."""
         return sum(len(piece.data) for piece in self.pieces)
 
 
 class Abandon(msgspec.Struct, frozen=True, array_like=True, tag=16):
-    """-> Done. These blocks are not going to be committed. `failed`: datanodes that did not take them in time."""
+    """Mount to namenode: release allocated blocks that will not be committed. Returns `Done`.
+
+    `failed` lists the datanodes that did not store them in time.
+    """
 
     blocks: list[Block]
     failed: list[NodeId] = []
 
 
 class Sync(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """-> Done, when all that was committed of the file, or of the directory's names, is on disks"""
+    """Mount to namenode: make a file's committed data, or a directory's entries, durable. Returns `Done`."""
 
     ino: Inode
 
 
 class GetXattr(msgspec.Struct, frozen=True, array_like=True, tag=18):
-    """-> Value"""
+    """Mount to namenode: get an extended attribute. Returns `Value`."""
 
     ino: Inode
     name: bytes
 
 
 class SetXattr(msgspec.Struct, frozen=True, array_like=True, tag=19):
-    """-> Done"""
+    """Mount to namenode: set an extended attribute, with the flags of setxattr(2). Returns `Done`."""
 
     ino: Inode
     name: bytes
@@ -358,20 +393,23 @@ class SetXattr(msgspec.Struct, frozen=True, array_like=True, tag=19):
 
 
 class ListXattrs(msgspec.Struct, frozen=True, array_like=True, tag=20):
-    """-> Names"""
+    """Mount to namenode: list an inode's extended attributes. Returns `Names`."""
 
     ino: Inode
 
 
 class RemoveXattr(msgspec.Struct, frozen=True, array_like=True, tag=21):
-    """-> Done"""
+    """Mount to namenode: remove an extended attribute. Returns `Done`."""
 
     ino: Inode
     name: bytes
 
 
 class Punch(msgspec.Struct, frozen=True, array_like=True, tag=22):
-    """-> Attributes. Bytes [start, end) become a hole; the size stays. `generation`: as in `Commit`."""
+    """Mount to namenode: turn bytes [start, end) into a hole without changing the size. Returns `Attributes`.
+
+    `generation` is checked as in `Commit`.
+    """
 
     ino: Inode
     start: int
@@ -380,9 +418,11 @@ class Punch(msgspec.Struct, frozen=True, array_like=True, tag=22):
 
 
 class CopyRange(msgspec.Struct, frozen=True, array_like=True, tag=23):
-    """-> Attributes of the target. The two share the blocks; no data moves. What is committed is copied.
-    `generation`: as in `Commit`, of the target. `whole`: ConditionFailed, and nothing done, where the source does not
-    have all of the range; else it is copied as far as it goes."""
+    """Mount to namenode: copy committed data between files by sharing blocks. Returns the target's `Attributes`.
+
+    `generation` is checked for the target as in `Commit`. If the source ends before the range does, a `whole` copy
+    fails with ConditionFailed and changes nothing; any other copies what there is.
+    """
 
     source: Inode
     source_offset: int
@@ -394,7 +434,7 @@ class CopyRange(msgspec.Struct, frozen=True, array_like=True, tag=23):
 
 
 class GetLock(msgspec.Struct, frozen=True, array_like=True, tag=24):
-    """-> LockAnswer: a lock that is in the way of this one, or None"""
+    """Mount to namenode: test whether another lock conflicts with this one. Returns `LockAnswer`."""
 
     ino: Inode
     owner: int
@@ -404,11 +444,17 @@ class GetLock(msgspec.Struct, frozen=True, array_like=True, tag=24):
 
 
 class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=25):
-    """-> Done with a `generation`, at once or, with `wait`, when it is granted; WouldBlock, Deadlock. A flock
-    (`flock`) and a POSIX lock never meet. `owner` is unique in the session. `kind`: 0 read, 1 write, 2 unlock. `end` is
-    the last byte. `reclaim`: it was held before, in this `generation`, and the namenode has been started since or the
-    session has been lost; LockLost where somebody may have had it meanwhile. `receipt`: for a reclaim, what `Done` had
-    when the lock was granted."""
+    """Mount to namenode: take or release a lock. Returns `Done` with a `generation`; fails with WouldBlock or Deadlock.
+
+    - `owner`: unique within the session.
+    - `kind`: 0 for a read lock, 1 for a write lock, 2 to unlock.
+    - `end`: the last locked byte.
+    - `flock`: an flock(2) lock, which never conflicts with POSIX locks.
+    - `wait`: reply when the lock is granted instead of failing.
+    - `reclaim`: the mount held this lock in `generation`, before a namenode restart or a lost session. It fails with
+      LockLost if another client may have had it since.
+    - `receipt`: for a reclaim, the token from the `Done` that granted the lock.
+    """
 
     ino: Inode
     owner: int
@@ -424,34 +470,40 @@ class SetLock(msgspec.Struct, frozen=True, array_like=True, tag=25):
 
 
 class CancelLock(msgspec.Struct, frozen=True, array_like=True, tag=26):
-    """-> Done. Stop waiting in request `seq`, which then answers WouldBlock unless it was granted already."""
+    """Mount to namenode: cancel the waiting `SetLock` with this `seq`. Returns `Done`.
+
+    That request then fails with WouldBlock, unless it was already granted.
+    """
 
     seq: int
 
 
 class GetSpace(msgspec.Struct, frozen=True, array_like=True, tag=27):
-    """-> SpaceAnswer"""
+    """Mount to namenode: get the capacity and free space. Returns `SpaceAnswer`."""
 
 
 class Forget(msgspec.Struct, frozen=True, array_like=True, tag=28):
-    """-> Done. The session has nothing of these inodes cached any more."""
+    """Mount to namenode: the session no longer caches these inodes. Returns `Done`."""
 
     inodes: list[Inode]
 
 
 class Goodbye(msgspec.Struct, frozen=True, array_like=True, tag=29):
-    """-> Done. The session ends now: locks are released, what is open without a name goes."""
+    """Mount to namenode: end the session, which releases its locks and open files. Returns `Done`."""
 
 
 class NoteAccess(msgspec.Struct, frozen=True, array_like=True, tag=30):
-    """-> Done. Files were read last at these times, (inode, nanoseconds) each; ctimes stay."""
+    """Mount to namenode: set access times, given as (inode, nanoseconds), without changing ctimes. Returns `Done`."""
 
     times: list[tuple[Inode, int]]
 
 
 class ReadDeferred(msgspec.Struct, frozen=True, array_like=True, tag=31):
-    """-> Value: the bytes of a block that is on no datanode yet. NotFound where it is by now: the layout is an old
-    one. `ino`: the file for which it is read, which has bytes [start, end) of the block."""
+    """Mount to namenode: read a block that is not on a datanode yet. Returns `Value`.
+
+    Fails with NotFound if it has moved to datanodes, which means that the mount's layout is outdated. `ino` is the file
+    being read, which uses bytes [start, end) of the block.
+    """
 
     block: Block
     ino: Inode = InodeId(0)
@@ -460,17 +512,23 @@ class ReadDeferred(msgspec.Struct, frozen=True, array_like=True, tag=31):
 
 
 class GetExport(msgspec.Struct, frozen=True, array_like=True, tag=32):
-    """-> Exporter: who has the files of a directory that is an export (exports.py). InvalidArgument if it is not
-    one, ExporterAway."""
+    """Mount to namenode: find the exporter of an exported directory (exports.py). Returns `Exporter`.
+
+    Fails with ExporterAway, or with InvalidArgument if the directory is not an export.
+    """
 
     ino: Inode
 
 
 class GaveBack(msgspec.Struct, frozen=True, array_like=True, tag=33):
-    """-> Done. The mount does not rely on what `Recall` number `number` was about, and has opened what it had open of
-    it. `directories`: it completes nothing there any more, and has told all that it has done; ALL_OF_THEM stands for
-    all that it had. `idle`: it has flushed these and changes nothing there without `Delegate.resume`, but goes on
-    relying on them as on a read lease. `refused`: it cannot forget the recalled directories, and still caches them."""
+    """Mount to namenode: release leases, in reply to the `Recall` with this `number`. Returns `Done`.
+
+    The mount no longer relies on the recalled files and names, and has sent `Open` for those that it has open.
+
+    - `directories`: exclusive leases that it has flushed and released. ALL_OF_THEM stands for all that it had.
+    - `idle`: directories that it has flushed and keeps as read leases. To change them it needs `Delegate.resume`.
+    - `refused`: it cannot drop the recalled directories, and still caches them.
+    """
 
     number: int
     directories: list[Inode] = []
@@ -479,23 +537,29 @@ class GaveBack(msgspec.Struct, frozen=True, array_like=True, tag=33):
 
 
 class Delegate(msgspec.Struct, frozen=True, array_like=True, tag=34):
-    """-> Delegation. The mount wants to complete itself what programs do in a directory. `resume`: it has the
-    directory's names under an idle lease, so the answer has none."""
+    """Mount to namenode: request an exclusive lease on a directory, for metadata write-back. Returns `Delegation`.
+
+    With `resume`, the mount still has the entries under an idle lease, so the result omits them.
+    """
 
     ino: Inode
     resume: bool = False
 
 
 class Reserve(msgspec.Struct, frozen=True, array_like=True, tag=35):
-    """-> Numbers, for inodes that the mount is going to make."""
+    """Mount to namenode: reserve inode numbers for files that the mount will create locally. Returns `Numbers`."""
 
     count: Annotated[int, msgspec.Meta(ge=1, le=1 << 16)]
 
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
-    """What the mount has done. `ino`: what it has made, removed, renamed or changed. `replaced`: what had the new
-    name, or the file of which bytes are written over. `version`: of the file that it removes or replaces, if known.
-    `named`: the file that it writes had a name, so the bytes must not vanish with a file that others have removed."""
+    """An operation that the mount has already applied locally, as part of a `Follow` batch.
+
+    - `ino`: the inode that it created, removed, renamed or changed.
+    - `replaced`: the inode that had the new name, or the file whose data is overwritten.
+    - `version`: the version of the file that it removes or replaces, if known.
+    - `named`: the written file had a name, so the data must not vanish silently if another client has removed it.
+    """
 
     operation: Create | Link | Unlink | Rmdir | Rename | SetAttr | Write | Open | Close
     time_ns: Annotated[int, msgspec.Meta(ge=0)]
@@ -506,20 +570,22 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def opens(self) -> int:
-        """How much more often the inode is open behind it."""
+        """The change in the inode's open count that this step causes."""
         if isinstance(self.operation, Close):
             return -self.operation.count
         return isinstance(self.operation, Open) or (isinstance(self.operation, Create) and self.operation.open)
 
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
-"""Sums of some still fit into JSON's numbers."""
+"""A counter, bounded so that sums of many still fit in JSON numbers."""
 
 
 class Follow(msgspec.Struct, frozen=True, array_like=True, tag=36):
-    """-> Followed. These are done in their order, or none of them. `repeats`: as in `Commit`. For operators: `untold`
-    steps are to come behind these, and `lost` files have errors that no program has been told of; where that alone has
-    changed, there are no steps."""
+    """Mount to namenode: a write-back batch, applied in order and atomically. Returns `Followed`.
+
+    `repeats` is as in `Commit`. For monitoring, `untold` counts the steps still unflushed after these, and `lost` the
+    files with errors that no program has been notified of. If only those counts have changed, `steps` is empty.
+    """
 
     steps: Annotated[list[Step], msgspec.Meta(max_length=STEPS_MAX)]
     repeats: RequestNames = []
@@ -528,7 +594,10 @@ class Follow(msgspec.Struct, frozen=True, array_like=True, tag=36):
 
 
 class Transferred(msgspec.Struct, frozen=True, array_like=True, tag=40):
-    """The bytes that programs have read and written since the last report. It has no answer and is not sent again."""
+    """Mount to namenode: the bytes that programs have read and written since the last report.
+
+    It gets no reply and is never resent.
+    """
 
     read_bytes: Annotated[int, msgspec.Meta(ge=0)]
     written_bytes: Annotated[int, msgspec.Meta(ge=0)]
@@ -546,13 +615,15 @@ _NAMING: Final = ("ino", "parent", "new_parent", "source", "target")
 
 
 def named_in(operation: Operation) -> list[InodeId]:
-    """The inodes that a request is about."""
+    """Return the inode numbers that a request refers to."""
     return [InodeId(ino) for field in _NAMING if isinstance(ino := getattr(operation, field, None), int)]
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True):
-    """`seq` grows; `done_below`: the mount has the answers to all requests before this one, so that the namenode
-    may forget them."""
+    """Mount to namenode: an operation with its increasing sequence number.
+
+    The mount has the replies to all requests below `done_below`, so the namenode may discard them.
+    """
 
     seq: int
     operation: Operation
@@ -565,12 +636,17 @@ class Request(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Answer(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """Namenode to mount: the result of the request `seq`."""
+
     seq: int
     result: Result
 
 
 class Failure(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """`error` is a code of errors.py. `seq` is -1 for the connection as a whole."""
+    """Namenode to mount: the request `seq` failed, or the whole connection if `seq` is -1.
+
+    `error` is a code from errors.py.
+    """
 
     seq: int
     error: str

@@ -1,6 +1,6 @@
-"""Headers of files in a TAR, by templates: `tarfile` takes ten times as long for one.
+"""Builds and parses tar headers from templates, ten times faster than `tarfile`.
 
-What has no room in a plain header (POSIX ustar: 100 bytes of ASCII, 8 GiB) gets its PAX records from `tarfile`.
+Entries that do not fit a POSIX ustar header (100 ASCII bytes of name, 8 GiB) get their PAX records from `tarfile`.
 """
 
 from __future__ import annotations
@@ -9,20 +9,20 @@ import tarfile
 from typing import Final
 
 BLOCK: Final = tarfile.BLOCKSIZE
-"""A header's size, and what contents are filled up to."""
+"""The size of a header, and the unit to which contents are padded."""
 END: Final = bytes(2 * BLOCK)
 
 HeaderError = tarfile.HeaderError
 
 _NAME_BYTES: Final = 100
 _NUMBER_END: Final = 8**11
-"""Eleven octal digits."""
+"""The first number that does not fit in eleven octal digits."""
 _PLAIN: Final = tarfile.TarInfo().tobuf(tarfile.USTAR_FORMAT)
 _OWNER: Final = _PLAIN[_NAME_BYTES:124]
-"""Between the name and the size; the time and the checksum follow."""
+"""The constant fields between the name and the size. The time and the checksum follow the size."""
 _REST: Final = _PLAIN[155:]
 _SUM: Final = sum(_OWNER) + sum(_REST) + 7 * ord(" ")
-"""Of what is the same in all of them; the checksum itself counts as spaces."""
+"""The checksum of the constant fields. The checksum field itself counts as spaces."""
 _FILE: Final = tarfile.REGTYPE[0]
 _MAGIC: Final = b"ustar"
 
@@ -34,11 +34,11 @@ def _unfinished() -> bytes:
 
 
 UNFINISHED: Final = _unfinished()
-"""A header of PAX records, for an archive that ends without them: tar fails there, and makes no file of it."""
+"""A PAX header without its records. An archive that ends with it makes tar fail without creating a file."""
 
 
 def file_header(name: bytes, size: int, mtime_s: int) -> bytes:
-    """Of a file that anybody may read. As `tarfile` makes it, with PAX records before it where they are needed."""
+    """Return the header of a world-readable file, as `tarfile` would, preceded by PAX records if needed."""
     numbers = b"%011o\0%011o\0" % (size, mtime_s)
     if len(name) > _NAME_BYTES or not name.isascii() or size >= _NUMBER_END or not 0 <= mtime_s < _NUMBER_END:
         about = tarfile.TarInfo(name.decode("utf-8", "surrogateescape"))
@@ -49,9 +49,9 @@ def file_header(name: bytes, size: int, mtime_s: int) -> bytes:
 
 
 def size_after(header: bytes) -> tuple[bool, int]:
-    """Whether a file's content follows this header, or something about the next one; and how many bytes that has.
+    """Return whether file content (rather than metadata for the next entry) follows a header, and its size.
 
-    Raises HeaderError where it is no header.
+    Raises HeaderError if the header is invalid.
     """
     if header[156] == _FILE and header[257:262] == _MAGIC and (digits := header[124:135]).isdigit():
         return True, int(digits, 8)

@@ -1,4 +1,4 @@
-"""What is told of clients' tokens, over HTTP."""
+"""JSON bodies for client tokens and logins."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ import msgspec
 
 
 class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
-    """A client's token, without what it opens. `path`: the directory that it is for. `uid`, `gid`, `groups`: as whom
-    its owner acts; without `uid` as root. Seconds since the epoch; `expires_s` None: never."""
+    """A client token, without its secret.
+
+    `path` is the directory it is scoped to. `uid`, `gid` and `groups` are the identity it acts as; without `uid` it
+    acts as root. Times are seconds since the epoch; if `expires_s` is None, it never expires.
+    """
 
     id: str
     name: str
@@ -21,22 +24,25 @@ class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NewTokenBody(TokenBody, frozen=True):
-    """`token`: said once, and known to nobody afterwards."""
+    """A newly created token. Its secret, `token`, is returned only this once and is not stored."""
 
     token: str
 
 
 class LoginRequest(msgspec.Struct, frozen=True):
-    """Exchanges the setup code for the first admin token, which gets this name."""
+    """Client to namenode: exchange the setup code for the first admin token, which gets this name."""
 
     code: str
     name: str = ""
 
 
 class LoginBody(msgspec.Struct, frozen=True):
-    """The caller's login. `status`: `valid`; `open` if no token is needed; `missing`, `expired` or `unknown` (revoked,
-    or never issued) if one is; `unchecked` while the namenode cannot read its tokens. `namenode`: the state of the
-    metadata, or `leaderless`. `token`: None unless a valid one was sent; the cluster's key is none."""
+    """The caller's login: the response to `GET /login`.
+
+    `status` is `valid`; `open` if no token is needed; `missing`, `expired` or `unknown` (revoked or never issued) if
+    one is; or `unchecked` while the namenode cannot read its tokens. `namenode` is the state of the metadata, or
+    `leaderless`. `token` is None unless a valid token was sent; the cluster's key does not count as one.
+    """
 
     status: str
     namenode: str
@@ -44,4 +50,6 @@ class LoginBody(msgspec.Struct, frozen=True):
 
 
 class TokensBody(msgspec.Struct, frozen=True):
+    """The tokens that were listed or revoked."""
+
     tokens: list[TokenBody]

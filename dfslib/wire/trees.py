@@ -60,7 +60,7 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
-    """Changes that are applied in order, all or none."""
+    """Client to namenode: changes that are applied in order, all or none."""
 
     changes: Annotated[list[Change], Meta(max_length=CHANGES_MAX)]
 
@@ -74,8 +74,11 @@ class Listed(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Scan(msgspec.Struct, frozen=True, array_like=True):
-    """A page of the requested directory. After its last page, `following` has the complete listings of the next
-    directories in depth-first order, as many as fit."""
+    """Namenode to client: a page of the requested directory.
+
+    After its last page, `following` has the complete listings of the next directories in depth-first order, as many as
+    fit.
+    """
 
     entries: list[Listed]
     more: bool

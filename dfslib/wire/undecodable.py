@@ -1,4 +1,4 @@
-"""What msgspec raises for bytes that are not what was asked for."""
+"""The exceptions that msgspec raises for malformed input."""
 
 from __future__ import annotations
 
@@ -7,4 +7,4 @@ from typing import Final
 import msgspec
 
 UNDECODABLE: Final = (msgspec.MsgspecError, RecursionError)
-"""The latter for lists in lists in lists, also in a field that the struct does not have."""
+"""RecursionError comes from deeply nested lists, even in a field that the struct ignores."""

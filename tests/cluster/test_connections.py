@@ -41,7 +41,7 @@ def test_a_datanode_without_a_free_descriptor_says_so_in_a_line_and_gets_over_it
     resource.prlimit(datanode.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
     with socket.create_connection(("127.0.0.1", datanode.port), DEADLINE_S) as waiting:
         waiting.sendall(b"GET /healthz HTTP/1.0\r\n\r\n")
-        wait_until(lambda: re.search("no connection can be taken|accept", datanode.log.read_text()), "it says so")
+        wait_until(lambda: re.search("accept", datanode.log.read_text()), "it says so")
         resource.prlimit(datanode.pid, resource.RLIMIT_NOFILE, limits)
         assert waiting.recv(5) == b"HTTP/"
     assert "accept" not in datanode.log.read_text()

@@ -322,10 +322,10 @@ def test_exports_that_cannot_be(cluster: Cluster, exporter: Exporter, dfs: HttpN
     dfs.mkdir("/files/below", parents=True)
     for number, (path, reason) in enumerate(
         {
-            "/machines/alice/photos": "another machine exports",
+            "/machines/alice/photos": "exports a folder at this path",
             "/machines/alice/photos/more": "cannot lie in another one",
-            "/machines": "there are files already",
-            "/files": "there are files already",
+            "/machines": "cannot export over existing files",
+            "/files": "cannot export over existing files",
         }.items()
     ):
         other = Exporter(cluster, path, f"other{number}")

@@ -234,6 +234,6 @@ def test_with_certificates_a_namenode_that_follows_asks_for_one_too(
                 url = server.url + path.format(ino=1, block="0" * 16)
                 for shown in (None, str(certificate)):
                     answer = again_by_requests(method, url, cert=shown)
-                    assert ("show a certificate" in answer.text) == (shown is None), (path, answer.text)
+                    assert ("present a certificate" in answer.text) == (shown is None), (path, answer.text)
     finally:
         group.stop()

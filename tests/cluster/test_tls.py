@@ -199,9 +199,9 @@ def test_what_is_for_servers_takes_a_certificate(tmp_path: Path, monkeypatch: py
             for certificate in (None, str(tmp_path / "client.pem")):
                 refused = requests.request(method, url, timeout=DEADLINE_S, cert=certificate)
                 assert refused.status_code == 403, refused.text
-                assert "show a certificate" in refused.text
+                assert "present a certificate" in refused.text
             heard = requests.request(method, url, timeout=DEADLINE_S, cert=str(cluster.certificate))
-            assert "show a certificate" not in heard.text
+            assert "present a certificate" not in heard.text
             with pytest.raises(requests.ConnectionError):
                 requests.request(method, url, timeout=DEADLINE_S, cert=str(tmp_path / "strange.pem"))
         has_key = partial(HttpDataNode, f"{cluster.datanodes[0].url}/", volume=tmp_path / "data1")
@@ -229,21 +229,21 @@ def wrong(
 ) -> Iterator[tuple[str, str]]:
     """A URL, and what is said of it."""
     if request.param == "plain":
-        yield cluster.url.replace("http:", "https:"), "speaks no TLS"
+        yield cluster.url.replace("http:", "https:"), "does not use TLS"
         return
     if request.param == "encrypted":
-        yield tls.url.replace("https:", "http:"), "speaks HTTPS: its URL begins with https://"
+        yield tls.url.replace("https:", "http:"), "requires HTTPS: use a URL that begins with https://"
         return
     file = tmp_path / "wrong.pem"
     if request.param == "stranger":
         Authority(tmp_path / "ca").issue(file)
-        said = "shows a certificate that is not signed by a CA of DFS_TLS_CA"
+        said = "presents a certificate that is not signed by a CA in DFS_TLS_CA"
     elif request.param == "expired":
         tls.authority.issue(file, is_expired=True)
-        said = "shows a certificate that has expired"
+        said = "presents a certificate that has expired"
     else:
         tls.authority.issue(file, "*.example.org", "127.0.0.9")
-        said = "shows a certificate for other names"
+        said = "presents a certificate for other names"
     handler = type("Handler", (Silent,), {"context": ServerTls(TlsFiles(file)).context})
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), handler) as server:
         server.daemon_threads = True
@@ -282,7 +282,7 @@ def test_plain_http_is_answered_also_where_it_brings_much(tls: TlsCluster) -> No
             connection.request(method, "/fs/f", body)
             answer = connection.getresponse()
             assert (answer.status, answer.getheader("Upgrade")) == (426, "TLS/1.2, HTTP/1.1")
-            assert b"speaks HTTPS" in answer.read()
+            assert b"requires HTTPS" in answer.read()
 
 
 def test_files_that_do_not_fit_are_told_by_name(tmp_path: Path) -> None:
@@ -290,10 +290,10 @@ def test_files_that_do_not_fit_are_told_by_name(tmp_path: Path) -> None:
     authority.issue(tmp_path / "one.pem")
     authority.issue(tmp_path / "two.pem")
     for variables, said in (
-        ({"DFS_TLS_CERT": "one.pem", "DFS_TLS_KEY": "two.pem"}, "one.pem' does not belong to the key"),
-        ({"DFS_TLS_CERT": "ca/ca.crt"}, "ca.crt' does not hold what it should"),
-        ({"DFS_TLS_CERT": "one.pem", "DFS_TLS_CA": "ca/ca.key"}, "ca.key' does not hold what it should"),
-        ({"DFS_TLS_KEY": "one.pem"}, "DFS_TLS_CERT is not"),
+        ({"DFS_TLS_CERT": "one.pem", "DFS_TLS_KEY": "two.pem"}, "one.pem' does not match the private key"),
+        ({"DFS_TLS_CERT": "ca/ca.crt"}, "ca.crt' is not a PEM file"),
+        ({"DFS_TLS_CERT": "one.pem", "DFS_TLS_CA": "ca/ca.key"}, "ca.key' is not a PEM file"),
+        ({"DFS_TLS_KEY": "one.pem"}, "DFS_TLS_KEY needs DFS_TLS_CERT"),
         ({"DFS_TLS_CERT": "one.pem", "DFS_TLS_MUTUAL": "1"}, "DFS_TLS_CA"),
     ):
         env = {"DFS_NODE_CLASS": "name_node.NameNode", "DFS_DB_PATH": "namenode", **variables}

@@ -57,7 +57,7 @@ def wrong(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[tuple[st
         case "datanode":
             yield f"{cluster.datanodes[0].url}/", "is a datanode"
         case "path":
-            yield f"{cluster.url}some/path/", "has no path"
+            yield f"{cluster.url}some/path/", "use a URL without a path"
         case "web server":
             with serving(Quiet) as url:
                 yield url, "SimpleHTTP"

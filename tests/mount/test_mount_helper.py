@@ -176,7 +176,7 @@ def test_fstab_names_the_ca_of_a_cluster_that_speaks_https(script: list[str], tm
     assert said[0].startswith("1 ")
     assert "ca.key" in said[0]
     assert said[1].startswith("32 ")
-    assert "not signed by a CA that the system knows" in said[1]
+    assert "not signed by a CA that the system trusts" in said[1]
 
 
 def test_a_directory_of_the_tree_alone(script: list[str], cluster: Cluster, tmp_path: Path) -> None:

@@ -86,7 +86,7 @@ def test_one_without_a_good_token_ends_with_a_line_that_says_so(
     for options, said in (
         ([], "requires a token"),
         (["-o", f"token_file={tmp_path}/bad"], "does not accept the given token"),
-        (["-o", f"token_file={tmp_path}/missing"], "missing cannot be read: No such file"),
+        (["-o", f"token_file={tmp_path}/missing"], "missing: No such file"),
     ):
         done = attempt([*DFS, "mount", *options, *address], None, PROGRAM_S)
         assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)

@@ -1,1 +1,4 @@
-"""POSIX's rules for a tree of files, on a transaction. A file a verb; no I/O, no clock, no randomness."""
+"""The POSIX file tree, implemented as functions on a metadata transaction, with one module per operation.
+
+The package does no I/O and uses no clock or randomness. keys.py documents the schema.
+"""

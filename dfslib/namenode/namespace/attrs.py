@@ -1,4 +1,4 @@
-"""Changes of an inode's attributes that touch nothing else: chmod(2), chown(2), utimensat(2)."""
+"""Changes that affect only an inode's attributes: chmod(2), chown(2), utimensat(2)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dfslib.namenode.namespace.immutable import require_mutable
 
 
 class AttrChange(msgspec.Struct, frozen=True, kw_only=True):
-    """What to set; None leaves as it is."""
+    """Attributes to set. None leaves an attribute unchanged."""
 
     mode: int | None = None
     uid: int | None = None
@@ -22,16 +22,16 @@ class AttrChange(msgspec.Struct, frozen=True, kw_only=True):
     mtime_ns: int | None = None
 
     def check(self) -> None:
-        """Raises InvalidArgument for values that no inode can have."""
+        """Raise InvalidArgument if a value is out of range."""
         if self.mode is not None and not 0 <= self.mode <= 0o7777:
-            raise InvalidArgument("a mode is at most 7777, octal")
+            raise InvalidArgument("the mode must be between 0 and 7777 (octal)")
         for owner in (self.uid, self.gid):
             if owner is not None and not 0 <= owner <= ID_MAX:
-                raise InvalidArgument(f"a uid or gid is at most {ID_MAX}")
+                raise InvalidArgument(f"a uid or gid must be between 0 and {ID_MAX}")
 
 
 def set_attrs(txn: Txn, ino: InodeId, change: AttrChange, now_ns: int) -> Attr:
-    """Raises NotFound, InvalidArgument, NotPermitted."""
+    """Apply `change` to an inode and update its ctime. Raises NotFound, InvalidArgument, NotPermitted."""
     change.check()
     attr = records.get_attr(txn, ino)
     require_mutable(attr)
@@ -45,14 +45,14 @@ def set_attrs(txn: Txn, ino: InodeId, change: AttrChange, now_ns: int) -> Attr:
 
 
 def note_access(txn: Txn, ino: InodeId, atime_ns: int) -> None:
-    """The file was read; that is no change of the inode, and its ctime stays. It may be gone by now."""
+    """Set a file's atime after a read, leaving its ctime unchanged. Do nothing if the file no longer exists."""
     attr = records.find_attr(txn, ino)
     if attr is not None:
         records.put_attr(txn, replace(attr, atime_ns=atime_ns))
 
 
 def kill_privileges(txn: Txn, ino: InodeId) -> None:
-    """See `Attr.unprivileged_mode`. Raises NotPermitted."""
+    """Clear the setuid and setgid bits as a write does (`Attr.unprivileged_mode`). Raises NotPermitted."""
     attr = records.get_attr(txn, ino)
     require_mutable(attr)
     if attr.unprivileged_mode != attr.mode:
@@ -60,10 +60,10 @@ def kill_privileges(txn: Txn, ino: InodeId) -> None:
 
 
 def touch_parent(txn: Txn, parent: InodeId, now_ns: int, subdirectories: int = 0) -> None:
-    """Note that a directory's entries changed, and by how many subdirectories (each counts as a link)."""
+    """Update a directory's times after its entries changed, and add `subdirectories` to its link count."""
     touch_directory(txn, records.get_directory(txn, parent), now_ns, subdirectories)
 
 
 def touch_directory(txn: Txn, attr: Attr, now_ns: int, subdirectories: int) -> None:
-    """As `touch_parent`, for who has just read it."""
+    """Update a directory's times and link count like `touch_parent`, given attributes that were just read."""
     records.put_attr(txn, replace(attr, mtime_ns=now_ns, ctime_ns=now_ns, nlink=attr.nlink + subdirectories))

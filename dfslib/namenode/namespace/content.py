@@ -1,4 +1,4 @@
-"""A file's bytes as a whole: replace, write, truncate, free, share with a copy."""
+"""Operations on a file's content: read its extents, replace, write, truncate, free, and share with a copy."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dfslib.namenode.namespace import extents, keys, records
 from dfslib.namenode.namespace.immutable import require_mutable
 
 _FREED_IN_PART: Final = 1
-"""In the note of an orphan. A release that does not look at it frees the rest all the same."""
+"""The value of an orphan's key once some of its extents are freed. Releases that ignore it still free the rest."""
 
 
 class Range(NamedTuple):
@@ -27,77 +27,82 @@ class Range(NamedTuple):
 
 
 def read_extents(txn: ReadTxn, ino: InodeId) -> list[Extent]:
-    """All extents of a file, sorted."""
+    """Return all extents of a file, sorted by offset."""
     return [extent for _, chunk in records.scan_chunks(txn, ino) for extent in chunk]
 
 
 def replace_content(txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
-    """Make the file exactly these pieces; the rest up to `size` is a hole."""
+    """Replace a file's content with `pieces` and set its size. Ranges that no piece covers become holes."""
     old = _regular(txn, ino)
     file = _resized(old, size)
     if any(piece.end > size for piece in pieces):
-        raise InvalidArgument("bytes lie behind the end of the file")
+        raise InvalidArgument("an extent ends past the given file size")
     freed = _cut_from(txn, ino, 0) if old.size else 0
-    return _changed(txn, file, -freed, _lay_all(txn, ino, pieces), now_ns)
+    return _finish_change(txn, file, -freed, _write_extents(txn, ino, pieces), now_ns)
 
 
 def write_content(txn: Txn, ino: InodeId, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
-    """Lay pieces, whose offsets count from `offset`, over the file; it grows as far as they reach."""
+    """Write `pieces`, whose offsets are relative to `offset`, into a file and extend the file as needed."""
     return _write(txn, _regular(txn, ino), offset, pieces, now_ns)
 
 
 def _write(txn: Txn, file: Attr, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
     if offset < 0:
-        raise InvalidArgument("an offset is not negative")
+        raise InvalidArgument("the offset must not be negative")
     moved = [Extent(offset + piece.offset, piece.length, piece.block, piece.block_offset) for piece in pieces]
     file = _resized(file, max([file.size, *(piece.end for piece in moved)]))
-    return _changed(txn, file, 0, _lay_all(txn, file.ino, moved), now_ns)
+    return _finish_change(txn, file, 0, _write_extents(txn, file.ino, moved), now_ns)
 
 
 def written(file: Attr, pieces: Sequence[tuple[int, int]], now_ns: int) -> Attr | None:
-    """What `write_content` makes of a file's attributes, with pieces (offset, length) of which none lies over another;
-    None where that depends on where the file has holes."""
+    """Predict a file's attributes after `write_content` of non-overlapping (offset, length) pieces.
+
+    Return None if the result depends on where the file has holes.
+    """
     if file.allocated != file.size and any(offset < file.size for offset, _ in pieces):
         return None
     ends = [offset + length for offset, length in pieces]
     grown = sum(end - max(offset, file.size) for (offset, _), end in zip(pieces, ends, strict=True) if end > file.size)
-    return _dated(replace(_resized(file, max([file.size, *ends])), allocated=file.allocated + grown), now_ns)
+    return _with_new_version(replace(_resized(file, max([file.size, *ends])), allocated=file.allocated + grown), now_ns)
 
 
 def append_content(txn: Txn, ino: InodeId, pieces: Sequence[Extent], now_ns: int) -> Attr:
-    """Write at the end, wherever it is in this transaction: appends of several writers never overlap."""
+    """Write `pieces` at the end of the file as this transaction sees it, so concurrent appends never overlap."""
     file = _regular(txn, ino)
     return _write(txn, file, file.size, pieces, now_ns)
 
 
 def truncate(txn: Txn, ino: InodeId, size: int, now_ns: int) -> Attr:
-    """Cut the file to `size` bytes or let it grow to that with a hole: truncate(2)."""
+    """Shorten the file to `size` bytes, or extend it with a hole (truncate(2))."""
     old = _regular(txn, ino)
     file = _resized(old, size)
     freed = _cut_from(txn, ino, size) if size < old.size else 0
-    return _changed(txn, file, -freed, 0, now_ns)
+    return _finish_change(txn, file, -freed, 0, now_ns)
 
 
 def punch(txn: Txn, ino: InodeId, start: int, end: int, now_ns: int) -> Attr:
-    """Make bytes [start, end) a hole; the size stays (fallocate(2), FALLOC_FL_PUNCH_HOLE)."""
+    """Turn bytes [start, end) into a hole without changing the size (fallocate(2), FALLOC_FL_PUNCH_HOLE)."""
     file = _regular(txn, ino)
     if not 0 <= start <= end:
-        raise InvalidArgument("a range begins before it ends, and not below 0")
+        raise InvalidArgument("invalid range: the start must be between 0 and the end")
     freed = _cut(txn, ino, start, min(end, file.size))
-    return _changed(txn, file, -freed, 0, now_ns)
+    return _finish_change(txn, file, -freed, 0, now_ns)
 
 
 def copy_range(txn: Txn, source: Range, target: InodeId, target_offset: int, now_ns: int) -> Attr:
-    """Give `target`, from `target_offset` on, the bytes of a range of `source`, holes included, as far as they
-    go; both then use the same blocks (copy_file_range(2)). Raises InvalidArgument where the two overlap."""
+    """Copy a range of `source`, including its holes, to `target_offset` in `target` (copy_file_range(2)).
+
+    The files then share the blocks. The copy stops at the end of the source. Raises InvalidArgument if the ranges
+    overlap.
+    """
     origin, file = _regular(txn, source.ino), _regular(txn, target)
     require_whole(txn, origin)
     end = min(source.end, origin.size)
     if min(source.start, target_offset) < 0:
-        raise InvalidArgument("an offset is not negative")
+        raise InvalidArgument("the offset must not be negative")
     length, shift = max(0, end - source.start), target_offset - source.start
     if source.ino == target and abs(shift) < length:
-        raise InvalidArgument("the two ranges overlap")
+        raise InvalidArgument("cannot copy within a file: the source and target ranges overlap")
     if not length:
         return file
     pieces = [
@@ -106,21 +111,21 @@ def copy_range(txn: Txn, source: Range, target: InodeId, target_offset: int, now
     ]
     file = _resized(file, max(file.size, target_offset + length))
     freed = _cut(txn, target, target_offset, target_offset + length)
-    return _changed(txn, file, -freed, _lay_all(txn, target, pieces), now_ns)
+    return _finish_change(txn, file, -freed, _write_extents(txn, target, pieces), now_ns)
 
 
 def read_range(txn: ReadTxn, ino: InodeId, start: int, end: int) -> list[Extent]:
-    """The extents of bytes [start, end) of a file, cut to that, sorted."""
+    """Return the extents of bytes [start, end) of a file, sorted and trimmed to that range."""
     return read_some(txn, ino, start, end, sys.maxsize)[0]
 
 
 def read_some(
     txn: ReadTxn, ino: InodeId, start: int, end: int, limit: int, decode: records.DecodeChunk = records.decode_chunk
 ) -> tuple[list[Extent], int | None]:
-    """The first `limit` of these extents, and where the rest begins, None where there is none."""
+    """Return the first `limit` extents of bytes [start, end), and the offset of the next one or None."""
     found: list[Extent] = []
     first, last = keys.chunk_of(start), keys.chunk_of(max(start, end - 1))
-    # A cursor costs several times what one key does, and most files have one chunk.
+    # A scan costs several times as much as reading one key, and most files have one chunk.
     chunks = (
         [(first, records.get_chunk(txn, ino, first, decode))]
         if first == last
@@ -136,8 +141,10 @@ def read_some(
 
 
 def release_content(txn: Txn, ino: InodeId, limit: int) -> bool:
-    """Free up to `limit` extents of an orphan that goes away; whether these were all. What is left is a sound file,
-    which `require_whole` keeps from readers."""
+    """Free up to `limit` extents of an orphan that is being deleted, and return whether none are left.
+
+    A partly freed file is still consistent, and `require_whole` hides it from readers.
+    """
     freed, is_all = 0, True
     for index, old in records.scan_chunks(txn, ino):
         freed -= extents.store_chunk(txn, ino, index, old, old[limit:])
@@ -155,13 +162,13 @@ def release_content(txn: Txn, ino: InodeId, limit: int) -> bool:
 
 
 def require_whole(txn: ReadTxn, file: Attr) -> None:
-    """For who reads a file by its number. Raises NotFound where some of it is freed, and would be read as zeros."""
+    """Raise NotFound if a file is partly freed. Call this before reading by inode number, which would return zeros."""
     if not file.nlink and txn.get(keys.orphan(file.ino)) == records.encode(_FREED_IN_PART):
         raise NotFound("the file was removed")
 
 
 def share_content(txn: Txn, source: InodeId, target: InodeId, now_ns: int) -> Attr:
-    """Give `target` the bytes of `source`; both then use the same blocks."""
+    """Replace the content of `target` with that of `source`. The files then share the blocks."""
     file = _regular(txn, source)
     return replace_content(txn, target, file.size, read_extents(txn, source), now_ns)
 
@@ -176,15 +183,15 @@ def _regular(txn: ReadTxn, ino: InodeId) -> Attr:
 
 
 def _resized(file: Attr, size: int) -> Attr:
-    """Asked before extents are laid: offsets past the largest have no key."""
+    """Return the attributes with a new size. Call this before writing extents: offsets past the limit have no key."""
     if size < 0:
-        raise InvalidArgument("a size is not negative")
+        raise InvalidArgument("the size must not be negative")
     if size > FILE_SIZE_MAX:
         raise FileTooLarge
     return replace(file, size=size)
 
 
-def _lay_all(txn: Txn, ino: InodeId, pieces: Sequence[Extent]) -> int:
+def _write_extents(txn: Txn, ino: InodeId, pieces: Sequence[Extent]) -> int:
     by_chunk: dict[int, list[Extent]] = {}
     for piece in pieces:
         for index, part in extents.by_chunk(piece):
@@ -197,12 +204,12 @@ def _lay_all(txn: Txn, ino: InodeId, pieces: Sequence[Extent]) -> int:
 
 
 def _cut_from(txn: Txn, ino: InodeId, start: int) -> int:
-    """Free everything from offset `start` on; how many bytes that were."""
+    """Free everything from offset `start` on, and return the number of bytes freed."""
     return _cut(txn, ino, start, FILE_SIZE_MAX)
 
 
 def _cut(txn: Txn, ino: InodeId, start: int, end: int) -> int:
-    """Free bytes [start, end); how many that were."""
+    """Free bytes [start, end), and return the number of bytes freed."""
     freed = 0
     for index, old in records.scan_chunks(txn, ino, keys.chunk_of(start)):
         if index > keys.chunk_of(max(start, end - 1)):
@@ -212,15 +219,15 @@ def _cut(txn: Txn, ino: InodeId, start: int, end: int) -> int:
     return freed
 
 
-def _changed(txn: Txn, file: Attr, freed: int, grown: int, now_ns: int) -> Attr:
-    """All that changes a file's bytes ends here. Raises NotPermitted for an immutable one."""
-    file = _dated(replace(file, allocated=file.allocated + freed + grown), now_ns)
+def _finish_change(txn: Txn, file: Attr, freed: int, grown: int, now_ns: int) -> Attr:
+    """Store a file's attributes and the totals after any content change. Raises NotPermitted if it is immutable."""
+    file = _with_new_version(replace(file, allocated=file.allocated + freed + grown), now_ns)
     records.put_attr(txn, file)
     records.add_totals(txn, bytes=freed + grown)
     return file
 
 
-def _dated(file: Attr, now_ns: int) -> Attr:
-    """Its bytes have changed now. Raises NotPermitted."""
+def _with_new_version(file: Attr, now_ns: int) -> Attr:
+    """Return the attributes with a new mtime, ctime and version. Raises NotPermitted if the file is immutable."""
     require_mutable(file)
     return replace(file, mtime_ns=now_ns, ctime_ns=now_ns, version=max(file.version + 1, now_ns // 1000))

@@ -1,4 +1,4 @@
-"""How many copies a block is to have, and whether it has them: what its files ask for, the most demanding one first."""
+"""The number of replicas that a block needs: the highest replication among the files that use it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dfslib.namenode.namespace import records
 
 
 def wanted_copies(txn: ReadTxn, block: BlockId, default: int) -> int:
-    """A number, or REPLICATION_ALL. `default` stands in for files that ask for nothing of their own."""
+    """Return the block's replica target, or REPLICATION_ALL. `default` applies to files without their own setting."""
     wanted = 1
     for ino, _ in records.scan_references(txn, block):
         attr = records.find_attr(txn, ino)
@@ -24,6 +24,6 @@ def wanted_copies(txn: ReadTxn, block: BlockId, default: int) -> int:
 
 
 def lacking(holders: Collection[NodeId], wanted: int, nodes: Collection[NodeId]) -> int:
-    """How many copies a block lacks where `nodes` make up the cluster, dead or alive; below 0: it has too many."""
+    """Return how many replicas a block lacks (negative for a surplus). `nodes` lists all datanodes, dead or alive."""
     held = sum(node in holders for node in nodes)
     return (len(nodes) if wanted == REPLICATION_ALL else wanted) - held

@@ -1,4 +1,4 @@
-"""A server-side copy of a file: a new inode on the same blocks."""
+"""Server-side file copy: the target shares the source's blocks."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from dfslib.namenode.namespace.lookup import Location
 
 
 def copy(txn: Txn, source: Location, target: Location, now_ns: int) -> Attr:
-    """Make the file at `target`, new or replaced, have the bytes of the one at `source`.
+    """Create or overwrite the file at `target` with the content of the file at `source`.
 
-    A new file has the mode, owner and replication of the source. Raises
-    NotFound, IsADirectory, InvalidArgument for anything but regular files and for a file onto itself.
+    A new file gets the mode, owner and replication of the source. Raises NotFound, IsADirectory, and InvalidArgument if
+    either is a special file or both are the same file.
     """
     file = source.attr
     if file is None:
@@ -29,6 +29,6 @@ def copy(txn: Txn, source: Location, target: Location, now_ns: int) -> Attr:
         new = NewInode(type=FileType.FILE, mode=file.mode, uid=file.uid, gid=file.gid, replication=file.replication)
         made = create(txn, target.parent, target.name, new, now_ns)
     elif made.ino == file.ino:
-        raise InvalidArgument("both are the same file")
+        raise InvalidArgument("the source and the target are the same file")
     share_content(txn, file.ino, made.ino, now_ns)
     return records.get_attr(txn, made.ino)

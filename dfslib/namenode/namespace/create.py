@@ -1,4 +1,4 @@
-"""New inodes: open(2) with O_CREAT, mkdir(2), symlink(2), mknod(2)."""
+"""Inode creation: open(2) with O_CREAT, mkdir(2), symlink(2), mknod(2)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _SETGID = 0o2000
 
 
 class NewInode(msgspec.Struct, frozen=True, kw_only=True):
-    """What a new inode is made of. `replication` None: as its directory's. `ino`: a number that was reserved."""
+    """The attributes of an inode to create.
+
+    If `replication` is None, it is inherited from the directory. `ino` is a reserved number, or 0 to allocate one.
+    """
 
     type: FileType
     mode: int
@@ -33,22 +36,23 @@ _DIRECTORY = NewInode(type=FileType.DIRECTORY, mode=0o755)
 
 
 def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -> Attr:
-    """Make an inode and its entry. A setgid directory gives its group, and to directories the bit (mkdir(2)).
+    """Create an inode and its directory entry.
 
-    Raises Exists, NotFound or NotADirectory for the parent, InvalidArgument, NameTooLong.
+    In a setgid directory the inode inherits the group, and a subdirectory also the setgid bit (mkdir(2)). Raises
+    Exists, InvalidArgument, NameTooLong, and NotFound or NotADirectory for the parent.
     """
     directory = records.get_directory(txn, parent)
     if not name or records.get_dentry(txn, parent, name) is not None:
         raise Exists
     if not 0 <= new.mode <= 0o7777:
-        raise InvalidArgument("a mode is at most 7777, octal")
+        raise InvalidArgument("the mode must be between 0 and 7777 (octal)")
     numbers = new.uid, new.gid, new.rdev
-    if min(numbers) < 0 or max(numbers) >= 1 << 32:  # no kernel could be told of it
-        raise InvalidArgument("a uid, a gid and a device's number have 32 bits")
+    if min(numbers) < 0 or max(numbers) >= 1 << 32:  # the kernel cannot represent larger ones
+        raise InvalidArgument("the uid, gid and device number must fit in 32 bits")
     if len(new.target) >= PATH_MAX:
-        raise NameTooLong(f"a symbolic link's target has less than {PATH_MAX} bytes")
+        raise NameTooLong(f"the target of a symbolic link must be shorter than {PATH_MAX} bytes")
     if (new.type is FileType.SYMLINK) != bool(new.target) or b"\0" in new.target:
-        raise InvalidArgument("a symbolic link, and nothing else, has a target: not empty, and without NUL")
+        raise InvalidArgument("a symbolic link needs a non-empty target without NUL; other file types take no target")
     is_dir = new.type is FileType.DIRECTORY
     inherits = bool(directory.mode & _SETGID)
     attr = Attr(
@@ -76,14 +80,14 @@ def create(txn: Txn, parent: InodeId, name: bytes, new: NewInode, now_ns: int) -
 
 
 def _reserved(txn: Txn, ino: InodeId) -> InodeId:
-    """Raises InvalidArgument for a number that somebody has, or may be given yet."""
+    """Return `ino`. Raises InvalidArgument if it is in use or has not been allocated yet."""
     if ino > records.last_inode(txn) or records.find_attr(txn, ino) is not None:
-        raise InvalidArgument(f"{ino} is not a number that was reserved")
+        raise InvalidArgument(f"inode number {ino} is in use or was not reserved")
     return ino
 
 
 def make_root(txn: Txn, now_ns: int) -> None:
-    """The root directory of a new file system."""
+    """Create the root directory of a new file system."""
     root = Attr(
         ROOT, FileType.DIRECTORY, 0o755, nlink=2, atime_ns=now_ns, mtime_ns=now_ns, ctime_ns=now_ns, parent=ROOT
     )
@@ -91,9 +95,9 @@ def make_root(txn: Txn, now_ns: int) -> None:
 
 
 def make_directories(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
-    """The directory that these names lead to from the root, made where it is missing (mkdir -p).
+    """Create the directory at the path `names` and its missing ancestors (mkdir -p), and return its inode number.
 
-    Symbolic links on the way are followed. Raises NotADirectory where a file is in the way.
+    Symbolic links in the path are followed. Raises NotADirectory if a component is not a directory.
     """
     directory = records.get_directory(txn, ROOT)
     for depth, name in enumerate(names, 1):
@@ -104,7 +108,7 @@ def make_directories(txn: Txn, names: Sequence[bytes], now_ns: int) -> InodeId:
         dentry = records.get_dentry(txn, parent, name)
         found = records.named_attr(txn, dentry.ino) if dentry else None
         if found and found.type is FileType.SYMLINK:
-            parent, name, found = resolve(txn, TreePath(names[:depth]))  # where the link leads
+            parent, name, found = resolve(txn, TreePath(names[:depth]))  # the link's target
         directory = found or create(txn, parent, name, _DIRECTORY, now_ns)
         if not directory.is_dir:
             raise NotADirectory

@@ -1,7 +1,7 @@
-"""Deferred blocks: small writes whose bytes stay in the metadata until many of them go to datanodes together.
+"""Deferred blocks: small writes whose data stays in the metadata store until many can move to datanodes together.
 
-To everything that deals with extents they are blocks like all others; only their bytes lie elsewhere. BlueStore
-(Aghayev et al., "File Systems Unfit as Distributed Storage Backends", 2019) defers small writes in the same way.
+Extents refer to them as to any other block. BlueStore defers small writes in the same way (Aghayev et al., "File
+Systems Unfit as Distributed Storage Backends", 2019).
 """
 
 from __future__ import annotations
@@ -17,20 +17,23 @@ from dfslib.namenode.namespace.records import BlockRecord
 
 
 def add_deferred(txn: Txn, block: BlockId, data: bytes) -> None:
-    """Enter a new block with its bytes, before extents point at it. Until they do it is garbage."""
+    """Record a new deferred block with its data. It counts as garbage until an extent refers to it."""
     holders.put_block(txn, block, BlockRecord(len(data), crc32c(data), 0, (), deferred=True))
     records.put_state(txn, keys.garbage(block))
     txn.put(keys.deferred(block), data)
 
 
 def find_deferred(txn: ReadTxn, block: BlockId) -> bytes | None:
-    """The block's bytes, where it is deferred."""
+    """Return a block's data, or None if the block is not deferred."""
     return txn.get(keys.deferred(block))
 
 
 def find_part(txn: ReadTxn, block: BlockId, ino: InodeId, wanted: range) -> bytes | None:
-    """As `find_deferred`, for who may see no more of the block than one file has of it. None also where the file does
-    not have all that is wanted any more: zeros would pass for what it had."""
+    """Return a deferred block's data with every byte zeroed that the file `ino` does not use.
+
+    Return None if the block is not deferred, or if the file no longer uses all of the `wanted` range: the caller would
+    mistake the zeros for its content.
+    """
     data = find_deferred(txn, block)
     if data is None:
         return None
@@ -49,7 +52,7 @@ def find_part(txn: ReadTxn, block: BlockId, ino: InodeId, wanted: range) -> byte
 
 
 def only(data: bytes, block: BlockId, extents: Iterable[Extent]) -> bytes:
-    """The block's bytes that these extents have, with zeros for all others."""
+    """Return the block's data with every byte zeroed that these extents do not cover."""
     seen = bytearray(len(data))
     for extent in extents:
         if extent.block == block:
@@ -59,14 +62,17 @@ def only(data: bytes, block: BlockId, extents: Iterable[Extent]) -> bytes:
 
 
 def scan_deferred(txn: ReadTxn) -> Iterator[tuple[BlockId, bytes]]:
-    """All deferred blocks with their bytes."""
+    """Yield every deferred block with its data."""
     for key, data in txn.scan(keys.DEFERRED, prefix_end(keys.DEFERRED)):
         yield keys.block_of(key), data
 
 
 def drop_unused(txn: Txn, block: BlockId) -> None:
-    """Forget a deferred block that no file uses any more. Nobody was sent anywhere for its bytes, so that it need
-    not be kept for anyone, as other garbage is."""
+    """Delete a deferred block if no file uses it.
+
+    Other garbage is kept for a while because readers may have been sent to a datanode for it. That cannot happen to a
+    deferred block.
+    """
     record = records.find_block(txn, block)
     if record is not None and record.deferred and not record.live:
         holders.delete_block(txn, block, record)

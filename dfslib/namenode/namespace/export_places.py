@@ -1,4 +1,4 @@
-"""Where exports are in the tree: each has the directory that was made for it, wherever that is moved."""
+"""The location of exports in the tree. An export stays attached to its directory when that is renamed."""
 
 from __future__ import annotations
 
@@ -13,24 +13,28 @@ from dfslib.namenode.namespace.lookup import is_in_tree
 
 
 def find_placed(txn: ReadTxn, record: ExportRecord) -> InodeId | None:
-    """Where this export is in the tree, if it has a place there."""
+    """Return the directory of this export, or None if it has none in the tree."""
     return next((ino for ino, found in scan_exports(txn) if found == record and is_in_tree(txn, ino)), None)
 
 
 def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) -> InodeId:
-    """The directory of an export, made with those above it where it has none. An empty one is taken. `like`: the mode
-    and the owner that it gets then, unless somebody has set others: kernels of mounts go by these.
+    """Return the directory of an export, creating it and its ancestors or adopting an empty directory if needed.
 
-    Raises Exists where another machine has it, NotEmpty, NotADirectory, Exported within another export.
+    The directory gets the mode and owner in `like` unless its own were changed from the defaults, because the kernels
+    of mounts check access against them. Raises Exists if another machine exports there, NotEmpty, NotADirectory, and
+    Exported if the path is inside another export.
     """
     if (placed := find_placed(txn, record)) is not None:
         return placed
     ino = make_directories(txn, record.path.split(b"/")[1:], now_ns)
     if (other := find_export(txn, ino)) is not None:
-        raise Exists(f"another machine exports a folder there ({other.exporter[:8]}): stop that, and `dfs rm -r` it")
+        raise Exists(
+            f"another machine ({other.exporter[:8]}) exports a folder at this path: stop that export, "
+            "then remove the path with `dfs rm -r`"
+        )
     if ino == ROOT or not records.is_empty(txn, ino):
-        raise NotEmpty("there are files already: an export takes a new name, or an empty directory")
-    touch_parent(txn, ino, now_ns)  # it has other entries now, so a mount that it belongs to gives it back first
+        raise NotEmpty("cannot export over existing files: choose a new path or an empty directory")
+    touch_parent(txn, ino, now_ns)  # its entries change, so this recalls any lease on it
     attr = records.get_directory(txn, ino)
     if (attr.mode, attr.uid, attr.gid) == (0o755, 0, 0):
         set_attrs(txn, ino, like, now_ns)
@@ -39,7 +43,7 @@ def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) 
 
 
 def path_of(txn: ReadTxn, directory: InodeId, before: bytes) -> bytes | None:
-    """Where an export is now; None where it was removed. `before`: where it was once, which is looked at first."""
+    """Return the current path of an export's directory, or None if it was removed. The path `before` is tried first."""
     if not is_in_tree(txn, directory):
         return None
     here = ROOT

@@ -1,5 +1,7 @@
-"""Directories whose files lie on the disks of other machines. Below them there are no entries, and none can be made
-(records.put_dentry)."""
+"""Export records: directories whose files are on another machine's disk.
+
+Such a directory has no entries in the metadata, and `records.put_dentry` refuses to create any.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +17,10 @@ from dfslib.namenode.namespace import keys
 
 
 class ExportRecord(msgspec.Struct, frozen=True, array_like=True):
-    """`exporter`: who has the files. `path`: where he wanted the directory to be, `/` before each name; it may have
-    been moved since."""
+    """An export: the id of the machine that has the files, and the absolute path that it requested.
+
+    The directory may have been renamed since.
+    """
 
     exporter: NodeId
     path: bytes
@@ -37,14 +41,16 @@ def scan_exports(txn: ReadTxn) -> Iterator[tuple[InodeId, ExportRecord]]:
 
 
 def put_export(txn: Txn, directory: InodeId, record: ExportRecord) -> None:
-    """Of a directory without entries."""
+    """Mark an empty directory as an export."""
     txn.put(keys.export(directory), _encode(record))
 
 
 def require_entries(txn: ReadTxn, directory: InodeId, rest: Sequence[bytes] = ()) -> None:
-    """To be asked where a directory has no such entry, or none at all: raises Exported where nobody here can tell.
-    `rest`: the names that lead on from there."""
+    """Raise Exported if the directory is an export, whose entries only the exporter knows.
+
+    Call this when a lookup or listing finds nothing. `rest` holds the path components that remain to be resolved.
+    """
     if txn.get(keys.export(directory)) is not None:
-        error = Exported("this lies on the disk of another machine, which exports the directory")
+        error = Exported("the path is in an exported directory, whose files are on another machine")
         error.export, error.rest = directory, tuple(rest)
         raise error

@@ -1,5 +1,8 @@
-"""Extents: which bytes of a file lie where. Pure functions on the extents of one chunk, and those
-that store a chunk and keep the blocks' accounts true."""
+"""Extents, which map ranges of a file to ranges of blocks.
+
+Pure functions edit the sorted extent list of one chunk. `store_chunk` and `store_moved` write such a list and update
+the blocks' records.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ _block = attrgetter("block")
 
 
 class ChunkChange(NamedTuple):
-    """A chunk of a file has the extents `old`, and is to have `new`."""
+    """The extents of one chunk of a file before and after a change."""
 
     ino: InodeId
     chunk: int
@@ -32,29 +35,29 @@ class ChunkChange(NamedTuple):
 
 
 class _Use(msgspec.Struct):
-    """How the use of a block has changed: `grown` by so many live bytes; `files_differ` from those that used it."""
+    """The change in a block's use: the live bytes added, and whether the set of chunks that use it changed."""
 
     grown: int = 0
     files_differ: bool = False
 
 
 def cut(extents: list[Extent], start: int, end: int) -> list[Extent]:
-    """The extents without the bytes [start, end): a hole there."""
+    """Return the extents with bytes [start, end) removed."""
     result = list(extents)
     _splice(result, start, end, [])
     return result
 
 
 def first_from(extents: list[Extent], start: int, most: int) -> list[Extent]:
-    """The first `most` extents of the bytes from `start` on, cut to that."""
+    """Return the first `most` extents from offset `start` on, trimmed to begin there."""
     first = bisect_right(extents, start, key=_end)
     return cut(extents[first : first + most], 0, start)
 
 
 def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
-    """The extents with each of `new` over whatever was in its place, also over those of `new` before it.
+    """Return `extents` overwritten with `new`. If extents in `new` overlap, the later one wins.
 
-    One pass over both, where `new` is in order.
+    This takes one pass over both lists if `new` is sorted.
     """
     if any(one.end > other.offset for one, other in pairwise(new)):
         laid: list[Extent] = []
@@ -62,7 +65,7 @@ def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
             _splice(laid, one.offset, one.end, [one])
         new = laid
     result: list[Extent] = []
-    rest: Extent | None = None  # what was behind the last one, of an extent that was cut
+    rest: Extent | None = None  # the tail of an extent that the previous write split
     at = 0
     for one in new:
         if rest is not None and rest.end <= one.offset:
@@ -90,7 +93,7 @@ def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
 
 
 def join(extents: Sequence[Extent]) -> list[Extent]:
-    """The extents, those that follow one another in the file and in their block as one."""
+    """Merge extents that are adjacent both in the file and in their block."""
     joined: list[Extent] = []
     for extent in extents:
         last = joined[-1] if joined else None
@@ -107,7 +110,7 @@ def join(extents: Sequence[Extent]) -> list[Extent]:
 
 
 def by_chunk(extent: Extent) -> Iterator[tuple[int, Extent]]:
-    """An extent in pieces that each lie in one chunk, with the chunk's index."""
+    """Split an extent at chunk boundaries, and yield each piece with its chunk index."""
     offset = extent.offset
     while offset < extent.end:
         index = keys.chunk_of(offset)
@@ -121,19 +124,16 @@ def allocated(extents: list[Extent]) -> int:
 
 
 def add_block(txn: Txn, ref: BlockRef) -> None:
-    """Enter a block that was written, before extents point at it; one that is known stays as it is.
-
-    Until they do it is garbage.
-    """
+    """Record a newly written block, unless it is already known. It counts as garbage until an extent refers to it."""
     if records.find_block(txn, ref.block) is None:
         holders.change_block(txn, ref.block, None, BlockRecord(ref.size, ref.crc32c, 0, ref.nodes))
         records.put_state(txn, keys.garbage(ref.block))
 
 
 def store_chunk(txn: Txn, ino: InodeId, index: int, old: list[Extent], new: list[Extent]) -> int:
-    """Replace a chunk's extents. Keeps live bytes, references, garbage and sparse notes of all blocks true.
+    """Replace a chunk's extents, and return the change in the file's allocated bytes.
 
-    Returns by how many bytes the file's allocation grew.
+    Also update the live bytes, references, and garbage and sparse keys of the affected blocks.
     """
     uses: dict[BlockId, _Use] = {}
     _replace_extents(txn, ChunkChange(ino, index, old, new), uses)
@@ -145,8 +145,10 @@ def store_chunk(txn: Txn, ino: InodeId, index: int, old: list[Extent], new: list
 
 
 def store_moved(txn: Txn, changes: Iterable[ChunkChange]) -> None:
-    """As `store_chunk` of each, where bytes have moved to another block: each block's record is written once. A
-    deferred block that they have all left is forgotten, as by `deferred.drop_unused`."""
+    """Store several chunks whose data moved to another block, writing each block's record only once.
+
+    A deferred block that is left unused is deleted, as by `deferred.drop_unused`.
+    """
     uses: dict[BlockId, _Use] = {}
     for change in changes:
         _replace_extents(txn, change, uses)
@@ -159,7 +161,7 @@ def store_moved(txn: Txn, changes: Iterable[ChunkChange]) -> None:
 
 
 def bytes_by_block(extents: Sequence[Extent]) -> dict[BlockId, int]:
-    """How much of each block these extents use."""
+    """Return how many bytes of each block these extents use."""
     total: dict[BlockId, int] = {}
     for extent in extents:
         total[extent.block] = total.get(extent.block, 0) + extent.length
@@ -167,13 +169,15 @@ def bytes_by_block(extents: Sequence[Extent]) -> dict[BlockId, int]:
 
 
 def is_sparse(record: BlockRecord) -> bool:
-    """Whether a block is worth rewriting: something of it is used, and less than half. A deferred one is going to
-    be rewritten anyway."""
+    """Return whether a block is in use but less than half live, and so worth compacting.
+
+    A deferred block never counts, because it will be rewritten anyway.
+    """
     return not record.deferred and 0 < record.live * 2 < record.size
 
 
 def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> None:
-    """Cut [start, end) out of the extents, which are sorted, and put `new` there."""
+    """Replace bytes [start, end) of a sorted extent list with `new`, in place."""
     if start >= end:
         return
     first = bisect_right(extents, start, key=_end)
@@ -188,8 +192,7 @@ def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> N
 
 
 def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], list[Extent]]:
-    """The two lists without the very extents that begin and end both: a write changes a few of the thousands that a
-    chunk may have."""
+    """Strip the identical extents at the start and end of both lists. A write changes only a few of thousands."""
     shorter = min(len(old), len(new))
     first = next(compress(count(), map(is_not, old, new)), shorter)
     last = 0
@@ -199,7 +202,7 @@ def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], li
 
 
 def _replace_extents(txn: Txn, change: ChunkChange, uses: dict[BlockId, _Use]) -> None:
-    """Write the chunk and its references, and add to `uses` what the blocks' records still have to be told."""
+    """Write a chunk and its references, and add the pending changes of block records to `uses`."""
     ino, index, old, new = change
     gone, come = _differences(old, new)
     before, after = bytes_by_block(gone), bytes_by_block(come)
@@ -221,7 +224,7 @@ def _replace_extents(txn: Txn, change: ChunkChange, uses: dict[BlockId, _Use]) -
 
 def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
     record = _add_live(txn, block, record, use.grown)
-    if use.files_differ:  # they may ask for other copies
+    if use.files_differ:  # the replica target may have changed
         holders.look_at(txn, block, record)
 
 

@@ -1,4 +1,4 @@
-"""Files that nobody changes, renames, links or removes until that is taken back: chattr(1), `i`."""
+"""Immutable files, which cannot be changed, renamed, linked or removed until the flag is cleared (chattr(1), `i`)."""
 
 from __future__ import annotations
 
@@ -12,17 +12,20 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.namespace import keys, records
 
 _TREE_MAX: Final = 10_000
-"""Names that are looked at before a tree is removed in one step."""
+"""The most entries searched for immutable files before a recursive removal."""
 
 
 def require_mutable(attr: Attr) -> None:
-    """Raises NotPermitted."""
+    """Raise NotPermitted if the file is immutable."""
     if attr.immutable:
         raise NotPermitted("the file is immutable: an administrator can clear the flag with `dfs chattr -i`")
 
 
 def with_immutable(txn: Txn, attr: Attr, *, immutable: bool) -> Attr:
-    """The attributes, which are to be stored. Raises InvalidArgument for what is no file."""
+    """Update the list of immutable files, and return the new attributes for the caller to store.
+
+    Raises InvalidArgument unless the inode is a regular file.
+    """
     if attr.type is not FileType.FILE:
         raise InvalidArgument("only files can be immutable")
     if immutable:
@@ -41,8 +44,10 @@ def clears_immutable(txn: Txn) -> bool:
 
 
 def require_none_below(txn: Txn, directory: InodeId) -> None:
-    """Raises NotPermitted where something is immutable that would go with the directory. Costs nothing where nothing is
-    immutable at all."""
+    """Raise NotPermitted if the directory's tree contains an immutable file or is too large to search.
+
+    This returns at once if the cluster has no immutable files.
+    """
     if next(records.scan_state(txn, keys.IMMUTABLES), None) is None:
         return
     waiting, seen = [directory], 0
@@ -51,7 +56,8 @@ def require_none_below(txn: Txn, directory: InodeId) -> None:
             seen += 1
             if seen > _TREE_MAX:
                 raise NotPermitted(
-                    f"some files are immutable, and more than {_TREE_MAX} names are not looked at: remove some first"
+                    f"cannot check a tree of more than {_TREE_MAX} entries for immutable files: "
+                    "remove its subdirectories first"
                 )
             if dentry.type is FileType.DIRECTORY:
                 waiting.append(dentry.ino)

@@ -1,47 +1,50 @@
-"""The schema: every key of the metadata store, what lies under it, and what always holds.
+"""The schema of the metadata store: every key, its value, and its invariant.
 
-Integers are big-endian, so that scans run in their order. Values are msgpack (records.py).
+Integers in keys are big-endian, so scans run in numeric order. Records are msgpack (records.py). A chunk is a
+BLOCK_SIZE-aligned range of a file. Inode 1 is the root and its own parent. Only regular files have chunks, and only
+directories have entries.
 
-| key                     | value       | what always holds |
+| key | value | meaning and invariant |
 |---|---|---|
-| `#checksums`            | (empty)     | the engine keeps one with each value |
-| `i` ino                 | Attr        | nlink = dentries that name it; for a directory 2 + its subdirectories |
-| `d` parent name         | Dentry      | the inode is there and has this type |
-| `e` ino chunk           | extents     | sorted, not overlapping, inside the chunk, never an empty list |
-| `b` block               | BlockRecord | live = bytes of all extents that point at it |
-| `w` block               | bytes       | there if and only if the block is deferred: on no datanode yet |
-| `r` block ino chunk     | (empty)     | there if and only if that chunk's extents use the block |
-| `h` node block          | (empty)     | there if and only if the block's record names the datanode (holders.py) |
-| `u` copies block        | commit      | the block is in use, has so many holders, and repair is to look at it |
-| `p` block               | (empty)     | in place of its `u`: the block has enough replicas, in too few domains |
-| `x` ino name            | bytes       | an extended attribute |
-| `n` node                | NodeRecord  | a datanode that joined once |
-| `a` node                | AdmittedRecord | its process |
-| `v` node                | StandingRecord | an operator has let it in, or revoked it (standing.py) |
-| `sg` block              | 0           | the block has no live bytes: garbage, deleted after a delay |
-| `sc` block              | 0           | 0 < live < half of its size: to be rewritten |
-| `st` ino                | 0           | a directory cut off from the tree, with all below it: to be reaped |
-| `so` ino                | 0, 1        | a regular file without a name, nlink 0: kept while open; 1: freed in part |
-| `su` ino                | digest      | that orphan is an unfinished upload, and is kept (uploads.py) |
-| `sr` ino                | chunk       | the file asks for other copies: its blocks get a `u` from that chunk on |
-| `si` ino                | 0           | there if and only if the file is immutable |
-| `q` id                  | Done        | what a request with this id came to |
-| `sq` stamp id           | 0           | when that was (runtime.stamps): there for each `q` |
-| `ss` id                 | name        | a mount's session that has not ended |
-| `sl` ino                | session id  | that session holds the directory's exclusive lease, or has just returned it |
-| `o` ino                 | ExportRecord | a directory without entries, whose files another machine has (exports.py) |
-| `t` id                  | TokenRecord | a client's token |
-| `t`                     | (empty), `admin` | there once a token was made: clients have to show one |
-| `sk` name               |             | `cluster`: ClusterRecord; `totals`: Totals; `inode`: last number used |
-| `sk` name               |             | `restored`: RestoredRecord; `restoring`: RestoringRecord, not whole |
-| `sk` name               |             | `index`: IndexRecord, how far `h`, `p` and `u` are to be relied on |
-| `sk` name               |             | `reading`: GenerationRecord, of the key that datanodes share |
-| `sk` name               |             | `lineage`, `runs`: the engine's own (metadata/lineage.py) |
+| `#checksums`        | (empty)         | present if the engine stores a checksum with each value |
+| `i` ino             | Attr            | an inode; nlink = its entries, or for a directory 2 + its subdirectories |
+| `d` parent name     | Dentry          | a directory entry; the inode exists and has this type |
+| `e` ino chunk       | extents         | never empty, sorted, not overlapping, and inside the chunk |
+| `b` block           | BlockRecord     | a block; live = total length of the extents that refer to it |
+| `w` block           | bytes           | the block's data; present exactly if it is deferred (deferred.py) |
+| `r` block ino chunk | (empty)         | present exactly if that chunk's extents use the block |
+| `h` node block      | (empty)         | present exactly if the block's record lists the datanode (holders.py) |
+| `u` replicas block  | commit number   | repair queue; the block is in use and has this many holders |
+| `p` block           | (empty)         | replaces `u` if the block has enough replicas in too few failure domains |
+| `x` ino name        | bytes           | an extended attribute; the inode exists |
+| `n` node            | NodeRecord      | a datanode that has joined |
+| `a` node            | AdmittedRecord  | that datanode's most recently admitted process |
+| `v` node            | StandingRecord  | an operator has approved or revoked the datanode (standing.py) |
+| `sg` block          | 0               | garbage: the block has no live bytes and is deleted after a delay |
+| `sc` block          | 0               | sparse: 0 < live < half of its size, so it will be compacted |
+| `st` ino            | 0               | a detached directory: removed from the tree, its contents not yet freed |
+| `so` ino            | 0 or 1          | an orphan: a regular file with nlink 0, kept while open; 1 if partly freed |
+| `su` ino            | digest          | the orphan is an unfinished upload and must be kept (uploads.py) |
+| `sr` ino            | chunk           | the file's replication changed; queue its blocks in `u` from this chunk on |
+| `si` ino            | 0               | present exactly if the file is immutable |
+| `q` id              | Remembered      | the result of the request with this id (operations/once.py) |
+| `sq` stamp id       | 0               | when that request ran (runtime/stamps.py); one for each `q` |
+| `ss` id             | name            | a mount session that has not ended |
+| `sl` ino            | session id      | that session holds the directory's exclusive lease, or has just returned it |
+| `o` ino             | ExportRecord    | an empty directory whose files are on another machine (exports.py) |
+| `t` id              | TokenRecord     | a client token |
+| `t`                 | (empty), `admin` | present once any token was created; `admin` once an admin token was |
+| `sk` `cluster`      | ClusterRecord   | the cluster's id, format version and epoch |
+| `sk` `totals`       | Totals          | sums over all inodes |
+| `sk` `inode`        | int             | the last allocated inode number |
+| `sk` `restored`     | RestoredRecord  | the last restore |
+| `sk` `restoring`    | RestoringRecord | present while the store is incomplete during a restore |
+| `sk` `index`        | IndexRecord     | how complete `h`, `p` and `u` are |
+| `sk` `reading`      | GenerationRecord | the generation of the read key that datanodes share |
+| `sk` `lineage`, `runs` | private      | the engine's hash chain and timelines (metadata/lineage.py) |
 
-The cluster record names the format of all this. A change that an older release would misread needs a new format
-(migrations/).
-
-A directory's chunk keys and a file's dentry keys do not exist. Inode 1 is the root, its own parent.
+The cluster record states the format version of this schema. A change that an older release would misread needs a new
+format version and a migration (migrations/).
 """
 
 from __future__ import annotations
@@ -63,7 +66,7 @@ _COPIES_MAX: Final = 255
 _NUMBER = struct.Struct(">Q")
 MAX_ID: Final = (1 << 64) - 1
 OWNER_END: Final = _ID.size
-"""Length of the part of an `e`, `x` or `r` key that `owner` reads."""
+"""The length of the prefix and first id of an `e`, `x` or `r` key, which is the part that `owner` reads."""
 
 CLUSTER: Final = FORMAT
 TOTALS: Final = b"sktotals"
@@ -146,7 +149,7 @@ def block(block_id: BlockId) -> bytes:
 
 
 def block_of(block_key: bytes) -> BlockId:
-    """Of a `b` or a `w` key."""
+    """Return the block id in a `b` or `w` key."""
     return BlockId(_ID.unpack(block_key)[1])
 
 
@@ -163,14 +166,14 @@ def references(block_id: BlockId) -> bytes:
 
 
 def reference_target(reference_key: bytes) -> tuple[InodeId, int]:
-    """The inode and the chunk that use the block."""
+    """Return the inode and the chunk index in an `r` key."""
     _, _, ino, index = _ID3.unpack(reference_key)
     return InodeId(ino), index
 
 
 @lru_cache(maxsize=4096)
 def node_number(node_id: NodeId) -> int:
-    """What stands for a datanode in `h`, where its id of 32 letters would take more than all the rest of the index."""
+    """Return the 64-bit hash that identifies a datanode in `h` keys. Its 32-character id would dominate the index."""
     return int.from_bytes(blake2b(node_id.encode(), digest_size=_NUMBER.size).digest(), "big")
 
 
@@ -191,7 +194,7 @@ def misplaced(block_id: BlockId) -> bytes:
 
 
 def last_number(key: bytes) -> BlockId:
-    """The block of a `b`, `h`, `p` or `u` key."""
+    """Return the block id at the end of a `b`, `h`, `p` or `u` key."""
     return BlockId(_NUMBER.unpack_from(key, len(key) - _NUMBER.size)[0])
 
 
@@ -240,7 +243,7 @@ def export_of(export_key: bytes) -> InodeId:
 
 
 def owner(key: bytes) -> int:
-    """The inode of a `e` or `x` key, the block of a `r` key, the datanode's number of a `h` key."""
+    """Return the first id in a key: the inode for `e` and `x`, the block for `r`, the datanode number for `h`."""
     return int(_ID.unpack_from(key)[1])
 
 
@@ -273,7 +276,7 @@ def immutable(ino: InodeId) -> bytes:
 
 
 def state_id(state_key: bytes) -> int:
-    """The block or inode of a `sg`, `sc`, `st`, `so`, `su`, `sr`, `si` or `sl` key."""
+    """Return the block id or inode number in an `sg`, `sc`, `st`, `so`, `su`, `sr`, `si` or `sl` key."""
     return int(_STATE.unpack(state_key)[1])
 
 

@@ -1,4 +1,4 @@
-"""A further name for an inode: link(2)."""
+"""Hard links: link(2)."""
 
 from __future__ import annotations
 
@@ -12,20 +12,23 @@ from dfslib.namenode.namespace.attrs import touch_parent
 from dfslib.namenode.namespace.immutable import require_mutable
 
 _LINKS_MAX = 65000
-"""As on ext4: programs are known to cope with it."""
+"""The limit of ext4, which programs are known to handle."""
 
 
 def link(txn: Txn, ino: InodeId, parent: InodeId, name: bytes, now_ns: int) -> Attr:
-    """Raises NotPermitted for a directory or an immutable file, Exists, TooManyLinks, NotFound or NotADirectory for the
-    parent."""
+    """Create the entry `name` in `parent` as a hard link to `ino`.
+
+    Raises NotPermitted for a directory or an immutable file, Exists, TooManyLinks, and NotFound or NotADirectory for
+    the parent.
+    """
     attr = records.get_attr(txn, ino)
     if not attr.nlink:
-        raise NotFound("the file was removed, and is only kept because it is open")
+        raise NotFound("cannot link to a file that was removed, even while it is open")
     records.get_directory(txn, parent)
     if not name or records.get_dentry(txn, parent, name) is not None:
         raise Exists
     if attr.is_dir:
-        raise NotPermitted("a directory cannot have a second name")
+        raise NotPermitted("cannot create a hard link to a directory")
     require_mutable(attr)
     if attr.nlink >= _LINKS_MAX:
         raise TooManyLinks

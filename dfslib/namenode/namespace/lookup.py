@@ -1,4 +1,4 @@
-"""From a path to an inode: path_resolution(7), without permissions (the HTTP interface acts as root)."""
+"""Resolves paths to inodes as in path_resolution(7), without permission checks."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from dfslib.namenode.namespace import keys, records
 from dfslib.namenode.namespace.exports import require_entries
 
 _WALKED_MAX: Final = 4096
-"""Names on one way, those of symbolic links included: twice as many as a path can have."""
+"""The most components in one path walk, including those of symbolic links: twice what a path can have."""
 
 
 class TreePath(NamedTuple):
-    """A parsed path: names ('..' allowed), and whether it must lead to a directory (a trailing slash)."""
+    """A parsed path: its components, which may include '..', and whether a trailing slash requires a directory."""
 
     names: Sequence[bytes]
     must_be_dir: bool = False
 
 
 class Location(NamedTuple):
-    """Where a path leads: a name in an existing directory, and the inode there, if there is one.
+    """A resolved path: an existing directory, a name in it, and the attributes of that entry if it exists.
 
-    `name` is empty where the path ends in no name of its own: the root, or '..'.
+    `name` is empty if the path is the root or ends in '..'.
     """
 
     parent: InodeId
@@ -34,14 +34,14 @@ class Location(NamedTuple):
 
 
 def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Location:
-    """Walk `path` from the root. '..' never leaves it.
+    """Resolve `path` from the root, whose '..' is itself. The last component need not exist.
 
-    Symbolic links on the way are followed; a last one if `follow`, or if a trailing slash asks for what
-    it leads to. Raises NotFound or NotADirectory for what is on the way, TooManySymlinks, NameTooLong.
+    Symbolic links are followed; the last one only with `follow` or a trailing slash. Raises NotFound or NotADirectory
+    for an intermediate component, TooManySymlinks, NameTooLong.
     """
     must_be_dir = path.must_be_dir
     follow = follow or must_be_dir
-    dir_or_nothing = False  # the last link's target ends in a slash: what is not there cannot be made through it
+    dir_or_nothing = False  # set if the last link's target ends in a slash: nothing can be created through it
     pending = list(reversed(path.names))
     directory = _root(txn)
     here = Location(ROOT, b"", directory)
@@ -56,7 +56,7 @@ def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Location:
             here = Location(directory.parent, b"", directory)
             continue
         if len(name) > NAME_MAX:
-            raise NameTooLong  # only a link's target can hold one
+            raise NameTooLong  # only possible in a link's target
         dentry = records.get_dentry(txn, directory.ino, name)
         if dentry is None:
             require_entries(txn, directory.ino, [name, *reversed(pending), *([b""] if must_be_dir else [])])
@@ -86,12 +86,12 @@ def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Location:
 def _root(txn: ReadTxn) -> Attr:
     root = records.find_attr(txn, ROOT)
     if root is None or not root.is_dir:
-        raise DamagedMetadata("there is no root directory")
+        raise DamagedMetadata("the root directory is missing from the metadata")
     return root
 
 
 def find(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Attr:
-    """The inode at `path`. Raises NotFound where there is none."""
+    """Return the attributes of the inode at `path`. Raises NotFound if it does not exist."""
     attr = resolve(txn, path, follow=follow).attr
     if attr is None:
         raise NotFound
@@ -99,7 +99,7 @@ def find(txn: ReadTxn, path: TreePath, *, follow: bool = True) -> Attr:
 
 
 class Neighbours:
-    """`find` for many paths within one transaction: the directory of the last one is known to the next."""
+    """Resolves many paths in one transaction, caching the directory of the previous path."""
 
     def __init__(self, txn: ReadTxn) -> None:
         self._txn = txn
@@ -107,7 +107,7 @@ class Neighbours:
         self._directory = _root(txn)
 
     def find(self, path: TreePath) -> Attr:
-        """Raises as `find` does."""
+        """Return the attributes of the inode at `path`, with the same errors as the function `find`."""
         if not path.names or path.names[-1] == b"..":
             return find(self._txn, path)
         names = path.names[:-1]
@@ -124,7 +124,7 @@ class Neighbours:
 
 
 def nearest(txn: ReadTxn, names: Sequence[bytes]) -> Attr:
-    """The inode at the end of the path, or the last one on the way there that exists."""
+    """Return the inode at the path `names`, or its nearest existing ancestor."""
     here = _root(txn)
     for depth, name in enumerate(names, 1):
         if not here.is_dir:
@@ -146,7 +146,7 @@ def nearest(txn: ReadTxn, names: Sequence[bytes]) -> Attr:
 
 
 def is_in_tree(txn: ReadTxn, directory: InodeId) -> bool:
-    """Whether neither it nor a directory above it was removed and is only not reaped yet."""
+    """Return whether a directory is reachable from the root: it exists, and neither it nor an ancestor is detached."""
     while directory != ROOT:
         attr = records.find_attr(txn, directory)
         if attr is None or txn.get(keys.detached(directory)) is not None:
@@ -156,7 +156,7 @@ def is_in_tree(txn: ReadTxn, directory: InodeId) -> bool:
 
 
 def is_within(txn: ReadTxn, ino: InodeId, ancestor: InodeId) -> bool:
-    """Whether directory `ino` is `ancestor` or lies anywhere below it."""
+    """Return whether directory `ino` is `ancestor` or a descendant of it."""
     while ino != ancestor:
         if ino == ROOT:
             return False

@@ -1,4 +1,4 @@
-"""What the checks of the metadata find."""
+"""The result type of the metadata checks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dfslib.model import BlockId, InodeId
 
 
 class Problem(NamedTuple):
-    """A broken invariant, and where."""
+    """A violated invariant, with the inode or block that it concerns."""
 
     detail: str
     ino: InodeId | None = None

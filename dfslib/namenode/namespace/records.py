@@ -1,4 +1,4 @@
-"""Typed reading and writing of the metadata's records. The layout of the keys is in keys.py."""
+"""The record types of the metadata store, and functions that read and write them. keys.py defines the keys."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from dfslib.namenode.metadata.engine import CHECKSUMS, DamagedMetadata, ReadTxn,
 from dfslib.namenode.namespace import keys
 from dfslib.version import FORMAT_VERSION
 
-_PASSED_MAX: Final = 4
-"""Keys of other blocks that a scan passes over before another one begins behind them, which costs as much as a few."""
+_SKIPPED_MAX: Final = 4
+"""The most unwanted keys that a scan skips before it seeks instead. A seek costs as much as a few keys."""
 
 
 class Dentry(msgspec.Struct, frozen=True, array_like=True):
@@ -27,8 +27,11 @@ class Dentry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class BlockRecord(msgspec.Struct, frozen=True, array_like=True):
-    """`nodes`: the datanodes known to hold it durably. `deferred`: none is to, its bytes are here (deferred.py). All
-    that changes one goes through holders.py."""
+    """A block's size, checksum, live bytes and holders. Change it only through holders.py.
+
+    `nodes` lists the datanodes known to hold it durably. If `deferred`, its data is in the metadata store instead
+    (deferred.py).
+    """
 
     size: int
     crc32c: int
@@ -38,15 +41,16 @@ class BlockRecord(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def wants_copies(self) -> bool:
-        """Whether a file needs it on datanodes."""
+        """Whether the block needs replicas on datanodes: it is in use and not deferred."""
         return self.live > 0 and not self.deferred
 
 
 class ClusterRecord(msgspec.Struct, frozen=True, array_like=True):
-    """`epoch` counts how often the metadata was restored. `format`: of everything that is stored (migrations/).
+    """The cluster's identity. `format` is the version of the stored data (migrations/); `epoch` counts restores.
 
-    Every release must be able to read this record, so the store appends no checksum to it. Instead a fifth field is the
-    CRC32C of these four; records of the first formats lack it."""
+    Every release must be able to read this record, so the store appends no checksum to it. Instead a fifth field holds
+    the CRC32C of these four; records of the first formats lack it.
+    """
 
     cluster_id: str
     created_ns: int
@@ -55,12 +59,14 @@ class ClusterRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class IndexRecord(msgspec.Struct, frozen=True, array_like=True):
-    """How far `h` and `u` can be relied on.
+    """The state of the repair indexes `h`, `p` and `u`.
 
-    `run`: the run of the store that kept them last; where another one has committed since, that was a release which
-    keeps none. `is_kept`: every `h` key that is to be there is, and no other. All blocks up to the key `after`, and
-    with None all of them, were looked at for a default of `replication` copies and for `nodes`, the datanodes that are
-    neither drained nor forgotten: those that have other copies than their files ask for are in `u`.
+    `run` is the id of the timeline that last maintained them. If another timeline has committed since, it belonged to a
+    release without these indexes. `is_kept` means that the `h` index is complete and exact.
+
+    All blocks up to the key `after` (all blocks, if None) have been checked against the default `replication` and
+    against `nodes`, the datanodes that are neither drained nor forgotten. Those with the wrong number of replicas are
+    in `u`.
     """
 
     run: bytes
@@ -73,24 +79,31 @@ class IndexRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RestoredRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The last restore: what was changed after `until_ns` is missing. `held_s`: for so many seconds of this
-    namenode's running nothing is deleted from the datanodes; 0 once that is over."""
+    """The last metadata restore, which lacks the changes made after `until_ns`.
+
+    For `held_s` more seconds of namenode uptime, nothing is deleted from the datanodes; 0 means that the hold is over.
+    """
 
     until_ns: int
     held_s: float
 
 
 class RestoringRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The store is not whole, and is to be filled from that cluster's copies. `set_aside`: what it has is out of
-    date, and is to be kept as a file before it is cleared."""
+    """Marks the store as incomplete: it must be restored from the metadata archive of this cluster.
+
+    If `set_aside`, its present content is outdated and must be quarantined in a file before the store is cleared.
+    """
 
     cluster_id: str
     set_aside: bool = False
 
 
 class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
-    """What is kept of a datanode while it is away. `dead`: it was, while this namenode was in touch with most of the
-    others; until it joins again it counts for nothing."""
+    """The persistent state of a datanode, used while it is disconnected.
+
+    `dead` is set if it was declared dead while the namenode was in contact with most other datanodes. Its replicas then
+    do not count until it joins again.
+    """
 
     node_id: NodeId
     url: str
@@ -105,11 +118,11 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class AdmittedRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The process of a datanode that was admitted last: its incarnation, and its number among those of its volume.
+    """The most recently admitted process of a datanode: its incarnation and the start count of its volume.
 
-    `refused`: incarnations of processes that had the same id, and did not descend from the one admitted then. `root`:
-    the name of the root key from which the key comes that the datanode has shown; empty where it has shown none.
-    `keyed_ns`: when it did that first.
+    `refused` lists incarnations that had the same id but did not descend from the process admitted at the time. `root`
+    names the root key from which the datanode's key is derived, and is empty if it has presented none. `keyed_ns` is
+    when it first presented that key.
     """
 
     node_id: NodeId
@@ -121,7 +134,7 @@ class AdmittedRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Totals(msgspec.Struct, frozen=True, array_like=True):
-    """`files` counts inodes that are no directories; `bytes` what they hold, holes left out."""
+    """Sums over all inodes. `files` counts everything but directories, and `bytes` excludes holes."""
 
     files: int = 0
     directories: int = 1
@@ -148,7 +161,7 @@ def find_attr(txn: ReadTxn, ino: InodeId) -> Attr | None:
 
 
 def get_attr(txn: ReadTxn, ino: InodeId) -> Attr:
-    """Raises NotFound where the inode is gone."""
+    """Return an inode's attributes. Raises NotFound."""
     attr = find_attr(txn, ino)
     if attr is None:
         raise NotFound
@@ -156,15 +169,15 @@ def get_attr(txn: ReadTxn, ino: InodeId) -> Attr:
 
 
 def named_attr(txn: ReadTxn, ino: InodeId) -> Attr:
-    """Of an inode that an entry names. Raises DamagedMetadata where it is not there."""
+    """Return the attributes of an inode that a directory entry refers to. Raises DamagedMetadata if it is missing."""
     attr = find_attr(txn, ino)
     if attr is None:
-        raise DamagedMetadata(f"an entry names inode {ino}, which is not there")
+        raise DamagedMetadata(f"a directory entry refers to inode {ino}, which is missing")
     return attr
 
 
 def get_directory(txn: ReadTxn, ino: InodeId) -> Attr:
-    """Raises NotFound, or NotADirectory."""
+    """Return a directory's attributes. Raises NotFound, NotADirectory."""
     attr = get_attr(txn, ino)
     if attr.type is not FileType.DIRECTORY:
         raise NotADirectory
@@ -193,9 +206,9 @@ def get_dentry(txn: ReadTxn, parent: InodeId, name: bytes) -> Dentry | None:
 
 
 def put_dentry(txn: Txn, parent: InodeId, name: bytes, ino: InodeId, kind: FileType) -> None:
-    """Raises Exported where the names of the directory are another machine's (exports.py)."""
+    """Create or replace a directory entry. Raises Exported if the directory is an export (exports.py)."""
     if txn.get(keys.export(parent)) is not None:
-        raise Exported("this would lie on the disk of another machine, which exports the directory")
+        raise Exported("the new name is in an exported directory, whose files are on another machine")
     txn.put(keys.dentry(parent, name), encode(Dentry(ino, kind)))
 
 
@@ -204,7 +217,7 @@ def delete_dentry(txn: Txn, parent: InodeId, name: bytes) -> None:
 
 
 def scan_dentries(txn: ReadTxn, parent: InodeId, after: bytes = b"") -> Iterator[tuple[bytes, Dentry]]:
-    """A directory's names, sorted, and what they name; those behind `after`."""
+    """Yield a directory's entries in name order, starting after the name `after`."""
     start = keys.dentry(parent, after) + (b"\0" if after else b"")
     for key, value in txn.scan(start, prefix_end(keys.dentries(parent))):
         yield keys.name_of(key), decode_dentry(value)
@@ -221,25 +234,27 @@ def scan_entries(txn: ReadTxn, parent: InodeId, after: bytes = b"") -> Iterator[
 
 
 def is_empty(txn: ReadTxn, directory: InodeId) -> bool:
-    """An export is not: it is no directory that one replaces, or removes by the way."""
+    """Return whether a directory has no entries. An export never counts as empty, so rmdir and rename spare it."""
     return next(scan_dentries(txn, directory), None) is None and txn.get(keys.export(directory)) is None
 
 
 DecodeChunk = Callable[[bytes], list[Extent]]
 _EXTENT_BYTES_MAX: Final = 1 + 4 * 9
-"""In msgpack: an array of four numbers of 64 bits."""
+"""The largest encoded extent: a msgpack array of four 64-bit integers."""
 
 
 class LastChunk:
-    """For who reads a chunk in several snapshots: it is decoded again only where it has changed. The file's version
-    does not tell that, since compaction moves bytes without one."""
+    """Caches the last decoded chunk, for callers that read one chunk in several snapshots.
+
+    It compares the encoded bytes. The file's version would not do, because compaction moves data without changing it.
+    """
 
     def __init__(self) -> None:
         self._data = b""
         self._extents: list[Extent] = []
 
     def decode(self, data: bytes) -> list[Extent]:
-        """The list is not to be changed."""
+        """Return the chunk's extents. The caller must not modify the list."""
         if (copy := bytes(data)) != self._data:
             self._data, self._extents = copy, decode_chunk(copy)
         return self._extents
@@ -260,16 +275,16 @@ def put_chunk(txn: Txn, ino: InodeId, index: int, extents: list[Extent]) -> None
 def scan_chunks(
     txn: ReadTxn, ino: InodeId, first: int = 0, decode: DecodeChunk = decode_chunk
 ) -> Iterator[tuple[int, list[Extent]]]:
-    """A file's chunks that hold anything, from chunk `first` on."""
+    """Yield the index and extents of each non-empty chunk of a file, from chunk `first` on."""
     for key, value in txn.scan(keys.chunk(ino, first), prefix_end(keys.chunks(ino))):
         yield keys.chunk_index(key), decode(value)
 
 
 def few_extents(txn: ReadTxn, ino: InodeId, limit: int) -> list[Extent] | None:
-    """All extents of a file; None where they are more than `limit`. A record too long for so few is not decoded."""
+    """Return all extents of a file, or None if there are more than `limit`. Oversized chunks are not decoded."""
     found: list[Extent] = []
     for _, value in txn.scan(keys.chunk(ino, 0), prefix_end(keys.chunks(ino))):
-        if len(value) > (limit + 1) * _EXTENT_BYTES_MAX:  # one more for the head of the list
+        if len(value) > (limit + 1) * _EXTENT_BYTES_MAX:  # one more for the list's header
             return None
         found += decode_chunk(value)
         if len(found) > limit:
@@ -283,15 +298,15 @@ def find_block(txn: ReadTxn, block: BlockId) -> BlockRecord | None:
 
 
 def used_block(txn: ReadTxn, block: BlockId) -> BlockRecord:
-    """Of a block that extents point at. Raises DamagedMetadata where it is not there."""
+    """Return the record of a block that an extent refers to. Raises DamagedMetadata if it is missing."""
     record = find_block(txn, block)
     if record is None:
-        raise DamagedMetadata(f"block {block:016x} is used, and is not there")
+        raise DamagedMetadata(f"block {block:016x} is in use, but its record is missing")
     return record
 
 
 def scan_blocks(txn: ReadTxn, after: int = -1, last: int = keys.MAX_ID) -> Iterator[tuple[BlockId, BlockRecord]]:
-    """Blocks whose ids are in (after, last], in order."""
+    """Yield the blocks with ids in (after, last], in order."""
     if after >= last:
         return
     end = keys.block(BlockId(last)) + b"\0"
@@ -300,26 +315,28 @@ def scan_blocks(txn: ReadTxn, after: int = -1, last: int = keys.MAX_ID) -> Itera
 
 
 def scan_references(txn: ReadTxn, block: BlockId) -> Iterator[tuple[InodeId, int]]:
-    """The (inode, chunk) pairs whose extents use a block."""
+    """Yield the (inode, chunk) pairs whose extents use a block."""
     prefix = keys.references(block)
     for key, _ in txn.scan(prefix, prefix_end(prefix)):
         yield keys.reference_target(key)
 
 
 def find_references(txn: ReadTxn, blocks: Iterable[BlockId]) -> set[tuple[InodeId, int]]:
-    """The (inode, chunk) pairs whose extents use any of the blocks. Blocks that were made one after the other are
-    neighbours in the store, and take one scan together."""
+    """Return the (inode, chunk) pairs whose extents use any of the blocks.
+
+    Blocks created in sequence are adjacent in the store, so one scan covers them.
+    """
     found: set[tuple[InodeId, int]] = set()
     wanted = set(blocks)
     in_order = sorted(wanted)
     at = 0
     while at < len(in_order):
-        passed = 0
+        skipped = 0
         for key, _ in txn.scan(keys.references(in_order[at]), prefix_end(keys.references(in_order[-1]))):
             if (block := keys.owner(key)) in wanted:
                 found.add(keys.reference_target(key))
-                passed = 0
-            elif (passed := passed + 1) > _PASSED_MAX:
+                skipped = 0
+            elif (skipped := skipped + 1) > _SKIPPED_MAX:
                 at = bisect_left(in_order, block)
                 break
         else:
@@ -339,7 +356,7 @@ def add_totals(txn: Txn, *, files: int = 0, directories: int = 0, bytes: int = 0
 
 
 def last_inode(txn: ReadTxn) -> InodeId:
-    """The highest number that an inode was ever given."""
+    """Return the highest inode number ever allocated."""
     data = txn.get(keys.LAST_INODE)
     return InodeId(_decode_int(data)) if data else ROOT
 
@@ -349,21 +366,21 @@ def next_inode(txn: Txn) -> InodeId:
 
 
 def reserve_inodes(txn: Txn, count: int) -> tuple[InodeId, InodeId]:
-    """Numbers from the first one up to before the second one, which nobody else is given."""
+    """Allocate `count` inode numbers, and return them as a range [first, end)."""
     first = last_inode(txn) + 1
     txn.put(keys.LAST_INODE, encode(first + count - 1))
     return InodeId(first), InodeId(first + count)
 
 
-@functools.lru_cache(maxsize=1)  # most commits ask for the format
+@functools.lru_cache(maxsize=1)  # most commits read the format
 def decode_cluster(data: bytes) -> ClusterRecord:
-    """Raises DamagedMetadata, msgspec.DecodeError."""
+    """Decode the cluster record and verify its checksum. Raises DamagedMetadata, msgspec.DecodeError."""
     record, fields = msgspec.msgpack.decode(data, type=ClusterRecord), msgspec.msgpack.decode(data)
     match fields:
         case [_, _, _, _, bytes(checksum), *_] if checksum != _checksum_of(record):
-            raise DamagedMetadata("the cluster's record is not what was written")
-        case [_, _, _] | [_, _, _, _] if record.format > FORMAT_VERSION:  # each later build writes one
-            raise DamagedMetadata(f"the cluster's record has format {record.format}, and no checksum")
+            raise DamagedMetadata("the cluster record does not match its checksum")
+        case [_, _, _] | [_, _, _, _] if record.format > FORMAT_VERSION:  # every later build writes a checksum
+            raise DamagedMetadata(f"the cluster record has format {record.format} but no checksum")
     return record
 
 
@@ -381,7 +398,7 @@ def put_cluster(txn: Txn, record: ClusterRecord) -> None:
 
 
 def begin_cluster(txn: Txn, cluster_id: str, now_ns: int) -> None:
-    """Make an empty store that of a new cluster, in the current format."""
+    """Initialize an empty store for a new cluster, in the current format."""
     txn.put(CHECKSUMS, b"")
     put_cluster(txn, ClusterRecord(cluster_id, now_ns, FORMAT_VERSION))
 
@@ -442,11 +459,11 @@ def scan_admitted(txn: ReadTxn) -> Iterator[AdmittedRecord]:
 
 
 def put_state(txn: Txn, key: bytes, value: int = 0) -> None:
-    """Note a block or an inode under one of the `s` prefixes."""
+    """Store an integer under a key with one of the `s` prefixes, such as `keys.garbage(block)`."""
     txn.put(key, encode(value))
 
 
 def scan_state(txn: ReadTxn, prefix: bytes) -> Iterator[tuple[int, int]]:
-    """The ids under one of the `s` prefixes, with their values."""
+    """Yield the ids and values stored under one of the `s` prefixes."""
     for key, value in txn.scan(prefix, prefix_end(prefix)):
         yield keys.state_id(key), _decode_int(value)

@@ -1,4 +1,4 @@
-"""rename(2) and its flags, for every pair of files and directories."""
+"""rename(2), including RENAME_NOREPLACE and RENAME_EXCHANGE."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ from dfslib.namenode.namespace.unlink import rmdir, unlink
 
 
 class Name(NamedTuple):
-    """A place for an entry: a directory and a name in it."""
+    """A name in a directory."""
 
     parent: InodeId
     name: bytes
 
 
 def rename(txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool = False) -> Attr:
-    """Give `source` the name `target`; what has that name is replaced in the same step.
+    """Rename `source` to `target`, atomically replacing an existing target, and return the moved inode.
 
-    Raises NotFound; InvalidArgument for the root and for a directory moved below itself; Exists with
-    `noreplace`; IsADirectory, NotADirectory and NotEmpty where the target cannot be replaced by it.
+    Raises NotFound; InvalidArgument for the root or a directory moved into itself; Exists with `noreplace`; and
+    IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
     """
     moved = _at(txn, source)
     if moved is None:
         raise NotFound
     records.get_directory(txn, target.parent)
-    _require_kept(txn, source, target)
+    _require_attached_target(txn, source, target)
     replaced = _at(txn, target)
     if replaced is not None and noreplace:
         raise Exists
@@ -42,19 +42,19 @@ def rename(txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool
     if replaced is not None:
         if replaced.ino == moved.ino:
             return moved
-        _make_room(txn, target, moved, replaced, now_ns)
+        _remove_target(txn, target, moved, replaced, now_ns)
     moved = _move(txn, moved, source, target, now_ns)
     records.delete_dentry(txn, *source)
     return moved
 
 
 def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
-    """Swap two entries in one step (RENAME_EXCHANGE). Raises NotFound, InvalidArgument."""
+    """Swap two entries atomically (RENAME_EXCHANGE). Raises NotFound, InvalidArgument."""
     first, second = _at(txn, one), _at(txn, other)
     if first is None or second is None:
         raise NotFound
-    _require_kept(txn, one, other)
-    _require_kept(txn, other, one)
+    _require_attached_target(txn, one, other)
+    _require_attached_target(txn, other, one)
     for attr, place in ((first, other), (second, one)):
         if attr.is_dir and is_within(txn, place.parent, attr.ino):
             raise InvalidArgument("a directory cannot be moved below itself")
@@ -63,13 +63,15 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
         _move(txn, second, other, one, now_ns)
 
 
-def _require_kept(txn: Txn, source: Name, target: Name) -> None:
-    """A program may be at work in a tree that was removed and is not reaped yet. Raises NotFound where something would
-    be moved into that, and reaped with it."""
+def _require_attached_target(txn: Txn, source: Name, target: Name) -> None:
+    """Raise NotFound if the move leads from the tree into a detached tree, where the reaper would delete it.
+
+    This can happen because a program may still be working in a directory that was removed recursively.
+    """
     if source.parent == target.parent or next(records.scan_state(txn, keys.DETACHED), None) is None:
         return
     if not is_in_tree(txn, target.parent) and is_in_tree(txn, source.parent):
-        raise NotFound("the directory was removed")
+        raise NotFound("the target directory was removed")
 
 
 def _at(txn: Txn, place: Name) -> Attr | None:
@@ -79,7 +81,7 @@ def _at(txn: Txn, place: Name) -> Attr | None:
     return records.named_attr(txn, dentry.ino) if dentry else None
 
 
-def _make_room(txn: Txn, target: Name, moved: Attr, replaced: Attr, now_ns: int) -> None:
+def _remove_target(txn: Txn, target: Name, moved: Attr, replaced: Attr, now_ns: int) -> None:
     if moved.is_dir:
         if not replaced.is_dir:
             raise NotADirectory
@@ -93,8 +95,10 @@ def _make_room(txn: Txn, target: Name, moved: Attr, replaced: Attr, now_ns: int)
 
 
 def _move(txn: Txn, attr: Attr, source: Name, target: Name, now_ns: int) -> Attr:
-    """Enter `attr` at `target` and account for its leaving `source`, whose entry stays as it is. Raises
-    NotPermitted."""
+    """Create the entry `target` for `attr` and update both directories. The caller removes the entry `source`.
+
+    Raises NotPermitted for an immutable file.
+    """
     require_mutable(attr)
     records.put_dentry(txn, target.parent, target.name, attr.ino, attr.type)
     if source.parent == target.parent:

@@ -1,7 +1,7 @@
-"""A file as a reader has found it by a path, and whether its bytes are still that path's when he comes for them.
+"""Checks that a file which a reader resolved by path still belongs to that path when the reader fetches its data.
 
-A file keeps its inode when it is written anew. One that was moved first has bytes then that the path never had.
-One that was replaced by a rename may be gone, although the path has always had a file.
+Overwriting a file keeps its inode. So a file that was first moved and then overwritten has content that the original
+path never had. And a file that was replaced by a rename may be gone, although the path always had a file.
 """
 
 from __future__ import annotations
@@ -20,11 +20,16 @@ class Sighting(NamedTuple):
     version: int
 
     def get_attr(self, txn: ReadTxn, ino: InodeId) -> Attr:
-        """Of the file, in this snapshot. Raises Stale where it is gone, or has another content and the path no longer
-        leads to it. What the path has instead is not told: a reader may name any path here."""
+        """Return the file's attributes in this snapshot.
+
+        Raises Stale if it is gone, or if its content has changed and the path no longer leads to it. The error reveals
+        nothing about what the path now contains, because a reader may pass any path.
+        """
         attr = find_attr(txn, ino)
         if attr is None or (attr.version != self.version and not self._leads_to(txn, attr)):
-            raise Stale("the file is gone, or was moved and changed, since it was found here: ask for its path again")
+            raise Stale(
+                "the file was removed, or moved and changed, after its path was resolved: request the path again"
+            )
         return attr
 
     def _leads_to(self, txn: ReadTxn, attr: Attr) -> bool:

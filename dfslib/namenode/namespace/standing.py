@@ -1,7 +1,7 @@
-"""What operators have decided about datanodes: who was let in, and who is kept out.
+"""Records of the datanodes that an operator has approved or revoked.
 
-A datanode of which there is no such record is one like others. These records stay when a revoked datanode is struck,
-and go into the copies of the metadata: so it stays revoked.
+A datanode without such a record gets the default treatment. The records survive the removal of a revoked datanode and
+are part of the metadata archive, so it stays revoked.
 """
 
 from __future__ import annotations
@@ -21,14 +21,18 @@ _ENDED_KEPT: Final = 100
 
 class Standing(enum.StrEnum):
     APPROVED = "approved"
-    """It is given a key when it asks from the address that it was approved at."""
+    """The datanode gets a key when it enrols from the address for which it was approved."""
     MEMBER = "member"
-    """It was approved, and has joined; without a salt: and was forgotten since."""
+    """The datanode was approved and has joined. If the record has no salt, it has been forgotten since."""
     REVOKED = "revoked"
 
 
 class StandingRecord(msgspec.Struct, frozen=True, array_like=True):
-    """`address`: where it asked from, or its URL. `salt`: of the one key that counts for it, empty where none does."""
+    """An operator's decision about a datanode.
+
+    `address` is the address it enrolled from, or its URL. `salt` identifies its only valid key, and is empty if it has
+    none.
+    """
 
     node_id: NodeId
     standing: Standing
@@ -38,7 +42,7 @@ class StandingRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class GenerationRecord(msgspec.Struct, frozen=True, array_like=True):
-    """Of the key of reading. `ended_ns`: when those before ended, the last one last."""
+    """The generation number of the shared read key. `ended_ns` lists when earlier generations ended, oldest first."""
 
     number: int = 0
     ended_ns: list[int] = []
@@ -64,7 +68,7 @@ def get_generation(txn: ReadTxn) -> GenerationRecord:
 
 
 def end_generation(txn: Txn, now_ns: int) -> GenerationRecord:
-    """Have another key of reading."""
+    """Start a new generation of the shared read key, and return its record."""
     before = get_generation(txn)
     record = GenerationRecord(before.number + 1, [*before.ended_ns, now_ns][-_ENDED_KEPT:])
     txn.put(keys.GENERATION, _encode(record))

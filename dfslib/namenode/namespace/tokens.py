@@ -1,4 +1,4 @@
-"""The clients' tokens, as they are kept: each with a digest, and without what it opens."""
+"""Stored client tokens. The store holds only a digest of each token's secret."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from dfslib.model import Rights, User
 from dfslib.namenode.metadata.engine import ReadTxn, Txn, prefix_end
 from dfslib.namenode.namespace import keys
 
-_DEMANDED: Final = keys.TOKENS
-"""Stays when the last token is gone: then nobody has one, and not everybody."""
+_REQUIRED: Final = keys.TOKENS
+"""The key that marks tokens as required. It outlives the last token, so that the cluster does not become open."""
 _HAD_ADMIN: Final = b"admin"
-"""What it has from the first admin token on."""
+"""The value of that key once an admin token has been created."""
 
 
 class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
-    """`path`: the names of the directory that it is for. `user`: as whom its owner acts; None: root. Seconds since the
-    epoch; `expires_s` None: never."""
+    """A client token.
+
+    `path` holds the components of the directory it is scoped to. `user` is the identity it acts as, or None for root.
+    Times are seconds since the epoch; if `expires_s` is None, it never expires.
+    """
 
     id: str
     digest: bytes
@@ -36,13 +39,13 @@ _decode: Final = msgspec.msgpack.Decoder(TokenRecord).decode
 
 
 def are_demanded(txn: ReadTxn) -> bool:
-    """Whether a token was ever made."""
-    return txn.get(_DEMANDED) is not None
+    """Return whether clients need a token, which is so once any token has been created."""
+    return txn.get(_REQUIRED) is not None
 
 
 def had_admin(txn: ReadTxn) -> bool:
-    """Whether somebody was ever given an admin token."""
-    return txn.get(_DEMANDED) == _HAD_ADMIN
+    """Return whether an admin token was ever created."""
+    return txn.get(_REQUIRED) == _HAD_ADMIN
 
 
 def find_token(txn: ReadTxn, token_id: str) -> TokenRecord | None:
@@ -52,12 +55,12 @@ def find_token(txn: ReadTxn, token_id: str) -> TokenRecord | None:
 
 def scan_tokens(txn: ReadTxn) -> Iterator[TokenRecord]:
     for key, data in txn.scan(keys.TOKENS, prefix_end(keys.TOKENS)):
-        if key != _DEMANDED:
+        if key != _REQUIRED:
             yield _decode(data)
 
 
 def put_token(txn: Txn, token: TokenRecord) -> None:
-    txn.put(_DEMANDED, _HAD_ADMIN if token.rights is Rights.ADMIN or had_admin(txn) else b"")
+    txn.put(_REQUIRED, _HAD_ADMIN if token.rights is Rights.ADMIN or had_admin(txn) else b"")
     txn.put(keys.token(token.id), _encode(token))
 
 

@@ -1,8 +1,8 @@
-"""Removal of names: unlink(2), rmdir(2), and of whole trees in one step.
+"""Removal of files, directories and whole trees: unlink(2), rmdir(2) and recursive delete.
 
-A tree is first cut off, which is one small transaction however large it is; what was cut off is reaped
-afterwards in batches. So a recursive delete is atomic for everyone who looks, and blocks nobody. A file whose
-last name goes is an orphan first: programs that have it open go on with it, and it is freed after the last one.
+A tree is first detached, in one small transaction whatever its size, and then reaped in batches. So a recursive delete
+is atomic and blocks nobody. A file that loses its last name becomes an orphan: programs that have it open keep using
+it, and it is freed after the last close.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from dfslib.namenode.namespace.content import release_content
 from dfslib.namenode.namespace.immutable import require_mutable, require_none_below
 
 _WRITES_MAX: Final = 20_000
-"""Behind so many keys a transaction frees no further file: those of a thousand files with a block each are fewer."""
+"""A transaction that has written this many keys frees no further file. A thousand one-block files need fewer."""
 _EXTENTS_MAX: Final = 1000
-"""Of one file in a transaction: some 30 ms of the writer's time where each has a block of its own."""
+"""Extents of one file freed per transaction: about 30 ms of the writer thread if each has its own block."""
 
 
 def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
-    """Remove a name that is no directory's. Raises NotFound, IsADirectory, NotPermitted."""
+    """Remove a directory entry that is not a directory. Raises NotFound, IsADirectory, NotPermitted."""
     attr = _named(txn, parent, name)
     if attr.is_dir:
         raise IsADirectory
@@ -51,7 +51,10 @@ def rmdir(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
 
 
 def detach(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
-    """Remove a name with all that is below it. Raises NotFound, InvalidArgument for the root, NotPermitted."""
+    """Remove an entry recursively, leaving a non-empty directory for `reap` to free.
+
+    Raises NotFound, NotPermitted, and InvalidArgument for the root.
+    """
     attr = _named(txn, parent, name)
     if not attr.is_dir:
         unlink(txn, parent, name, now_ns)
@@ -65,7 +68,7 @@ def detach(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
 
 
 def reap(txn: Txn, limit: int, now_ns: int) -> int:
-    """Free up to `limit` names of the trees that were cut off; how many it did, 0 when none are left."""
+    """Free up to `limit` entries of detached trees, and return how many were freed (0 if none are left)."""
     done = 0
     for number, _ in records.scan_state(txn, keys.DETACHED):
         if done >= limit:
@@ -90,8 +93,7 @@ def reap(txn: Txn, limit: int, now_ns: int) -> int:
 
 
 def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
-    """One name less for an inode that is no directory. With the last one a file becomes an orphan, and anything
-    else goes at once."""
+    """Decrement the link count of a non-directory. At zero, a regular file becomes an orphan; others are deleted."""
     if attr.nlink > 1 or attr.type is FileType.FILE:
         records.put_attr(txn, replace(attr, nlink=attr.nlink - 1, ctime_ns=now_ns))
         if attr.nlink == 1:
@@ -101,14 +103,17 @@ def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
 
 
 def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> list[InodeId]:
-    """Up to `limit` files that have no name, are not open and are not unfinished uploads."""
+    """Return up to `limit` orphans that are neither open nor unfinished uploads."""
     orphans = (InodeId(number) for number, _ in records.scan_state(txn, keys.ORPHANS))
     return list(islice((ino for ino in orphans if ino not in is_open and txn.get(keys.upload(ino)) is None), limit))
 
 
 def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Container[InodeId] | None = None) -> int:
-    """Free some of `closed_orphans`, fewer where they have many blocks; how many, counting those that are so large
-    that a part is left for the next call. `among`: no others than these."""
+    """Free up to `limit` closed orphans, or fewer if they have many blocks, and return how many.
+
+    The count includes a file so large that part of it is left for the next call. If `among` is given, only those files
+    are freed.
+    """
     done = 0
     for ino in closed_orphans(txn, limit, is_open):
         if len(txn.writes) > _WRITES_MAX:
@@ -149,7 +154,7 @@ def _delete_inode(txn: Txn, ino: InodeId) -> None:
 
 def _named(txn: Txn, parent: InodeId, name: bytes) -> Attr:
     if not name:
-        raise InvalidArgument("the path names no entry of a directory")
+        raise InvalidArgument("cannot remove the root or a path that ends in '..'")
     dentry = records.get_dentry(txn, parent, name)
     if dentry is None:
         raise NotFound

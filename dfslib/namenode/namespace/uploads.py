@@ -22,7 +22,10 @@ UPLOADS_MAX: Final = 10_000
 
 
 class Upload(NamedTuple):
-    """`digest` proves that the caller began the upload: inode numbers can be guessed, and recur after a restore."""
+    """Identifies an upload.
+
+    `digest` proves that the caller began it: inode numbers can be guessed, and recur after a restore.
+    """
 
     ino: InodeId
     digest: bytes

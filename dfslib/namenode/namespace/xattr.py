@@ -1,5 +1,4 @@
-"""Extended attributes: xattr(7). `user.dfs.replication` and `trusted.dfs.immutable` are the inode's own fields in this
-form."""
+"""Extended attributes (xattr(7)). `user.dfs.replication` and `trusted.dfs.immutable` expose fields of the inode."""
 
 from __future__ import annotations
 
@@ -14,16 +13,16 @@ from dfslib.namenode.namespace.immutable import require_mutable, with_immutable
 
 REPLICATION = b"user.dfs.replication"
 IMMUTABLE = b"trusted.dfs.immutable"
-"""Whatever its value is."""
+"""Setting it to any value makes the file immutable."""
 _NAMESPACES = (b"user.", b"trusted.", b"security.", b"system.")
 _NAME_MAX = 255
 _VALUE_MAX = 64 << 10
 _TOTAL_MAX = 1 << 20
-"""Names and values of one inode together; listing them stays one small answer."""
+"""The limit on all names and values of one inode, so that listing them fits in one small response."""
 
 
 def list_xattrs(txn: ReadTxn, ino: InodeId) -> dict[bytes, bytes]:
-    """All of an inode's extended attributes, sorted by name. Raises NotFound."""
+    """Return all extended attributes of an inode, sorted by name. Raises NotFound."""
     attr = records.get_attr(txn, ino)
     prefix = keys.xattrs(ino)
     found = {key[len(prefix) :]: value for key, value in txn.scan(prefix, prefix_end(prefix))}
@@ -37,8 +36,11 @@ def list_xattrs(txn: ReadTxn, ino: InodeId) -> dict[bytes, bytes]:
 def set_xattr(
     txn: Txn, ino: InodeId, name: bytes, value: bytes, now_ns: int, *, create: bool = False, replace_only: bool = False
 ) -> Attr:
-    """Raises InvalidArgument for an unknown namespace or too large a value, NameTooLong, NoSpace past the
-    inode's share, Exists with `create`, NoAttribute with `replace_only`, NotPermitted for an immutable file."""
+    """Set an extended attribute, and return the inode's new attributes.
+
+    Raises InvalidArgument for an unknown namespace or an oversized value, NameTooLong, NoSpace above the per-inode
+    limit, Exists with `create`, NoAttribute with `replace_only`, and NotPermitted for an immutable file.
+    """
     _check(name, value)
     present = list_xattrs(txn, ino)
     if create and name in present:
@@ -56,18 +58,18 @@ def set_xattr(
             attr = replace(attr, replication=parse_replication(value.decode("ascii", "replace")))
         except ValueError as error:
             raise InvalidArgument(f"user.dfs.replication {error}") from None
-        _ask_for_copies(txn, attr)
+        _queue_replication_change(txn, attr)
     else:
         others = sum(len(key) + len(data) for key, data in present.items() if key != name)
         if others + len(name) + len(value) > _TOTAL_MAX:
-            raise NoSpace(f"an inode's extended attributes have at most {_TOTAL_MAX} bytes")
+            raise NoSpace(f"the extended attributes of one file must not exceed {_TOTAL_MAX} bytes in total")
         txn.put(keys.xattr(ino, name), value)
     records.put_attr(txn, attr)
     return attr
 
 
 def remove_xattr(txn: Txn, ino: InodeId, name: bytes, now_ns: int) -> Attr:
-    """Raises NotFound, NoAttribute, NotPermitted."""
+    """Remove an extended attribute. Raises NotFound, NoAttribute, NotPermitted."""
     attr = replace(records.get_attr(txn, ino), ctime_ns=now_ns)
     if name not in list_xattrs(txn, ino):
         raise NoAttribute
@@ -78,15 +80,15 @@ def remove_xattr(txn: Txn, ino: InodeId, name: bytes, now_ns: int) -> Attr:
     require_mutable(attr)
     if name == REPLICATION:
         attr = replace(attr, replication=REPLICATION_DEFAULT)
-        _ask_for_copies(txn, attr)
+        _queue_replication_change(txn, attr)
     else:
         txn.delete(keys.xattr(ino, name))
     records.put_attr(txn, attr)
     return attr
 
 
-def _ask_for_copies(txn: Txn, attr: Attr) -> None:
-    """Have repair look at the file's blocks, of which there may be more than one transaction can touch."""
+def _queue_replication_change(txn: Txn, attr: Attr) -> None:
+    """Mark the file so that repair queues its blocks later. They may be too many for one transaction."""
     if attr.allocated:
         records.put_state(txn, keys.recopied(attr.ino))
 
@@ -98,8 +100,8 @@ def _replication_value(attr: Attr) -> bytes:
 def _check(name: bytes, value: bytes) -> None:
     if not any(name.startswith(space) and len(name) > len(space) for space in _NAMESPACES) or b"\0" in name:
         spaces = ", ".join(space.decode() for space in _NAMESPACES)
-        raise InvalidArgument(f"an extended attribute's name starts with one of {spaces}")
+        raise InvalidArgument(f"an extended attribute's name must contain no NUL and start with one of {spaces}")
     if len(name) > _NAME_MAX:
-        raise NameTooLong(f"an extended attribute's name has at most {_NAME_MAX} bytes")
+        raise NameTooLong(f"an extended attribute's name must not exceed {_NAME_MAX} bytes")
     if len(value) > _VALUE_MAX:
-        raise InvalidArgument(f"an extended attribute's value has at most {_VALUE_MAX} bytes")
+        raise InvalidArgument(f"an extended attribute's value must not exceed {_VALUE_MAX} bytes")

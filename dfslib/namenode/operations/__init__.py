@@ -1,1 +1,1 @@
-"""What clients ask of the tree, whether over HTTP or from a mount: one door to the transactions that do it."""
+"""The operations and queries that HTTP clients and mounts request, and `Service`, which runs all of them."""

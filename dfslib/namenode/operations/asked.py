@@ -1,7 +1,7 @@
-"""What a request with an id asked for, kept small: enough to tell its repetition from another request.
+"""Request fingerprints, which distinguish a retry from a different request that reuses its id.
 
-An id that was used for something else must not get the first one's answer: its sender would take for done what nobody
-did. No HTTP here; the body is summed as it passes, and nothing of it is held.
+A different request must not get the stored result, because its sender would believe that it had been applied. This
+module knows nothing of HTTP. It checksums the body as it streams through and keeps none of it.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from dfslib.errors import RequestIdReused
 from dfslib.model import InodeId
 
 _DIGEST_BYTES: Final = 16
-"""Nobody gains by making two requests of his own alike; by chance they never are."""
+"""Enough to rule out accidental collisions. A client gains nothing from a collision between its own requests."""
 
 
 class Asked(NamedTuple):
-    """`head`: a digest of method, path, parameters and conditions; `size` and `crc32c` of the body."""
+    """A request's fingerprint: a digest of its method, path, parameters and conditions, and its body's size and CRC."""
 
     head: bytes
     size: int
@@ -29,14 +29,17 @@ class Asked(NamedTuple):
 
 
 def digest_head(method: str, path: bytes, parameters: Mapping[str, bytes], conditions: tuple[str, ...]) -> bytes:
-    """The order of the parameters means nothing, and a proxy may change it."""
+    """Return a digest of a request without its body. Parameter order is ignored, because a proxy may change it."""
     head = (method, path, sorted(parameters.items()), conditions)
     return hashlib.blake2b(msgspec.msgpack.encode(head), digest_size=_DIGEST_BYTES).digest()
 
 
 class Identity:
-    """By what a request is known when it comes again. `earlier`: ids under which it was asked for before, and is not
-    any more. They count where they were `about` the same inode, if that is given: anybody may name any id."""
+    """The id by which a retry of a request is recognized.
+
+    `earlier` lists ids under which the same request was sent before. If `about` is given, their results count only if
+    they concern that inode, because a client can claim any id.
+    """
 
     def __init__(self, request_id: bytes, earlier: Sequence[bytes] = (), about: InodeId | None = None) -> None:
         self.id = request_id
@@ -45,15 +48,15 @@ class Identity:
 
     @property
     def asked(self) -> Asked | None:
-        """None where whoever gives the ids gives none twice."""
+        """The request's fingerprint, or None if the sender never reuses an id."""
         return None
 
     def check(self, before: Asked | None) -> None:
-        """`before`: what was asked for first, where that is known. Raises RequestIdReused where it was not this."""
+        """Raise RequestIdReused if the stored fingerprint `before` belongs to a different request."""
 
 
 class IdentifiedRequest(Identity):
-    """A request whose sender chose its id. What it asked for is known when its body has passed through `passing`."""
+    """A request whose id the client chose. Its fingerprint is complete once the body has gone through `passing`."""
 
     def __init__(self, request_id: bytes, head: bytes) -> None:
         super().__init__(request_id)
@@ -65,26 +68,26 @@ class IdentifiedRequest(Identity):
         return Asked(self._head, self._size, self._crc32c)
 
     async def passing(self, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        """The body, which is summed. To be used once."""
+        """Yield the body while computing its size and checksum. Call this only once."""
         async for piece in body:
             self._size += len(piece)
             self._crc32c = crc32c(piece, self._crc32c)
             yield piece
 
     def check_head(self, before: Asked | None, size: int | None) -> None:
-        """Before the body was read, of which `size` may be announced. Raises RequestIdReused."""
+        """Raise RequestIdReused if the head or the announced `size` differs from `before`, without the body."""
         if before is not None and (before.head != self._head or size not in (None, before.size)):
             raise reused(self.id)
 
     def check(self, before: Asked | None) -> None:
-        """To be asked behind all of the body."""
+        """Raise RequestIdReused if the fingerprint differs from `before`. The whole body must have been read."""
         if before is not None and before != self.asked:
             raise reused(self.id)
 
 
 def reused(request_id: bytes) -> RequestIdReused:
-    """For people: which id, and what to do."""
+    """Return the error for a request id that a different request has used."""
     return RequestIdReused(
         f"the request id {request_id.decode()!r} was used for another request within the last ten minutes; nothing "
-        "was changed: send this one with an id of its own"
+        "was changed: send this request with a new id"
     )

@@ -1,4 +1,4 @@
-"""Attributes that are changed: chmod(2), chown(2), utimensat(2), truncate(2), setxattr(2)."""
+"""Operations that change attributes: chmod(2), chown(2), utimensat(2), truncate(2), setxattr(2)."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ from dfslib.namenode.operations.places import Inode, Place
 
 
 class SetAttributes(Operation, frozen=True):
-    """`size`: cut the file, or let it grow with a hole; with `grow` a longer one stays as it is. `kill_privileges`: see
-    attrs.py."""
+    """Change an inode's attributes and, if `size` is given, truncate or extend the file.
+
+    With `grow`, a longer file is not truncated. `kill_privileges` clears the setuid and setgid bits as a write does.
+    """
 
     inode: Inode
     change: AttrChange = AttrChange()
@@ -38,7 +40,7 @@ class SetAttributes(Operation, frozen=True):
 
 
 class Touch(Operation, frozen=True):
-    """Set a file's times to now; make an empty one where there is none."""
+    """Set a file's times to now, or create an empty file if the name does not exist."""
 
     place: Place
 
@@ -51,7 +53,7 @@ class Touch(Operation, frozen=True):
 
 
 class NoteAccess(Operation, frozen=True):
-    """Files were read last at these times, in nanoseconds since the epoch."""
+    """Record the access times of files, in nanoseconds since the epoch."""
 
     times: Sequence[tuple[InodeId, int]]
 
@@ -62,7 +64,7 @@ class NoteAccess(Operation, frozen=True):
 
 
 class SetXattr(Operation, frozen=True):
-    """Raises Exists with `create`, NoAttribute with `replace`."""
+    """Set an extended attribute. Raises Exists with `create`, NoAttribute with `replace`."""
 
     inode: Inode
     name: bytes
@@ -76,7 +78,7 @@ class SetXattr(Operation, frozen=True):
 
 
 class RemoveXattr(Operation, frozen=True):
-    """Raises NoAttribute."""
+    """Remove an extended attribute. Raises NoAttribute."""
 
     inode: Inode
     name: bytes

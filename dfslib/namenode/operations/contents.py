@@ -1,4 +1,4 @@
-"""What files consist of: bytes that are stored already, and which no file has yet, become a file's."""
+"""Operations that change a file's content by pointing it at data that is already stored."""
 
 from __future__ import annotations
 
@@ -20,27 +20,31 @@ from dfslib.namenode.operations.places import Inode, Place
 
 
 class NotDeferred(Exception):
-    """The bytes are to go to datanodes first; nothing was changed."""
+    """The write cannot be deferred and changed nothing. Store its data on datanodes, then try again."""
 
 
 class Deferred(NamedTuple):
-    """A new block whose bytes stay in the metadata at first. `may_stay` is asked about the file as it is then, by the
-    thread that writes the metadata."""
+    """A new block whose data is kept in the metadata store at first.
+
+    The metadata writer thread calls `may_stay` with the file's attributes after the write, to decide whether that is
+    allowed.
+    """
 
     block: BlockId
     data: bytes
     may_stay: Callable[[Attr], bool] = lambda attr: True
 
     def require(self, attr: Attr) -> None:
-        """Raises NotDeferred."""
+        """Raise NotDeferred unless the data may stay in the metadata store for this file."""
         if not self.may_stay(attr):
             raise NotDeferred
 
 
 class Put(Operation, frozen=True):
-    """Make a file, new or not, have these bytes. `parents`: directories that are made first where they are missing.
+    """Create a file or replace its content. The directory path `parents` is created first if it is missing.
 
-    Raises NotDeferred, as `Write` does."""
+    Raises NotDeferred if `deferred` is refused.
+    """
 
     place: Place
     size: int
@@ -78,10 +82,10 @@ class Put(Operation, frozen=True):
 
 
 class Write(Operation, frozen=True):
-    """Lay bytes over a file, or put them at its end (`append`: offsets count from there).
+    """Write extents into a file. With `append`, their offsets are relative to its end.
 
-    `size`: cut the file, or let it grow, to this first. `version`: ConditionFailed where the file has another one; 0
-    for any. `mtime_ns`: when it was written, by the clock of who did.
+    If `size` is given, the file is first truncated or extended to it. If `version` is not 0 and the file has another,
+    this raises ConditionFailed. `mtime_ns` is the time of the write by the client's clock.
     """
 
     inode: Inode
@@ -119,7 +123,7 @@ class Write(Operation, frozen=True):
 
 
 class Punch(Operation, frozen=True):
-    """Bytes [start, end) become a hole."""
+    """Turn bytes [start, end) of a file into a hole."""
 
     inode: Inode
     start: int
@@ -130,8 +134,10 @@ class Punch(Operation, frozen=True):
 
 
 class CopyRange(Operation, frozen=True):
-    """Give `target`, from `offset` on, bytes of another file. `whole`: ConditionFailed where the source ends earlier;
-    else they are copied as far as they go."""
+    """Copy a range of a file to `offset` in `target`.
+
+    If the source ends before the range does, raise ConditionFailed with `whole`, and otherwise copy what there is.
+    """
 
     source: content.Range
     target: InodeId
@@ -145,7 +151,7 @@ class CopyRange(Operation, frozen=True):
 
 
 class Copy(Operation, frozen=True):
-    """Make a file, new or not, have the bytes of another one. `parents`: as in `Put`."""
+    """Copy a file, creating or overwriting the target. The directory path `parents` is created first if missing."""
 
     source: Place
     target: Place
@@ -162,5 +168,5 @@ class Copy(Operation, frozen=True):
 
 
 def not_a_file(attr: Attr, path: str = "") -> DfsError:
-    """Why bytes cannot be written to what is there."""
+    """Return the error for using a directory or special file as a regular file."""
     return IsADirectory(path=path) if attr.is_dir else InvalidArgument("not a regular file", path)

@@ -1,4 +1,4 @@
-"""On whose behalf an operation runs, and what has to hold for it."""
+"""The caller of an operation, and the conditions under which it runs."""
 
 from __future__ import annotations
 
@@ -14,23 +14,30 @@ from dfslib.namenode.operations.learned import Learned
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 
 
-def _anyhow(_: ReadTxn) -> AbstractContextManager[None]:
+def _no_conditions(_: ReadTxn) -> AbstractContextManager[None]:
     return nullcontext()
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
-    """`who`: what he may do is for the gate to say. `by`: for who watches commits. `session`: its id, where a mount
-    asks: Stale once it has ended. `learned`: what that may name by numbers; None: nothing, where `who` is bound to a
-    directory. `identity`: by which a repetition is known. `holding`: entered in the transaction
-    around the operation, but not around a repetition; what it raises undoes the operation. `directories`: their
-    attributes after the change are returned. `address`, `mount`: the client's, for the audit log."""
+    """Everything that `Service` needs to know about a request besides the operation itself.
+
+    - `who`: the client, whose rights the `Gate` checks.
+    - `by`: an opaque value passed to commit observers.
+    - `session`: the mount's session id, if any. The operation raises Stale once that session has ended.
+    - `learned`: the inodes that a path-scoped mount may use by number. If None, such a client may use none.
+    - `identity`: the id by which a retry is recognized.
+    - `holding`: a context manager entered around the operation in the transaction, but not for a recognized retry. If
+      it raises, the operation is rolled back.
+    - `directories`: the directories whose attributes are returned after the change.
+    - `address`, `mount`: the client's address and mount name, for the audit log.
+    """
 
     who: Principal = ANYBODY
     by: object = None
     session: str = ""
     learned: Learned | None = None
     identity: Identity | None = None
-    holding: Callable[[ReadTxn], AbstractContextManager[None]] = _anyhow
+    holding: Callable[[ReadTxn], AbstractContextManager[None]] = _no_conditions
     directories: Sequence[InodeId] = ()
     address: str = ""
     mount: str = ""

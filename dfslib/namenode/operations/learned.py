@@ -1,7 +1,7 @@
-"""What a mount that is bound to a directory may name by numbers: what it came to by names inside.
+"""Tracks the inodes that a path-scoped mount may use by number: those that it looked up inside its scope.
 
-A file has no way back to its names. So a session remembers by which ones it was told of each, and they are looked up
-again whenever it uses the number: somebody may have moved the file to where it is none of its business.
+An inode does not record its names. So the session remembers the names through which it found each inode, and they are
+checked again on every use, because the file may have been moved out of the scope.
 """
 
 from __future__ import annotations
@@ -14,24 +14,29 @@ from dfslib.namenode.metadata.engine import ReadTxn
 from dfslib.namenode.namespace import records
 
 _NAMES_MAX: Final = 8
-"""Kept of one file. The kernel looks a name up again where the mount says that a number is not good any more."""
+"""Names remembered per file. If none is valid, the mount reports a stale inode and the kernel repeats the lookup."""
 _INODES_MAX: Final = 1 << 18
-"""Some 300 bytes each. The first ones go first, and none before: a mount may say that it has forgotten a number while
-it is being told of it."""
+"""Inodes remembered, at about 300 bytes each. The oldest is evicted first.
+
+A mount's `Forget` removes none, because it may cross a reply that gives the mount the same inode again.
+"""
 
 Name = tuple[InodeId, bytes]
-"""A directory, and the name in it."""
+"""A directory and a name in it."""
 
 
 class Learned:
-    """`is_open`: whether the session has an inode open. That it stays, wherever its names go."""
+    """The names through which one session has found inodes.
+
+    `is_open` returns whether the session has an inode open. An open inode stays usable wherever it is moved.
+    """
 
     def __init__(self, is_open: Callable[[InodeId], bool]) -> None:
         self.is_open: Final = is_open
         self._names: dict[InodeId, tuple[Name, ...]] = {}
 
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """This name leads there."""
+        """Remember that `name` in `parent` refers to `ino`."""
         before = self._names.get(ino, ())
         if (parent, name) not in before:
             self._names[ino] = (*before[1 - _NAMES_MAX :], (parent, name))
@@ -39,12 +44,12 @@ class Learned:
                 del self._names[next(iter(self._names))]
 
     def follow(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """Others have made this name lead there."""
+        """Remember a name that another client has given to `ino`, if the session already knows that inode."""
         if ino in self._names:
             self.learn(parent, name, ino)
 
     def leads_to(self, txn: ReadTxn, ino: InodeId, is_inside: Callable[[InodeId], bool]) -> bool:
-        """Whether one of the names still leads to a file, and its directory `is_inside`."""
+        """Return whether a remembered name still refers to `ino` from a directory for which `is_inside` is true."""
         return any(
             (dentry := records.get_dentry(txn, parent, name)) is not None and dentry.ino == ino and is_inside(parent)
             for parent, name in self._names.get(ino, ())

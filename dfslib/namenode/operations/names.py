@@ -1,4 +1,4 @@
-"""Names that are made, given, moved and taken away: mkdir(2), symlink(2), mknod(2), link(2), rename(2), unlink(2)."""
+"""Operations on directory entries: mkdir(2), symlink(2), mknod(2), link(2), rename(2), unlink(2)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dfslib.namenode.operations.targets import AskedPath
 
 
 class Create(Operation, frozen=True):
-    """Make an inode. Where the name is taken: Exists if `exclusive`, else what has it is left as it is."""
+    """Create an inode. If the name exists, raise Exists with `exclusive`, and otherwise return that inode unchanged."""
 
     place: Place
     new: NewInode
@@ -34,7 +34,7 @@ class Create(Operation, frozen=True):
 
 
 class MakeDirectories(Operation, frozen=True):
-    """mkdir -p: what is there already is left as it is. Raises Exists where something else is there."""
+    """Create a directory and its missing ancestors (mkdir -p). Raises Exists if the path is not a directory."""
 
     target: AskedPath
     mode: int
@@ -52,23 +52,23 @@ class MakeDirectories(Operation, frozen=True):
 
 
 class What(enum.Enum):
-    """What a removal is of."""
+    """The kinds of entry that `Remove` may remove."""
 
     FILE = enum.auto()
     EMPTY_DIRECTORY = enum.auto()
     EITHER = enum.auto()
     TREE = enum.auto()
-    """With all that is below it."""
+    """Any entry, recursively."""
 
 
 class Remove(Operation, frozen=True):
-    """Take a name away. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, InvalidArgument for the root."""
+    """Remove an entry. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, InvalidArgument for the root."""
 
     place: Place
     what: What
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        if self.what is What.FILE and isinstance(self.place, Named):  # there is no path to be followed first
+        if self.what is What.FILE and isinstance(self.place, Named):  # no path to resolve
             unlink(txn, self.place.parent, self.place.name, now_ns)
             return Done(None)
         parent, name, attr = self.place.entry(txn)
@@ -82,7 +82,7 @@ class Remove(Operation, frozen=True):
 
 
 class Rename(Operation, frozen=True):
-    """See namespace/rename.py."""
+    """Rename an entry, or swap two with `exchange`. namespace/rename.py lists the errors."""
 
     source: Place
     target: Place
@@ -90,7 +90,7 @@ class Rename(Operation, frozen=True):
     exchange: bool = False
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        if isinstance(self.source, Named) and isinstance(self.target, Named):  # there is no path to be followed first
+        if isinstance(self.source, Named) and isinstance(self.target, Named):  # no path to resolve
             return self._rename(txn, self.source, self.target, now_ns)
         source = self.source.entry(txn)
         with self.target.naming():
@@ -109,7 +109,7 @@ class Rename(Operation, frozen=True):
 
 
 class Link(Operation, frozen=True):
-    """A further name for something."""
+    """Create a hard link to `inode` at `place`."""
 
     inode: Inode
     place: Place

@@ -1,8 +1,8 @@
-"""Requests that are sent again because their answer was lost: done once, answered alike.
+"""Exactly-once execution of requests that a client retries because the response was lost.
 
-A client gives a request an id and uses it again for the repetition. The answer is kept in the very
-transaction that did the work, for ten minutes. A request that failed has changed nothing and is tried anew. With the
-answer goes what was asked for: another request under the same id is refused.
+The client gives a request an id and reuses it for retries. The result is stored in the transaction that does the work,
+and is kept for ten minutes. A failed request has changed nothing, so its retry runs again. A fingerprint is stored with
+the result, and a different request with the same id is refused.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dfslib.namenode.operations.operation import Done
 
 _ID_MAX: Final = 64
 KEEP_S: Final = 600.0
-"""Longer than any client goes on trying."""
+"""How long results are kept: longer than any client retries."""
 
 
 class Remembered(NamedTuple):
@@ -41,31 +41,31 @@ _decode = msgspec.msgpack.Decoder(Remembered).decode
 
 
 def check_request_id(text: str | None) -> bytes | None:
-    """The id in a request's header. Raises InvalidArgument."""
+    """Validate the value of a request id header and return it as bytes. Raises InvalidArgument."""
     if text is None:
         return None
     if not 0 < len(text) <= _ID_MAX or not text.isascii() or not text.isprintable():
-        raise InvalidArgument(f"a request's id has 1 to {_ID_MAX} printable ASCII characters")
+        raise InvalidArgument(f"a request id must have 1 to {_ID_MAX} printable ASCII characters")
     return text.encode()
 
 
 def find_remembered(txn: ReadTxn, request_id: bytes) -> Remembered | None:
-    """What is known of the request that was done under this id."""
+    """Return the stored result and fingerprint of the request with this id, if any."""
     data = txn.get(keys.request(request_id))
     return None if data is None else _decode(data)
 
 
 def find_done(txn: ReadTxn, request_id: bytes) -> Done | None:
-    """What this request came to when it was done before."""
+    """Return the stored result of the request with this id, if any."""
     found = find_remembered(txn, request_id)
     return None if found is None else found.done
 
 
 def once(txn: Txn, identity: Identity | None, fn: Callable[[], Done], stamp: Callable[[], int]) -> tuple[Done, bool]:
-    """What `fn` comes to, or what it came to when this request was done before, and whether that was so. Without an
-    identity it is done each time. `stamp` gives those of runtime.stamps.
+    """Run `fn` and store its result, unless the request was already done. Return the result and whether it was.
 
-    Raises RequestIdReused, with nothing done, where the id was another request's.
+    Without an `identity`, `fn` always runs. `stamp` returns the timestamp for expiry (runtime.stamps). Raises
+    RequestIdReused, without running `fn`, if a different request has used the id.
     """
     if identity is None:
         return fn(), False
@@ -92,7 +92,7 @@ def _remember(txn: Txn, request_id: bytes, record: bytes, stamp: int) -> None:
 
 
 def expire(txn: Txn, limit: int, horizon: int) -> int:
-    """Forget up to `limit` requests whose stamps are at most `horizon`; how many."""
+    """Delete up to `limit` stored results whose stamps are at most `horizon`, and return how many."""
     expired = 0
     for key, _ in txn.scan(keys.REQUEST_TIMES, keys.request_time(horizon + 1, b"")):
         if expired == limit:
@@ -104,7 +104,7 @@ def expire(txn: Txn, limit: int, horizon: int) -> int:
 
 
 def last_stamp(txn: ReadTxn, since: int) -> int:
-    """The greatest stamp of a remembered request, or `since` where that is greater."""
+    """Return the highest stamp of any stored result, or `since` if that is higher."""
     last = since
     for key, _ in txn.scan(keys.request_time(since, b""), prefix_end(keys.REQUEST_TIMES)):
         last = keys.request_stamp(key)

@@ -1,6 +1,6 @@
-"""What a client may ask for: plain values, which a transaction runs.
+"""Base classes of operations and queries: immutable values that are run in a transaction.
 
-They say what is meant and hold nothing of what is there: that is looked up by whoever runs them, in the transaction.
+They describe a request and hold no state of the tree. Everything is looked up in the transaction that runs them.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Done(NamedTuple):
-    """What a request came to: the attributes it answers with, if any, and whether it made something."""
+    """The result of an operation: the attributes to return, if any, and whether it created an entry."""
 
     attr: Attr | None
     created: bool = False
 
 
 class Operation(msgspec.Struct, frozen=True):
-    """A change. It may be run again, and finds then what others have done meanwhile."""
+    """A change to the tree. It may be run several times, and each run sees the changes that others made meanwhile."""
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        """`now_ns`: the time of what changes, in nanoseconds since the epoch. Raises DfsError; then nothing is done."""
+        """Apply the change at the time `now_ns`, in nanoseconds since the epoch. A DfsError rolls it back."""
         raise NotImplementedError
 
 
 class Query(msgspec.Struct, Generic[T_co], frozen=True):
-    """What changes nothing."""
+    """A read-only request."""
 
     def read(self, txn: ReadTxn) -> T_co:
-        """Raises DfsError."""
+        """Return the answer from this snapshot. Raises DfsError."""
         raise NotImplementedError

@@ -1,6 +1,6 @@
-"""What an operation is about, as those say it who ask: over HTTP by a path, on a mount by inodes and names.
+"""The ways in which a request refers to its target: by path over HTTP, and by inode number and name from a mount.
 
-Nothing is looked up before the transaction that uses it, so that nobody can move it in between.
+A reference is resolved only in the transaction that uses it, so no rename can come in between.
 """
 
 from __future__ import annotations
@@ -21,36 +21,36 @@ from dfslib.namenode.operations.targets import AskedPath, naming
 
 
 class Place(Protocol):
-    """A name in a directory, whether something has it or not."""
+    """A reference to a name in a directory. The entry need not exist."""
 
     @property
     def must_be_dir(self) -> bool:
-        """Only a directory may be there: the path ends in a slash."""
+        """Whether the path ends in a slash, and so must be a directory."""
         ...
 
     def entry(self, txn: ReadTxn) -> Location:
-        """Where it is. Raises what keeps it from being used."""
+        """Resolve the reference. Raises DfsError if it cannot be resolved."""
         ...
 
     def naming(self) -> AbstractContextManager[None]:
-        """Errors raised inside tell of this place."""
+        """Return a context manager that adds this place's path to errors raised inside it."""
         ...
 
 
 class Inode(Protocol):
-    """Something that is there."""
+    """A reference to an existing inode."""
 
     def number(self, txn: ReadTxn) -> InodeId:
-        """Raises NotFound where a path leads to nothing."""
+        """Return the inode number. Raises NotFound if a path or name does not exist."""
         ...
 
     def attr(self, txn: ReadTxn) -> Attr:
-        """Raises NotFound."""
+        """Return the inode's attributes. Raises NotFound."""
         ...
 
 
 class ByNumber(msgspec.Struct, frozen=True):
-    """An Inode."""
+    """An `Inode` reference by inode number."""
 
     ino: InodeId
 
@@ -62,7 +62,7 @@ class ByNumber(msgspec.Struct, frozen=True):
 
 
 class Named(msgspec.Struct, frozen=True):
-    """A Place, and an Inode where something is there."""
+    """A `Place` or `Inode` reference by parent directory and name."""
 
     parent: InodeId
     name: bytes
@@ -82,7 +82,7 @@ class Named(msgspec.Struct, frozen=True):
         return self.attr(txn).ino
 
     def attr(self, txn: ReadTxn) -> Attr:
-        """Raises NotADirectory, too: of the parent."""
+        """Return the entry's attributes. Raises NotFound, or NotADirectory for the parent."""
         attr = self.entry(txn).attr
         if attr is None:
             records.get_directory(txn, self.parent)
@@ -92,7 +92,7 @@ class Named(msgspec.Struct, frozen=True):
 
 
 class ByPath(msgspec.Struct, frozen=True):
-    """A Place, and an Inode where something is there. `look` is one of the functions below."""
+    """A `Place` or `Inode` reference by path. `look` is one of this module's resolver functions, such as `followed`."""
 
     target: AskedPath
     look: Callable[[ReadTxn, AskedPath], Location]
@@ -118,17 +118,17 @@ class ByPath(msgspec.Struct, frozen=True):
 
 
 def followed(txn: ReadTxn, target: AskedPath) -> Location:
-    """Through symbolic links, the last one too."""
+    """Resolve a path, following all symbolic links including the last."""
     return resolve(txn, target.path)
 
 
 def unfollowed(txn: ReadTxn, target: AskedPath) -> Location:
-    """A symbolic link itself, unless a slash behind it asks for what it leads to."""
+    """Resolve a path without following a final symbolic link, unless the path ends in a slash."""
     return resolve(txn, target.path, follow=False)
 
 
 def entry_itself(txn: ReadTxn, target: AskedPath) -> Location:
-    """What is there, even where it is a symbolic link: with a slash behind, that is no directory."""
+    """Resolve an existing entry, never following a final symbolic link. A trailing slash requires a real directory."""
     location = name_itself(txn, target)
     if location.attr is None:
         raise NotFound
@@ -138,12 +138,12 @@ def entry_itself(txn: ReadTxn, target: AskedPath) -> Location:
 
 
 def name_itself(txn: ReadTxn, target: AskedPath) -> Location:
-    """Where a directory is made, or something moved to: a slash behind it changes nothing."""
+    """Resolve the target of a mkdir or rename, ignoring a trailing slash and not following a final symbolic link."""
     return resolve(txn, TreePath(target.path.names), follow=False)
 
 
 def new_link(txn: ReadTxn, target: AskedPath) -> Location:
-    """Where a link is made. With a slash behind the name only a directory could be there."""
+    """Resolve the path of a new link. Raises NotFound if it is missing and ends in a slash, as only directories may."""
     location = unfollowed(txn, target)
     if location.attr is None and target.path.must_be_dir:
         raise NotFound
@@ -151,7 +151,7 @@ def new_link(txn: ReadTxn, target: AskedPath) -> Location:
 
 
 def file_or_new(txn: ReadTxn, target: AskedPath) -> Location:
-    """Where a file is written that may have to be made first: then it has a name, and no slash behind it."""
+    """Resolve the path of a file to write. If it does not exist, the path must be valid for a new file."""
     location = followed(txn, target)
     if location.attr is None:
         check_new_file(target)
@@ -159,6 +159,6 @@ def file_or_new(txn: ReadTxn, target: AskedPath) -> Location:
 
 
 def check_new_file(target: AskedPath) -> None:
-    """Raises IsADirectory where no file can be made by this path."""
+    """Raise IsADirectory if the path is the root or ends in a slash or '..', so that no file can be created there."""
     if target.path.must_be_dir or not target.path.names or target.path.names[-1] == b"..":
         raise IsADirectory

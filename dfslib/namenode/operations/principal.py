@@ -1,4 +1,4 @@
-"""Who asks, as far as he has shown it."""
+"""The authenticated identity and rights of a client."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ from dfslib.wire.routes import KEY_CLIENT
 
 
 class Principal(msgspec.Struct, frozen=True):
-    """`token`: its id; empty where none was shown. `path`: the names of the directory to which he is bound; none for
-    all of the tree. `user`: None for root. `is_trusted`: he has the cluster's root key, or is part of the cluster, and
-    needs no token."""
+    """An authenticated client.
+
+    `token` is its token's id, or empty without one. `path` holds the components of the directory it is scoped to, and
+    is empty for the whole tree. `user` is None for root. If `is_trusted`, the client has the root key or is a server of
+    the cluster, and needs no token.
+    """
 
     token: str = ""
     rights: Rights = Rights.ADMIN
@@ -23,7 +26,7 @@ class Principal(msgspec.Struct, frozen=True):
 
     @property
     def is_bound(self) -> bool:
-        """Whether there may be files that are none of his business."""
+        """Whether a path scope or a user identity restricts the files that the client may access."""
         return bool(self.path) or self.user is not None
 
     @property
@@ -33,17 +36,17 @@ class Principal(msgspec.Struct, frozen=True):
 
     @property
     def within(self) -> bytes:
-        """`path` as one text; empty for all of the tree."""
+        """The scope as an absolute path; empty for the whole tree."""
         return b"".join(b"/" + name for name in self.path)
 
     @property
     def bounds(self) -> bytes:
-        """All that bounds him, for datanodes that ask on his behalf (`on_behalf`); empty where nothing does."""
+        """The scope and user, encoded for datanodes that read for this client (`on_behalf`); empty if unrestricted."""
         return self.within if self.user is None else self.within + b"\0" + self.numbers
 
     @property
     def numbers(self) -> bytes:
-        """As whom he acts: user and groups, with commas between them; empty for root."""
+        """The client's uid and group ids, separated by commas; empty for root."""
         user = self.user
         return b"" if user is None else b",".join(b"%d" % one for one in (user.uid, *user.all_groups))
 
@@ -53,12 +56,12 @@ class Principal(msgspec.Struct, frozen=True):
 
 
 ANYBODY: Final = Principal()
-"""He may do everything as long as no token was made, and nothing from then on."""
+"""An anonymous client. It may do everything until the first token is created, and nothing after that."""
 THE_CLUSTER: Final = Principal(is_trusted=True)
 
 
 def on_behalf(bounds: bytes) -> Principal:
-    """Who has these `bounds`, and reads. Of the cluster's own making."""
+    """Return the read-only principal that `Principal.bounds` encodes. The value must come from a trusted server."""
     path, _, numbers = bounds.partition(b"\0")
     user = None
     if numbers:

@@ -1,4 +1,4 @@
-"""What is looked at, each in one snapshot: names, attributes, and where a file's bytes are."""
+"""Queries for directory entries, attributes and file layouts. Each reads one snapshot."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from dfslib.namenode.operations.operation import Query
 from dfslib.namenode.operations.places import ByPath, Inode
 
 _DEFERRED_WITH_LAYOUT: Final = 256 << 10
-"""Bytes of deferred blocks that go along with a layout; more are asked for one by one."""
+"""The most deferred data sent along with a layout. The client requests further deferred blocks one by one."""
 
 
 class GetAttr(Query[Attr], frozen=True):
-    """Raises NotFound."""
+    """Return an inode's attributes. Raises NotFound."""
 
     inode: Inode
 
@@ -33,7 +33,10 @@ class GetAttr(Query[Attr], frozen=True):
 
 
 class FindUsable(Query[Attr], frozen=True):
-    """An inode that is going to be locked, synced or written, and not only looked at. Raises NotFound."""
+    """Return the attributes of an inode that the client is about to lock, sync or write. Raises NotFound.
+
+    It differs from `GetAttr` only in how it is authorised.
+    """
 
     inode: Inode
 
@@ -42,14 +45,14 @@ class FindUsable(Query[Attr], frozen=True):
 
 
 class Page(NamedTuple):
-    """Entries sorted by name; whether there are more behind them."""
+    """A page of directory entries sorted by name, and whether more follow."""
 
     entries: list[Entry]
     more: bool
 
 
 class ReadDirectory(Query[Page], frozen=True):
-    """Up to `limit` entries behind the name `after`. Raises NotFound, NotADirectory, Exported."""
+    """List up to `limit` entries after the name `after`. Raises NotFound, NotADirectory, Exported."""
 
     ino: InodeId
     after: bytes
@@ -64,14 +67,14 @@ class ReadDirectory(Query[Page], frozen=True):
 
 
 class Whereabouts(NamedTuple):
-    """Who holds the blocks of some extents, and the bytes of those that are deferred, b"" where they are too many."""
+    """The locations of blocks: the datanodes that hold each, or a deferred block's data (b"" if it did not fit)."""
 
     holders: dict[BlockId, list[NodeId]]
     deferred: dict[BlockId, bytes]
 
 
 class FoundLayout(NamedTuple):
-    """A file, its extents in a range, None where there are more than were asked for, and where they are."""
+    """A file's attributes, its extents in a range (None if there are too many), and their blocks' locations."""
 
     attr: Attr
     extents: list[Extent] | None
@@ -79,8 +82,10 @@ class FoundLayout(NamedTuple):
 
 
 class ReadLayout(Query[FoundLayout], frozen=True):
-    """Of bytes [start, end), with up to `limit` extents. Raises NotFound, InvalidArgument for what is no regular
-    file."""
+    """Return the layout of bytes [start, end) of a file, if it has at most `limit` extents.
+
+    Raises NotFound, and InvalidArgument unless it is a regular file.
+    """
 
     ino: InodeId
     start: int
@@ -89,7 +94,7 @@ class ReadLayout(Query[FoundLayout], frozen=True):
 
     def read(self, txn: ReadTxn) -> FoundLayout:
         if not 0 <= self.start <= self.end:
-            raise InvalidArgument("a range begins before it ends, and not below 0")
+            raise InvalidArgument("invalid range: the start must be between 0 and the end")
         attr = records.get_attr(txn, self.ino)
         if attr.type is not FileType.FILE:
             raise InvalidArgument("not a regular file")
@@ -98,8 +103,10 @@ class ReadLayout(Query[FoundLayout], frozen=True):
 
 
 class OpenFile(Query[FoundLayout], frozen=True):
-    """What is opened, with up to `limit` extents; of a file above `size_max` bytes they are not even counted. `kept`:
-    it is open already, so that it needs no name. Raises NotFound."""
+    """Return the attributes of a file being opened, and its layout if that is within `size_max` and `limit` extents.
+
+    `kept` means that the file is already open, so it may be an orphan. Raises NotFound.
+    """
 
     ino: InodeId
     kept: bool
@@ -117,12 +124,12 @@ class OpenFile(Query[FoundLayout], frozen=True):
 
 
 class ReadFiles(Query[dict[InodeId, tuple[list[Extent], Whereabouts]]], frozen=True):
-    """The extents of several files, and where they are; of those that have more than `limit`, nothing."""
+    """Return the extents and block locations of several files, omitting files with more than `limit` extents."""
 
     files: Sequence[InodeId]
     limit: int
     room: int = _DEFERRED_WITH_LAYOUT
-    """For deferred bytes."""
+    """The most deferred data to include, in bytes."""
 
     def read(self, txn: ReadTxn) -> dict[InodeId, tuple[list[Extent], Whereabouts]]:
         found = {}
@@ -142,7 +149,7 @@ def _layout(txn: ReadTxn, attr: Attr, start: int, end: int, limit: int) -> Found
 
 
 def whereabouts(txn: ReadTxn, extents: Sequence[Extent], room: int = _DEFERRED_WITH_LAYOUT) -> Whereabouts:
-    """Of the extents' blocks. `room`: for bytes of deferred ones."""
+    """Return the locations of the extents' blocks, including up to `room` bytes of deferred data."""
     found = Whereabouts({}, {})
     for block in dict.fromkeys(extent.block for extent in extents):
         record = records.used_block(txn, block)
@@ -157,8 +164,11 @@ def whereabouts(txn: ReadTxn, extents: Sequence[Extent], room: int = _DEFERRED_W
 
 
 class ReadDeferred(Query[bytes], frozen=True):
-    """`part_of`: the file whose bytes alone are told, with zeros for all others; it has those `wanted`. Raises NotFound
-    where the block has gone on to datanodes, or altogether, or the file has them no more."""
+    """Return the data of a deferred block.
+
+    If `part_of` is given, bytes that this file does not use are zeroed, and it must still use the `wanted` range.
+    Raises NotFound if it does not, or if the block has been deleted or moved to datanodes.
+    """
 
     block: BlockId
     part_of: InodeId | None = None
@@ -168,12 +178,12 @@ class ReadDeferred(Query[bytes], frozen=True):
         block, file = self.block, self.part_of
         data = find_deferred(txn, block) if file is None else find_part(txn, block, file, self.wanted)
         if data is None:
-            raise NotFound("the block is not deferred any more")
+            raise NotFound("the block is no longer stored on the namenode: request the file's layout again")
         return data
 
 
 class ListXattrs(Query[dict[bytes, bytes]], frozen=True):
-    """Names and values, sorted. Raises NotFound."""
+    """Return an inode's extended attributes, sorted by name. Raises NotFound."""
 
     inode: Inode
 
@@ -182,15 +192,20 @@ class ListXattrs(Query[dict[bytes, bytes]], frozen=True):
 
 
 class Writable(NamedTuple):
-    """`present`: the file that `Put` is going to replace; None where it makes one. `replication`: as that file has it,
-    or the nearest directory that exists."""
+    """The file that a `Put` would replace (None if it would create one), and the replication that it would get.
+
+    That is the replication of the file, or of the nearest existing directory.
+    """
 
     present: Attr | None
     replication: int
 
 
 class FindWritable(Query[Writable], frozen=True):
-    """Raises what `Put` is bound to fail with. `parents`: directories that are missing are going to be made."""
+    """Check the target of a `Put` in advance, and raise the error that the `Put` would raise.
+
+    With `parents`, missing directories are not an error.
+    """
 
     place: ByPath
     parents: bool = False

@@ -1,4 +1,4 @@
-"""What others rely on, and give back before it changes: the port between the door and those who were told it."""
+"""The interface through which `Service` recalls the leases of mounts before it changes what they cover."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from dfslib.namenode.metadata.engine import Txn
 from dfslib.namenode.operations.learned import Name
 
 Told = InodeId | Name
-"""A file, or where a name leads."""
+"""What a read lease covers: a file, or a directory entry."""
 
 
 class Change:
-    """What a request changes, over all attempts of its transaction. `by`: see Context. `noted`: what it is known to
-    change; `was_held`: others were in the way."""
+    """The lease state of one request, kept across all attempts of its transaction.
+
+    `by` is `Context.by`. `noted` holds the files and entries it is known to change. `was_held` is set once a lease has
+    blocked it.
+    """
 
     def __init__(self, by: object) -> None:
         self.by = by
@@ -24,24 +27,26 @@ class Change:
 
 
 class Held(Exception):
-    """A transaction would change what others rely on, by the ids of their sessions, or `directories` that are
-    somebody else's."""
+    """Aborts a transaction that conflicts with leases.
+
+    `holders` maps session ids to their conflicting read leases. `directories` are delegated to other mounts.
+    """
 
     def __init__(self, holders: Mapping[str, Sequence[Told]], directories: Sequence[InodeId] = ()) -> None:
-        super().__init__("others rely on it")
+        super().__init__("the change conflicts with leases of other mounts")
         self.holders = holders
         self.directories = directories
 
 
 class Recalls(Protocol):
     def require_free(self, txn: Txn, change: Change) -> None:
-        """To be called at the end of a transaction, in its thread. Raises Held."""
+        """Raise Held if the transaction conflicts with a lease. Call this at its end, in its thread."""
         ...
 
     async def recall(self, held: Held, change: Change) -> None:
-        """Returns once those who were in the way are not any more."""
+        """Recall the conflicting leases, and return once they no longer block the change."""
         ...
 
     def over(self, change: Change) -> None:
-        """Its transaction is committed, and who watches commits has been told; or it never will be."""
+        """End the change, after its transaction was committed and reported to commit observers, or was abandoned."""
         ...

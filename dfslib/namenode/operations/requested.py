@@ -1,4 +1,4 @@
-"""What mounts ask for and do themselves, as operations: names and attributes."""
+"""Converts a mount's session messages into operations, both single requests and batches of metadata write-back."""
 
 from __future__ import annotations
 
@@ -23,19 +23,25 @@ from dfslib.wire import session as wire
 from dfslib.wire.paths import check_name
 
 _PIECES_MAX: Final = 1 << 15
-"""Of one write: nothing else is committed while they are laid. A mount sends a quarter of this at most."""
+"""The most pieces in one write, which blocks all other commits while it runs. Mounts send a quarter of this."""
 
 
 def operation_of(request: wire.Operation, ino: InodeId = wire.NOTHING) -> Operation:
-    """`ino`: the number of what is made, where one was reserved. Raises InvalidArgument, NameTooLong."""
+    """Convert a mount's request into an operation. Raises InvalidArgument, NameTooLong.
+
+    `ino` is the reserved number for a new inode, if there is one.
+    """
     return _OPERATIONS[type(request)](request, ino)
 
 
 class Step(NamedTuple):
-    """`found`: where names have to lead, so that nothing is removed, moved or replaced that somebody else has put
-    there; NOTHING where there must be none. `file`: what is changed of one; nobody can tell whether it is where
-    the file is gone. `version`: of the file that loses the last of those names, as the mount knew it, or 0.
-    `named`: see wire.Step."""
+    """One operation of a write-back batch, with its preconditions.
+
+    `found` lists the inode that each name must refer to (NOTHING if it must not exist), so that the step cannot remove,
+    move or replace another client's entry. `file` is the file that the step modifies; if that is gone, the step is
+    skipped, or fails if `named` is set. `version` is the mount's version of the file that loses the last name in
+    `found`, or 0.
+    """
 
     operation: Operation
     time_ns: int
@@ -46,12 +52,15 @@ class Step(NamedTuple):
 
 
 class Follow(Operation, frozen=True):
-    """All that a mount has done, in its order, at the times that it says: by these it knows the files' versions, on
-    which later steps depend. Raises Stale where others have changed what it was done to."""
+    """Apply a mount's write-back batch in order. Raises Stale if it conflicts with another client's change.
+
+    Each step uses the time that the mount gave it, because the mount derived file versions from those times and later
+    steps depend on them.
+    """
 
     steps: Sequence[Step]
     new: Sequence[tuple[Named, InodeId]]
-    """Names of what is made by these steps."""
+    """The entries that these steps create."""
     is_in_time: Callable[[InodeId], bool]
     """Whether the mount still holds a directory's lease, so that nobody has gone on there without these steps."""
     inherited: Sequence[InodeId] = ()
@@ -60,17 +69,17 @@ class Follow(Operation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if any(_leads_to(txn, name) == ino != wire.NOTHING for name, ino in self.new):
-            return Done(None)  # all of it was done, so long ago that the request is not remembered
+            return Done(None)  # already applied, so long ago that the stored result has expired
         for directory in self.inherited:
             txn.put(keys.lease(directory), self.holder.encode())
         has_removed_trees = next(records.scan_state(txn, keys.DETACHED), None) is not None
         for step in self.steps:
-            if step.file != wire.NOTHING and not _is_there(txn, step):
+            if step.file != wire.NOTHING and not _file_exists(txn, step):
                 continue
             if has_removed_trees:
                 self._require_in_tree(txn, step.operation)
             self._require_as_found(txn, step)
-            if step.found:  # it takes a name away: events tell of that alone, between the others
+            if step.found:  # it removes a name: make that a separate event
                 txn.end_step()
             step.operation.run(txn, clamped_time(step.time_ns))
             if step.found:
@@ -78,33 +87,33 @@ class Follow(Operation, frozen=True):
         return Done(None)
 
     def _require_in_tree(self, txn: Txn, operation: Operation) -> None:
-        """A late name must not go into a tree that others have removed: it would be reaped with that."""
+        """Raise Stale if a late step creates an entry in a detached tree, where the reaper would delete it."""
         place = operation.place if isinstance(operation, Create | Link) else None
         if isinstance(place, Named) and not self.is_in_time(place.parent) and not is_in_tree(txn, place.parent):
-            raise Stale("somebody else has removed this directory meanwhile")
+            raise Stale("another client has removed this directory meanwhile")
 
     def _require_as_found(self, txn: Txn, step: Step) -> None:
         for name, ino in step.found:
             if _leads_to(txn, name) != ino:
-                raise Stale("somebody else has changed this name meanwhile")
+                raise Stale("another client has changed this name meanwhile")
         if step.version:
             name, ino = step.found[-1]
-            # In time, others have written only what they had open, and that may lose its name. Later they may have
-            # written by a name that the mount had taken from the file before.
+            # While the lease is held, others can write only through open descriptors, and such a file may lose its
+            # name. After it ends, they may have written through the name that this step removes.
             if not self.is_in_time(name.parent) and _loses_other_bytes(records.get_attr(txn, ino), step.version):
-                raise Stale("somebody else has written this file meanwhile")
+                raise Stale("another client has written this file meanwhile")
 
 
-def _is_there(txn: Txn, step: Step) -> bool:
+def _file_exists(txn: Txn, step: Step) -> bool:
     """Whether the file that a step changes exists. Raises Stale if others have removed a file that it writes."""
     file = records.find_attr(txn, step.file)
     if step.named and (file is None or not file.nlink):
-        raise Stale("somebody else has removed this file meanwhile")
+        raise Stale("another client has removed this file meanwhile")
     return file is not None
 
 
 def _loses_other_bytes(file: Attr, version: int) -> bool:
-    """Whether bytes that the mount has not known go with one of the file's names."""
+    """Return whether removing a name of the file would discard data that the mount has not seen."""
     return file.nlink == 1 and file.version != version
 
 
@@ -116,13 +125,13 @@ def _leads_to(txn: Txn, name: Named) -> InodeId:
 def followed(
     steps: Sequence[wire.Step], new_block: Callable[[], BlockId], is_in_time: Callable[[InodeId], bool]
 ) -> Follow:
-    """Those of them that change metadata. Raises as `operation_of`."""
+    """Convert a write-back batch into an operation, omitting opens and closes. Raises InvalidArgument, NameTooLong."""
     done = [_step(step, new_block) for step in steps if not isinstance(step.operation, wire.Open | wire.Close)]
     return Follow(done, _new_names(steps), is_in_time)
 
 
 def _new_names(steps: Sequence[wire.Step]) -> list[tuple[Named, InodeId]]:
-    """Also those that what is made is given later."""
+    """Return the entries that the steps create, including later renames of the new inodes."""
     made = {step.ino for step in steps if isinstance(step.operation, wire.Create)}
     names: list[tuple[Named, InodeId]] = []
     for step in steps:
@@ -145,7 +154,7 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
     if isinstance(request, wire.SetAttr):
         return Step(operation_of(request), step.time_ns, file=step.ino)
     if isinstance(request, wire.Create):
-        request = replace(request, exclusive=True)  # it was new
+        request = replace(request, exclusive=True)  # the mount created it as a new entry
     elif isinstance(request, wire.Unlink | wire.Rmdir | wire.Rename):
         found = [(Named(request.parent, request.name), step.ino)]
     if isinstance(request, wire.Rename):
@@ -168,15 +177,15 @@ def write_of(
 
 
 def require_pieces(pieces: Sequence[wire.Piece] | Sequence[Extent]) -> None:
-    """Raises InvalidArgument unless they can be those of a write."""
+    """Raise InvalidArgument if a write has too many pieces or a negative offset."""
     if len(pieces) > _PIECES_MAX:
-        raise InvalidArgument(f"a write has at most {_PIECES_MAX} pieces")
+        raise InvalidArgument(f"a write must have at most {_PIECES_MAX} pieces")
     if any(piece.offset < 0 for piece in pieces):
-        raise InvalidArgument("an offset is not negative")
+        raise InvalidArgument("the offset must not be negative")
 
 
 def placed(pieces: Sequence[wire.Piece], block: BlockId, at: int) -> list[Extent]:
-    """Extents for pieces that lie one behind the other in a block, from `at` on."""
+    """Return the extents for pieces that are stored consecutively in `block`, starting at offset `at`."""
     extents: list[Extent] = []
     for piece in pieces:
         if piece.data:
@@ -187,7 +196,7 @@ def placed(pieces: Sequence[wire.Piece], block: BlockId, at: int) -> list[Extent
 
 def _create(request: wire.Create, ino: InodeId) -> Operation:
     if not request.exclusive and request.kind is not FileType.FILE:
-        raise InvalidArgument("only regular files are made where they are missing")
+        raise InvalidArgument("only regular files can be created without the exclusive flag")
     new = NewInode(
         type=request.kind, mode=request.mode, uid=request.uid, gid=request.gid, rdev=request.rdev,
         target=request.target, ino=ino,
@@ -222,7 +231,7 @@ def _set_attributes(request: wire.SetAttr, _: InodeId) -> Operation:
 def _new_name(parent: InodeId, name: bytes) -> Named:
     check_name(name)
     if name in (b".", b".."):
-        raise InvalidArgument("no name of an entry")
+        raise InvalidArgument("'.' and '..' cannot be used as file names")
     return Named(parent, name)
 
 

@@ -1,11 +1,11 @@
-"""The door: whatever a client changes goes through `Service.run`, and what it looks at through `Service.look`.
+"""The entry point for clients: every change goes through `Service.run`, and every read through `Service.look`.
 
-    authorise   whether the client may; asked in the transaction, since others may move things until then
-    once        a repetition is answered as the first time, and does nothing
-    run         the operation, in the transaction that remembers its outcome
-    recall      what others rely on of that which it changes is given back first, and then it is run again (recalls.py)
+A change has four stages. If any of them refuses it, nothing has changed.
 
-What is refused at any of them has changed nothing.
+    authorise   Check the client's rights. This happens in the transaction, since files may be moved until then.
+    once        If the request is a retry, return the stored result and stop (once.py).
+    run         Apply the operation, and store its result in the same transaction.
+    recall      If the change conflicts with leases, roll back, recall them, and start again (recalls.py).
 """
 
 from __future__ import annotations
@@ -30,8 +30,11 @@ T = TypeVar("T")
 
 
 class Outcome(NamedTuple):
-    """`repeated`: the request was done before, and nothing of this attempt is used, least of all bytes that came with
-    it. `directories`: see Context; none of a repetition."""
+    """The result of `Service.run`.
+
+    If `repeated`, the request had already been applied and this attempt was ignored, including any data sent with it.
+    `directories` holds the attributes requested by `Context.directories`, and is empty for a retry.
+    """
 
     done: Done
     repeated: bool
@@ -39,18 +42,18 @@ class Outcome(NamedTuple):
 
 
 class Gate(Protocol):
-    """Who may do what, and as whom it is done."""
+    """Access control: checks a client's rights, and runs its requests under its identity."""
 
     def authorise(self, txn: ReadTxn, what: Operation | Query[object], context: Context) -> None:
-        """Raises DfsError."""
+        """Raise DfsError unless the client may run this operation or query."""
         ...
 
     def run(self, txn: Txn, operation: Operation, context: Context, now_ns: int) -> Done:
-        """`operation.run`, as whoever asks. Raises DfsError."""
+        """Run an operation under the client's identity. Raises DfsError."""
         ...
 
     def read(self, txn: ReadTxn, query: Query[T], context: Context) -> T:
-        """`query.read`, as whoever asks. Raises DfsError."""
+        """Run a query under the client's identity. Raises DfsError."""
         ...
 
 
@@ -87,7 +90,7 @@ class Audit(Protocol):
         ...
 
 
-class _Trail:
+class _AuditTrail:
     """The audit lines of one request. Its transaction may run several times; only the last run can be committed."""
 
     def __init__(self, audit: Audit) -> None:
@@ -128,8 +131,11 @@ class Service:
         programs: Programs | None = None,
         audit: Audit | None = None,
     ) -> None:
-        """`now_ns`: nanoseconds since the epoch. `stamp` gives those by which the age of remembered requests is told
-        (runtime.stamps). Without a gate everybody may do everything."""
+        """Create the service. Without a `gate`, every client may do everything.
+
+        `now_ns` returns nanoseconds since the epoch. `stamp` returns the timestamps by which stored results expire
+        (runtime.stamps).
+        """
         self._engine = engine
         self.now_ns: Final = now_ns
         self._stamp = stamp
@@ -140,15 +146,17 @@ class Service:
         self._settling: set[asyncio.Task[None]] = set()
 
     async def run(self, operation: Operation, context: Context) -> Outcome:
-        """What it came to, once that is durable. Raises what the operation does, Stale, RequestIdReused, and what
-        MetadataEngine.transact does."""
+        """Apply an operation, and return its outcome once that is durable.
+
+        Raises Stale, RequestIdReused, and the errors of the operation and of `MetadataEngine.transact`.
+        """
         gate = self._gate
         programs = None if context.session else self._programs
         identity = context.identity if context.session else None
-        trail = None if self.audit is None else _Trail(self.audit)
+        trail = None if self.audit is None else _AuditTrail(self.audit)
 
         def authorise(txn: ReadTxn) -> None:
-            """What a session has had done was allowed then, and nobody else's request has its id."""
+            """Check rights, except for a session's retry: that was allowed before, and no other client has its id."""
             if gate is not None and (identity is None or find_remembered(txn, identity.id) is None):
                 gate.authorise(txn, operation, context)
 
@@ -167,8 +175,10 @@ class Service:
             done, repeated = once(txn, context.identity, run, self._stamp)
             if programs is not None and (running := programs.overwritten(txn)):
                 raise _MayBeRunning(running)
-            told = () if repeated else context.directories
-            return Outcome(done, repeated, [attr for ino in told if (attr := records.find_attr(txn, ino)) is not None])
+            directories = () if repeated else context.directories
+            return Outcome(
+                done, repeated, [attr for ino in directories if (attr := records.find_attr(txn, ino)) is not None]
+            )
 
         try:
             while True:
@@ -179,7 +189,9 @@ class Service:
                 except _MayBeRunning as refused:
                     assert programs is not None
                     await programs.require_stopped(refused.inodes)
-        except (NoSpace, InputOutput):  # all of a commit fail together: neither a refusal nor a repetition is told so
+        # A failed commit fails every request in it. Do not report that for one that is refused anyway or was already
+        # applied.
+        except (NoSpace, InputOutput):
             if gate is not None:
                 self._engine.read(authorise)
             if context.identity is None or (before := self.remembered(context)) is None:
@@ -188,11 +200,15 @@ class Service:
             return Outcome(before.done, True, [])
 
     def transact(self, run: Callable[[Txn], T], by: object = None) -> Awaitable[T]:
-        """The last step alone, for a change of the tree that no client asks for."""
-        return self._engine.transact(run, by) if self._recalls is None else self._free(run, by, self._recalls)
+        """Run an internal change of the tree, recalling leases but skipping authorisation and retry detection."""
+        return (
+            self._engine.transact(run, by)
+            if self._recalls is None
+            else self._transact_with_recalls(run, by, self._recalls)
+        )
 
-    async def _audited(self, run: Callable[[Txn], T], by: object, trail: _Trail) -> T:
-        """`transact`, and log the change. A client that disconnects during the commit does not escape the log."""
+    async def _audited(self, run: Callable[[Txn], T], by: object, trail: _AuditTrail) -> T:
+        """Run `transact` and log the change, even if the client disconnects during the commit."""
 
         def attempt(txn: Txn) -> T:
             trail.begin()
@@ -204,7 +220,9 @@ class Service:
         recalls = self._recalls
         try:
             result = await (
-                self._engine.transact(attempt, by) if recalls is None else self._free(attempt, by, recalls, trail)
+                self._engine.transact(attempt, by)
+                if recalls is None
+                else self._transact_with_recalls(attempt, by, recalls, trail)
             )
         except asyncio.CancelledError:
             self._after_commit(partial(trail.write, is_confirmed=False))
@@ -217,8 +235,10 @@ class Service:
         trail.write(is_confirmed=True)
         return result
 
-    async def _free(self, run: Callable[[Txn], T], by: object, recalls: Recalls, trail: _Trail | None = None) -> T:
-        """`transact`, once nobody else relies on what is changed."""
+    async def _transact_with_recalls(
+        self, run: Callable[[Txn], T], by: object, recalls: Recalls, trail: _AuditTrail | None = None
+    ) -> T:
+        """Run a transaction, recalling conflicting leases and retrying until there are none."""
         change = Change(by)
 
         def attempt(txn: Txn) -> T:
@@ -235,7 +255,7 @@ class Service:
                     break
                 except Held as held:
                     await recalls.recall(held, change)
-        except asyncio.CancelledError:  # it may be committed all the same
+        except asyncio.CancelledError:  # it may still be committed
             self._after_commit(partial(recalls.over, change))
             raise
         except BaseException:
@@ -251,16 +271,16 @@ class Service:
         settling.add_done_callback(self._settling.discard)
 
     async def _settle(self, then: Callable[[], None]) -> None:
-        """Transactions run in order, so an empty one ends after all earlier ones."""
+        """Wait for all earlier transactions by running an empty one, and call `then`."""
         try:
             await self._engine.transact(lambda _: None)
-        except DfsError:  # there are none any more
+        except DfsError:  # the engine has stopped, so none is pending
             pass
         finally:
             then()
 
     def look(self, query: Query[T], context: Context) -> T:
-        """The answer, in one snapshot. Raises what the query does."""
+        """Authorise a query and return its answer from one snapshot. Raises the query's errors."""
         gate = self._gate
         if gate is None:
             return self._engine.read(query.read)
@@ -275,23 +295,31 @@ class Service:
         return answer
 
     def remembered(self, context: Context) -> Remembered | None:
-        """What was done under the request's id, by it or by another one. It is told behind `until_copied`."""
+        """Return the result stored under the request's id, which may belong to a different request.
+
+        Await `until_copied` before sending it to the client.
+        """
         identity = context.identity
         return None if identity is None else self._engine.read(lambda txn: find_remembered(txn, identity.id))
 
     async def until_copied(self) -> None:
-        """Return when all that reads have shown may be acknowledged: they see a commit before the datanode that follows
-        the log has it. Raises Unavailable."""
-        with suppress(NoSpace, InputOutput):  # of others in the same commit, and told no sooner
+        """Wait until every commit that reads have seen may be acknowledged. Raises Unavailable.
+
+        Reads see a commit before the datanode with the standby log has it.
+        """
+        with suppress(NoSpace, InputOutput):  # errors of other requests in the same commit, raised only after the wait
             await self._engine.transact(lambda _: None)
 
     def unless_done(self, context: Context, check: Callable[[], T]) -> T | Remembered:
-        """What `check` finds or raises before a body is read; what is remembered, where it was done already."""
+        """Return the stored result if the request was already applied, and otherwise the result of `check`.
+
+        Use this to validate a request before its body is read.
+        """
         if (before := self.remembered(context)) is not None:
             return before
         try:
             return check()
         except DfsError:
-            if (before := self.remembered(context)) is not None:  # only just now, by an attempt that was at work
+            if (before := self.remembered(context)) is not None:  # a concurrent attempt has just applied it
                 return before
             raise

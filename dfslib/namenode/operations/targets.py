@@ -1,4 +1,4 @@
-"""Paths as clients over HTTP send them, and errors that name them."""
+"""Parses the paths that HTTP clients send, and adds them to errors."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dfslib.wire.paths import display, split_path
 
 
 class AskedPath(NamedTuple):
-    """A path of the tree: parsed, and as a person reads it in an error."""
+    """A requested path, both parsed and as text for error messages."""
 
     path: TreePath
     text: str
@@ -21,7 +21,7 @@ class AskedPath(NamedTuple):
 
 
 def parse_target(encoded: str) -> AskedPath:
-    """Raises InvalidArgument, NameTooLong."""
+    """Parse a percent-encoded path. Raises InvalidArgument, NameTooLong."""
     text = "/" + display(encoded).lstrip("/")
     with naming(text):
         names, must_be_dir = split_path(encoded)
@@ -29,7 +29,7 @@ def parse_target(encoded: str) -> AskedPath:
 
 
 class naming:  # noqa: N801 - as contextlib.suppress
-    """Errors raised inside that name no path get this one. A generator would cost each request four times as much."""
+    """A context manager that sets `path` on any DfsError without one. A generator would cost four times as much."""
 
     __slots__ = ("_path",)
 

@@ -29,9 +29,9 @@ from dfslib.wire.paths import check_name
 from dfslib.wire.trees import Action, Change, DataRanges, Listed, Metadata, Scan
 
 _WRITES_MAX: Final = 20_000
-"""Keys per batch. Only copies of very fragmented files reach it."""
+"""The most keys written per batch. Only copies of very fragmented files reach it."""
 _SCAN_ENTRIES: Final = 1000
-"""Per answer: a few milliseconds of the event loop."""
+"""Entries per response, which take a few milliseconds of the event loop."""
 _XATTR_BYTES_PER_ENTRY: Final = 2048
 """Extended attributes of this size count as one more entry, which keeps an answer near 2 MiB."""
 _RANGES_MAX: Final = 5000
@@ -46,7 +46,7 @@ class _Tree:
         self._directories = {b"": records.get_directory(txn, top.number(txn)).ino}
 
     def directory(self, path: bytes) -> InodeId:
-        """Raises NotFound, NotADirectory (also for a symbolic link), Exported."""
+        """Return a directory's inode number. Raises NotFound, NotADirectory (also for a symlink), Exported."""
         missing = []
         while path not in self._directories:
             missing.append(path)
@@ -70,7 +70,7 @@ class _Tree:
 def check_relative(path: bytes) -> None:
     """Raise InvalidArgument or NameTooLong unless `path` is empty or consists of plain names."""
     if len(path) > PATH_MAX:
-        raise NameTooLong(f"a path has at most {PATH_MAX} bytes")
+        raise NameTooLong(f"a path must not exceed {PATH_MAX} bytes")
     for name in path.split(b"/") if path else ():
         check_name(name)
         if name in (b".", b".."):
@@ -172,7 +172,7 @@ def _set_metadata(txn: Txn, attr: Attr, metadata: Metadata, now_ns: int) -> None
 
 
 class FindReplication(Query[list[Attr]], frozen=True):
-    """For each path, the inode whose replication a file there gets: the present file, or the nearest directory."""
+    """For each path, return the inode whose replication a file there gets: the existing file or nearest directory."""
 
     inode: ByPath
     paths: Sequence[bytes]
@@ -271,7 +271,7 @@ class _Scanner:
 
 
 class FindData(Query[DataRanges], frozen=True):
-    """The ranges of a file from `start` on that are not holes."""
+    """Return the ranges of a file from `start` on that are not holes."""
 
     inode: ByPath
     start: int

@@ -18,7 +18,7 @@ from dfslib.namenode.operations.queries import FindWritable
 
 
 class BeginUpload(Operation, frozen=True):
-    """Create an upload for `place`, which stays as it is. `replication`: None for that of the place."""
+    """Create an upload for `place` without changing that file. If `replication` is None, the place's applies."""
 
     place: ByPath
     digest: bytes
@@ -32,14 +32,14 @@ class BeginUpload(Operation, frozen=True):
 
 
 class FoundUpload(NamedTuple):
-    """`home`: the first holder of its first block, if it has one."""
+    """An upload's attributes. `home` is the first holder of its first block, if it has one."""
 
     attr: Attr
     home: NodeId | None
 
 
 class FindUpload(Query[FoundUpload], frozen=True):
-    """Raises Stale."""
+    """Look up an unfinished upload. Raises Stale."""
 
     place: ByPath
     upload: Upload
@@ -52,7 +52,7 @@ class FindUpload(Query[FoundUpload], frozen=True):
 
 
 class WritePart(Operation, frozen=True):
-    """Lay stored bytes over an upload, from `offset` on."""
+    """Write stored data into an upload, starting at `offset`."""
 
     place: ByPath
     upload: Upload

@@ -178,7 +178,7 @@ def test_a_file_without_a_token_is_no_missing_file_of_dfs(
         if content is not None:
             (tmp_path / "token").write_bytes(content)
         for work in (HttpNameNode.exists, HttpNameNode.cat):
-            with HttpNameNode(cluster.namenode.url) as dfs, pytest.raises(PermissionError, match="the token's file"):
+            with HttpNameNode(cluster.namenode.url) as dfs, pytest.raises(PermissionError, match="the token file"):
                 work(dfs, "/f")
     assert cluster.namenode.seen == []
 

@@ -301,7 +301,7 @@ def test_many_threads_share_one_client(dfs: HttpNameNode, cluster: FakeCluster) 
 def test_an_answer_of_something_else_is_told(connect: Connect, serve: Serve) -> None:
     with pytest.raises(OSError, match="did not send a valid namenode response"):
         connect(serve(lambda _: Reply(body=b"<html>hello")).url).df()
-    with pytest.raises(OSError, match="no attributes"):
+    with pytest.raises(OSError, match="lacks valid file attributes"):
         connect(serve(lambda _: Reply()).url).stat("/")
 
 

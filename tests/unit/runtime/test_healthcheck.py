@@ -52,4 +52,4 @@ def test_a_server_that_is_away_is_ill() -> None:
         port = server.server_address[1]
     result = check(port)
     assert result.returncode == 1
-    assert "no answer" in result.stdout
+    assert "no response" in result.stdout

@@ -61,7 +61,7 @@ def test_servers_believe_their_ca_and_clients_the_name_of_the_host(
         else:
             with pytest.raises(ssl.SSLCertVerificationError) as caught:
                 greet(client, server, host)
-            assert "shows a certificate for other names" in why_no_tls(caught.value)
+            assert "presents a certificate for other names" in why_no_tls(caught.value)
 
 
 def test_a_new_certificate_waits_for_cas_that_are_good(tmp_path: Path) -> None:

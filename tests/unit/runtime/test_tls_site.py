@@ -26,7 +26,7 @@ MOST = 8
 def test_there_is_room_for_who_speaks(
     loop_factory: Callable[[], asyncio.AbstractEventLoop], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tls_site, "_GREETINGS_MAX", MOST)
+    monkeypatch.setattr(tls_site, "_HANDSHAKES_MAX", MOST)
     authority = Authority(tmp_path / "ca")
     authority.issue(tmp_path / "server.pem")
 

@@ -19,7 +19,7 @@ def test_who_may_not_use_the_python_of_a_checkout_is_told_so(tmp_path: Path, mon
     monkeypatch.setattr(sys, "prefix", sys.base_prefix)
     os.seteuid(NOBODY)
     try:
-        with pytest.raises(SystemExit, match="a Python that you may not use"):
+        with pytest.raises(SystemExit, match="a Python that you cannot access"):
             use_project_virtualenv(str(tmp_path / "dfs.py"))
     finally:
         os.seteuid(0)
